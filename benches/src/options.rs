@@ -46,6 +46,12 @@ pub struct Options {
     /// Seconds to wait at most, before each measurement of buckets, for others to leave the machine alone
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     wait: u64,
+    /// The S3 servers (`scripts/servers minio` builds MinIO)
+    #[arg(long, value_enum, default_value_t = Make::Seaweedfs)]
+    pub server: Make,
+    /// Count rhio's requests to the S3 servers, with proxies that cost some of its speed
+    #[arg(long)]
+    pub requests: bool,
     /// MiB of the large object [default: 1024, quick: 128]
     #[arg(long, value_name = "MIB")]
     object: Option<u64>,
@@ -66,12 +72,21 @@ pub struct Options {
     pub payload: Option<Payload>,
 }
 
+/// A make of S3 servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Make {
+    /// SeaweedFS
+    Seaweedfs,
+    /// MinIO
+    Minio,
+}
+
 /// What can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// Everything about messages
     Messages,
-    /// Everything about buckets, but the huge object
+    /// Everything about buckets, but the huge object and the 100,000
     Blobs,
     /// Messages that are there before the link is
     CatchUp,
@@ -89,16 +104,22 @@ pub enum Part {
     Large,
     /// Objects of 20 MiB from bucket to bucket, as many at once as there are
     Medium,
+    /// Objects of 1 MiB from bucket to bucket
+    Photos,
     /// Many small objects from bucket to bucket
     Small,
     /// A file into a bucket, and hashing
     Import,
     /// What is fetched again after a crash in the middle of a large object
     Resume,
-    /// An object of 5 GiB: only when it is named, for its time and disk space
+    /// An object of 20 GiB: only when it is named, for its time and disk space
     Huge,
+    /// 100,000 small objects: only when it is named
+    Many,
     /// Messages and objects over emulated links, which need root
     Links,
+    /// Of these, only the messages
+    LinkMessages,
     /// Of these, only the objects
     LinkObjects,
     /// Objects from one node and from two, over a link of 100 Mbit/s each, which needs root
@@ -114,9 +135,9 @@ impl Part {
             Self::CatchUp | Self::Live | Self::Latency | Self::Reconnect | Self::Footprint | Self::Signing => {
                 Some(Self::Messages)
             }
-            Self::Large | Self::Medium | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
-            Self::LinkObjects | Self::Providers => Some(Self::Links),
-            Self::Messages | Self::Blobs | Self::Huge | Self::Links | Self::FanOut => None,
+            Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
+            Self::LinkMessages | Self::LinkObjects | Self::Providers => Some(Self::Links),
+            Self::Messages | Self::Blobs | Self::Huge | Self::Many | Self::Links | Self::FanOut => None,
         }
     }
 }
@@ -145,7 +166,7 @@ impl Options {
     /// Whether to measure this.
     pub fn wants(&self, part: Part) -> bool {
         if self.only.is_empty() {
-            return !matches!(part, Part::Huge | Part::FanOut);
+            return !matches!(part, Part::Huge | Part::Many | Part::FanOut);
         }
         self.only.contains(&part) || part.group().is_some_and(|group| self.only.contains(&group))
     }
@@ -218,6 +239,11 @@ impl Options {
     /// Objects of 20 MiB.
     pub fn medium(&self) -> u64 {
         if self.quick { 10 } else { 50 }
+    }
+
+    /// Objects of 1 MiB.
+    pub fn photos(&self) -> u64 {
+        if self.quick { 100 } else { 500 }
     }
 
     /// Small objects.

@@ -132,6 +132,11 @@ impl ObjectServer {
         format!("http://127.0.0.1:{}", self.port.port())
     }
 
+    /// The process id.
+    pub fn process_id(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Creates a bucket and yields a client for it.
     pub async fn create_bucket(&self, name: &str) -> Bucket {
         let bucket = Bucket::new(&self.endpoint(), name);

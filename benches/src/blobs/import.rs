@@ -63,7 +63,7 @@ pub async fn run(
     let bucket = servers.bucket(Place::A).await;
     let nats = NatsServer::try_start(NatsOptions::new()).await?;
     let folder = path.parent().context("a file lies in a folder")?.display().to_string();
-    let rhio = Rhio::builder("a").nats(&nats).s3(S3Section::server(&servers.a)).allow_any_log();
+    let rhio = Rhio::builder("a").nats(&nats).s3(S3Section::at(servers.a.endpoint())).allow_any_log();
     let mut rhio = rhio.configure(|config| config.import_dirs.push(folder)).try_build()?;
     let entry = PublishBucket { bucket: bucket.clone(), allow: None };
     rhio.rewrite_config(|config| config.publish_buckets.push(entry));

@@ -10,6 +10,7 @@ mod proxy;
 mod rclone;
 mod resume;
 mod servers;
+mod store;
 
 use std::time::{Duration, Instant};
 
@@ -18,17 +19,22 @@ use crate::report::Report;
 use crate::report::blobs::Who;
 use crate::usage::{Meter, Usage, quiet, settle};
 
+use proxy::Proxy;
+
 pub use nodes::{Bucket, Nodes};
 pub use rclone::{MISSING, Rclone};
 pub use servers::{Place, SMALL, Servers, Source};
+pub use store::Store;
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// Bytes of the huge object.
-const HUGE: u64 = 5 << 30;
+const HUGE: u64 = 20 << 30;
+/// Small objects, where there are very many.
+const MANY: u64 = 100_000;
 
 /// Measures what is wanted of it.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
-    if [Part::Large, Part::Medium, Part::Small, Part::Import, Part::Resume, Part::Huge]
+    if [Part::Large, Part::Medium, Part::Photos, Part::Small, Part::Import, Part::Resume, Part::Huge, Part::Many]
         .iter()
         .any(|part| options.wants(*part))
     {
@@ -43,7 +49,7 @@ async fn measure(options: &Options, report: &mut Report, failed: &mut Vec<String
         eprintln!("{}", rclone::MISSING);
         report.note(rclone::MISSING.to_owned());
     }
-    let mut servers = Servers::start().await?;
+    let mut servers = Servers::start(options.server).await?;
     let mut sources = Vec::new();
     if options.wants(Part::Large) || options.wants(Part::Resume) {
         eprintln!("puts an object of {} MiB into A", options.object_size() >> 20);
@@ -60,6 +66,10 @@ async fn measure(options: &Options, report: &mut Report, failed: &mut Vec<String
     if options.wants(Part::Small) {
         eprintln!("puts {} objects of {} KiB into A", options.objects(), servers::SMALL >> 10);
         sources.push(servers.many("small", options.objects(), servers::SMALL).await?);
+    }
+    if options.wants(Part::Photos) {
+        eprintln!("puts {} objects of {} MiB into A", options.photos(), servers::PHOTO >> 20);
+        sources.push(servers.many("photos", options.photos(), servers::PHOTO).await?);
     }
     if options.wants(Part::Medium) {
         eprintln!("puts {} objects of {} MiB into A", options.medium(), servers::MEDIUM >> 20);
@@ -79,6 +89,11 @@ async fn measure(options: &Options, report: &mut Report, failed: &mut Vec<String
         eprintln!("puts an object of {} GiB into A", HUGE >> 30);
         let huge = servers.one("huge", HUGE).await?;
         compare(options, &mut servers, &huge, rclone.as_ref(), 0, report, failed).await;
+    }
+    if options.wants(Part::Many) {
+        eprintln!("puts {MANY} small objects into A");
+        let many = servers.many("many", MANY, SMALL).await?;
+        compare(options, &mut servers, &many, rclone.as_ref(), 0, report, failed).await;
     }
     Ok(())
 }
@@ -109,7 +124,7 @@ async fn compare(
         let result = match (who, rclone) {
             (Who::Rhio, _) if options.wants_side(Side::Rhio) => {
                 eprintln!("{what}");
-                by_rhio(servers, source, &bucket, ready, turn, report).await
+                by_rhio(options, servers, source, &bucket, ready, turn, report).await
             }
             (Who::Plain | Who::Tuned, Some(rclone)) => {
                 eprintln!("{what}");
@@ -141,15 +156,14 @@ async fn by_rclone(
     }
     let key = source.key;
     report.blobs.add(&format!("{key}_peak_a"), who, turn, took.peak as f64 / MIB);
-    if key != "huge" {
-        report.blobs.add(&format!("{key}_cpu_a"), who, turn, took.cpu);
-        note_servers(report, key, who, turn, &usage);
-    }
+    report.blobs.add(&format!("{key}_cpu_a"), who, turn, took.cpu);
+    note_servers(report, key, who, turn, &usage);
     report.blobs.add("others", who, turn, (usage.others - took.cpu / took.time.as_secs_f64()).max(0.0));
     Ok(())
 }
 
 async fn by_rhio(
+    options: &Options,
     servers: &Servers,
     source: &Source,
     bucket: &str,
@@ -157,7 +171,13 @@ async fn by_rhio(
     turn: usize,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let (from, to) = (Bucket::new(&servers.a, &source.bucket), Bucket::new(&servers.b, bucket));
+    let (mut from, mut to) = (Bucket::new(&servers.a, &source.bucket), Bucket::new(&servers.b, bucket));
+    let mut proxies = Vec::new();
+    for (side, bucket) in [("a", &mut from), ("b", &mut to)].into_iter().filter(|_| options.requests) {
+        let proxy = Proxy::to(&bucket.server.endpoint()).await?;
+        bucket.endpoint = Some(proxy.endpoint());
+        proxies.push((side, proxy));
+    }
     let mut nodes = Nodes::new(&from, &to).await?;
     if ready {
         nodes.prepare().await?;
@@ -171,6 +191,10 @@ async fn by_rhio(
     let mut born = nodes.helpers();
     born.retain(|process| !known.contains(process));
     let usage = meter.read(&born);
+    for (side, proxy) in proxies.iter().filter(|_| !ready) {
+        let each = proxy.requests() as f64 / source.len() as f64;
+        report.blobs.add(&format!("{}_requests_{side}", source.key), Who::Rhio, turn, each);
+    }
     servers.check(source, bucket).await?;
     let (key, rhio) = (source.key, Who::Rhio);
     let phase = if ready { format!("{key}_ready") } else { key.to_owned() };
@@ -178,16 +202,10 @@ async fn by_rhio(
     if !ready {
         report.blobs.add(&format!("{key}_peak_a"), rhio, turn, nodes.of_a.rss_peak_bytes() as f64 / MIB);
         report.blobs.add(&format!("{key}_peak_b"), rhio, turn, nodes.of_b.rss_peak_bytes() as f64 / MIB);
-    }
-    if key != "huge" && (!ready || key == "large") {
-        report.blobs.add(&format!("{phase}_cpu_a"), rhio, turn, of(&usage, "rhio A"));
-        report.blobs.add(&format!("{phase}_cpu_b"), rhio, turn, of(&usage, "rhio B"));
-    }
-    if key != "huge" && !ready {
+        report.blobs.add(&format!("{key}_cpu_a"), rhio, turn, of(&usage, "rhio A"));
+        report.blobs.add(&format!("{key}_cpu_b"), rhio, turn, of(&usage, "rhio B"));
+        report.blobs.add(&format!("{key}_cpu_nats"), rhio, turn, of(&usage, "nats A") + of(&usage, "nats B"));
         note_servers(report, key, rhio, turn, &usage);
-    }
-    if key == "small" && !ready {
-        report.blobs.add("small_cpu_nats", rhio, turn, of(&usage, "nats A") + of(&usage, "nats B"));
     }
     for used in &usage.processes {
         report.threads(&phase, used.who, &used.threads.0);
@@ -199,7 +217,7 @@ async fn by_rhio(
 
 /// Whether it is not measured what A gains by knowing it before.
 fn is_brief(source: &Source) -> bool {
-    matches!(source.key, "medium" | "huge")
+    matches!(source.key, "photos" | "medium" | "huge" | "many")
 }
 
 fn note_complaints(report: &mut Report, complaints: Vec<String>) {
@@ -231,5 +249,5 @@ fn s3(servers: &Servers) -> [(&'static str, u32); 2] {
 
 /// How long so many bytes may take before it counts as a stall.
 fn time_for(bytes: u64) -> Duration {
-    Duration::from_secs(60 + bytes / 5_000_000)
+    Duration::from_secs(60 + bytes / 1_000_000)
 }

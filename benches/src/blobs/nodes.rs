@@ -8,7 +8,9 @@ use async_nats::Subscriber;
 use futures_util::StreamExt as _;
 use serde_json::Value;
 use testkit::wan::Wan;
-use testkit::{LogLine, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section, SubscribeBucket, WeedServer};
+use testkit::{LogLine, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section, SubscribeBucket};
+
+use super::store::Store;
 
 /// As in the configuration's default: the bench does not wait for a listing but for the first one.
 const POLL: &str = "5s";
@@ -25,20 +27,19 @@ pub struct Nodes {
 
 /// A bucket on a server, which may be reached another way.
 pub struct Bucket<'a> {
-    pub server: &'a WeedServer,
+    pub server: &'a Store,
     pub endpoint: Option<String>,
     pub name: &'a str,
 }
 
 impl<'a> Bucket<'a> {
-    pub fn new(server: &'a WeedServer, name: &'a str) -> Self {
+    pub fn new(server: &'a Store, name: &'a str) -> Self {
         Self { server, endpoint: None, name }
     }
 
     fn section(&self) -> S3Section {
-        let section = S3Section::server(self.server);
-        let endpoint = self.endpoint.clone().unwrap_or(section.endpoint);
-        S3Section { endpoint, poll_interval: POLL.into(), ..section }
+        let endpoint = self.endpoint.clone().unwrap_or_else(|| self.server.endpoint());
+        S3Section { poll_interval: POLL.into(), ..S3Section::at(endpoint) }
     }
 }
 

@@ -12,12 +12,19 @@ use tokio::task::JoinSet;
 
 const BUFFER: usize = 64 * 1024;
 
+/// What went one way.
+#[derive(Debug, Default)]
+struct Count {
+    bytes: AtomicU64,
+    requests: AtomicU64,
+}
+
 /// Whoever connects to it reaches the server. Ends when dropped.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    to_server: Arc<AtomicU64>,
-    sent_by_server: Arc<AtomicU64>,
+    to_server: Arc<Count>,
+    sent_by_server: Arc<Count>,
     _task: JoinSet<()>,
 }
 
@@ -27,7 +34,7 @@ impl Proxy {
         let target: SocketAddr = endpoint.trim_start_matches("http://").parse().context("the address of a server")?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("cannot bind a TCP port")?;
         let address = listener.local_addr()?;
-        let (to_server, sent_by_server) = <(Arc<AtomicU64>, Arc<AtomicU64>)>::default();
+        let (to_server, sent_by_server) = <(Arc<Count>, Arc<Count>)>::default();
         let mut task = JoinSet::new();
         task.spawn(serve(listener, target, Arc::clone(&to_server), Arc::clone(&sent_by_server)));
         Ok(Self { address, to_server, sent_by_server, _task: task })
@@ -40,16 +47,21 @@ impl Proxy {
 
     /// Bytes that went to the server.
     pub fn to_server(&self) -> u64 {
-        self.to_server.load(Ordering::Relaxed)
+        self.to_server.bytes.load(Ordering::Relaxed)
+    }
+
+    /// HTTP requests that went there.
+    pub fn requests(&self) -> u64 {
+        self.to_server.requests.load(Ordering::Relaxed)
     }
 
     /// Bytes that came from the server.
     pub fn sent_by_server(&self) -> u64 {
-        self.sent_by_server.load(Ordering::Relaxed)
+        self.sent_by_server.bytes.load(Ordering::Relaxed)
     }
 }
 
-async fn serve(listener: TcpListener, target: SocketAddr, to_server: Arc<AtomicU64>, sent_by_server: Arc<AtomicU64>) {
+async fn serve(listener: TcpListener, target: SocketAddr, to_server: Arc<Count>, sent_by_server: Arc<Count>) {
     let mut copies = JoinSet::new();
     loop {
         let Ok((caller, _)) = listener.accept().await else { continue };
@@ -63,10 +75,14 @@ async fn serve(listener: TcpListener, target: SocketAddr, to_server: Arc<AtomicU
 }
 
 /// Until one of the two is gone.
-async fn copy(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, count: Arc<AtomicU64>) {
+async fn copy(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, count: Arc<Count>) {
     let mut buffer = vec![0; BUFFER];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
-        count.fetch_add(read as u64, Ordering::Relaxed);
+        count.bytes.fetch_add(read as u64, Ordering::Relaxed);
+        // A request waits for the answer to the one before, so it is the first thing that is read.
+        let begins = |method: &str| buffer[..read].starts_with(method.as_bytes());
+        let is_request = ["GET /", "HEAD /", "PUT /", "POST /", "DELETE /"].into_iter().any(begins);
+        count.requests.fetch_add(is_request.into(), Ordering::Relaxed);
         if to.write_all(&buffer[..read]).await.is_err() {
             break;
         }

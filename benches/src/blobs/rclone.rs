@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use testkit::wan::Site;
-use testkit::{S3_ACCESS_KEY, S3_SECRET_KEY, WeedServer};
+use testkit::{S3_ACCESS_KEY, S3_SECRET_KEY};
 
 use super::program::{self, Took};
+use super::store::Store;
 use crate::report::blobs::Who;
 
 /// What is said when it is missing.
@@ -35,30 +36,37 @@ impl Rclone {
     }
 
     /// Copies all of a bucket of A into one of B.
-    pub async fn copy(&self, who: Who, a: (&WeedServer, &str), b: (&WeedServer, &str)) -> anyhow::Result<Took> {
+    pub async fn copy(&self, who: Who, a: (&Store, &str), b: (&Store, &str)) -> anyhow::Result<Took> {
         let mut command = self.command(who, &[("A", a.0), ("B", b.0)]);
         command.arg("copy").arg(format!("A:{}", a.1)).arg(format!("B:{}", b.1));
         program::run(command).await
     }
 
     /// Copies all of a bucket into another at a site, where the two servers are reached at these endpoints.
-    pub async fn copy_at(&self, site: &Site, endpoints: [String; 2], from: &str, to: &str) -> anyhow::Result<Took> {
+    pub async fn copy_at(
+        &self,
+        site: &Site,
+        provider: &str,
+        endpoints: [String; 2],
+        from: &str,
+        to: &str,
+    ) -> anyhow::Result<Took> {
         let mut command = self.command(Who::Tuned, &[]);
         for (name, endpoint) in ["A", "B"].into_iter().zip(endpoints) {
-            set_remote(&mut command, name, &endpoint, (S3_ACCESS_KEY, S3_SECRET_KEY));
+            set_remote(&mut command, name, &endpoint, provider);
         }
         command.arg("copy").arg(format!("A:{from}")).arg(format!("B:{to}"));
         program::run_at(Some(site), command).await
     }
 
     /// Copies a file into a bucket of A.
-    pub async fn upload(&self, who: Who, file: &Path, a: (&WeedServer, &str)) -> anyhow::Result<Took> {
+    pub async fn upload(&self, who: Who, file: &Path, a: (&Store, &str)) -> anyhow::Result<Took> {
         let mut command = self.command(who, &[("A", a.0)]);
         command.arg("copyto").arg(file).arg(format!("A:{}/file", a.1));
         program::run(command).await
     }
 
-    fn command(&self, who: Who, remotes: &[(&str, &WeedServer)]) -> Command {
+    fn command(&self, who: Who, remotes: &[(&str, &Store)]) -> Command {
         let mut command = Command::new(&self.0);
         // No configuration file: everything is in the environment, and nothing of what the caller has there for others.
         command.arg("--config=");
@@ -71,19 +79,20 @@ impl Rclone {
             command.args(TUNED);
         }
         for (name, server) in remotes {
-            set_remote(&mut command, name, &server.endpoint(), (server.access_key(), server.secret_key()));
+            set_remote(&mut command, name, &server.endpoint(), server.provider());
         }
         command
     }
 }
 
-fn set_remote(command: &mut Command, name: &str, endpoint: &str, (access_key, secret_key): (&str, &str)) {
+fn set_remote(command: &mut Command, name: &str, endpoint: &str, provider: &str) {
     for (field, value) in [
         ("TYPE", "s3"),
-        ("PROVIDER", "SeaweedFS"),
+        ("PROVIDER", provider),
         ("ENDPOINT", endpoint),
-        ("ACCESS_KEY_ID", access_key),
-        ("SECRET_ACCESS_KEY", secret_key),
+        ("REGION", "eu-central-1"),
+        ("ACCESS_KEY_ID", S3_ACCESS_KEY),
+        ("SECRET_ACCESS_KEY", S3_SECRET_KEY),
     ] {
         command.env(format!("RCLONE_CONFIG_{name}_{field}"), value);
     }

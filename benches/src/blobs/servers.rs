@@ -14,10 +14,15 @@ use rhio_blobs::hashing::Hasher;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tempfile::TempDir;
-use testkit::WeedServer;
+use testkit::{S3_ACCESS_KEY, S3_SECRET_KEY};
+
+use super::store::Store;
+use crate::options::Make;
 
 /// Bytes of a small object.
 pub const SMALL: usize = 10 << 10;
+/// Bytes of one as large as a photo.
+pub const PHOTO: usize = 1 << 20;
 /// Bytes of one that comes in several parts.
 pub const MEDIUM: usize = 20 << 20;
 /// Objects that are put or looked at side by side.
@@ -26,8 +31,8 @@ const PIECE: usize = 4 << 20;
 
 /// Where objects come from, and where they go. Both run all the time; every measurement has a bucket of its own in B.
 pub struct Servers {
-    pub a: WeedServer,
-    pub b: WeedServer,
+    pub a: Store,
+    pub b: Store,
     /// Random files.
     folder: TempDir,
     used: usize,
@@ -53,8 +58,8 @@ impl Source {
 }
 
 impl Servers {
-    pub async fn start() -> anyhow::Result<Self> {
-        let (a, b) = tokio::try_join!(WeedServer::try_start(), WeedServer::try_start())?;
+    pub async fn start(make: Make) -> anyhow::Result<Self> {
+        let (a, b) = tokio::try_join!(Store::start(make), Store::start(make))?;
         let folder = TempDir::with_prefix("rhio-bench-").context("cannot create a temporary folder")?;
         Ok(Self { a, b, folder, used: 0 })
     }
@@ -116,7 +121,7 @@ impl Servers {
         self.at(server).bucket(bucket).remove().await;
     }
 
-    pub fn at(&self, server: Place) -> &WeedServer {
+    pub fn at(&self, server: Place) -> &Store {
         match server {
             Place::A => &self.a,
             Place::B => &self.b,
@@ -151,13 +156,13 @@ pub enum Place {
     B,
 }
 
-fn client(server: &WeedServer, bucket: &str) -> anyhow::Result<S3Bucket> {
+fn client(server: &Store, bucket: &str) -> anyhow::Result<S3Bucket> {
     let credentials = S3Credentials {
-        access_key: server.access_key().to_owned(),
-        secret_key: server.secret_key().to_owned(),
+        access_key: S3_ACCESS_KEY.to_owned(),
+        secret_key: S3_SECRET_KEY.to_owned(),
         session_token: None,
     };
-    let config = S3Config { login: S3Login::Keys(credentials), ..S3Config::new(server.endpoint(), "us-east-1") };
+    let config = S3Config { login: S3Login::Keys(credentials), ..S3Config::new(server.endpoint(), "eu-central-1") };
     Ok(S3Server::connect(config)?.bucket(bucket)?)
 }
 

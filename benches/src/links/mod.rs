@@ -59,7 +59,7 @@ fn points(options: &Options) -> Vec<Point> {
 
 /// Measures what is wanted of it.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
-    if options.wants(Part::Links) {
+    if options.wants(Part::LinkMessages) {
         messages(options, report, failed).await;
     }
     objects::run(options, report, failed).await;

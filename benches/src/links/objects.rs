@@ -4,10 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::WeedServer;
 use testkit::wan::{Site, Wan};
 
-use crate::blobs::{Bucket, Nodes, Place, Rclone, Servers, Source};
+use crate::blobs::{Bucket, Nodes, Place, Rclone, Servers, Source, Store};
 use crate::options::{Options, Part, Side};
 use crate::report::Report;
 use crate::report::links::Point;
@@ -34,7 +33,7 @@ async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -
     if rclone.is_none() {
         report.note(crate::blobs::MISSING.to_owned());
     }
-    let mut servers = Servers::start().await?;
+    let mut servers = Servers::start(options.server).await?;
     let (large, small) = if options.quick { (LARGE / 16, SMALL / 10) } else { (LARGE, SMALL) };
     let sources = [servers.one("large", large).await?, servers.many("small", small, crate::blobs::SMALL).await?];
     // What the objects hold is random, so one kind of payload is all of them.
@@ -82,7 +81,7 @@ async fn measure(
         }
         (Side::Source, Some(rclone)) => {
             let endpoints = [format!("http://{}:{from}", wan.site(0).address()), format!("http://127.0.0.1:{to}")];
-            rclone.copy_at(wan.site(1), endpoints, &source.bucket, bucket).await?.time
+            rclone.copy_at(wan.site(1), servers.a.provider(), endpoints, &source.bucket, bucket).await?.time
         }
         (Side::Source, None) => return Ok(()),
     };
@@ -92,7 +91,7 @@ async fn measure(
 }
 
 /// A port of a site that leads to a server outside.
-fn window(site: &Site, server: &WeedServer) -> anyhow::Result<u16> {
+fn window(site: &Site, server: &Store) -> anyhow::Result<u16> {
     let port = server.endpoint().rsplit(':').next().unwrap_or_default().parse()?;
     site.open_window(port)?;
     Ok(port)

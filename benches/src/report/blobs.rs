@@ -33,43 +33,41 @@ impl Who {
 #[derive(Clone, Copy, Debug)]
 struct Metric(&'static str, &'static str, &'static str, usize, bool);
 
-/// Everything, in the order of the table. Keys of processor time and memory are put together from a phase and a process.
-const METRICS: [Metric; 45] = [
-    Metric("large", "large object, A knows nothing of it", "MiB/s", 0, true),
-    Metric("large_seconds", "  time", "s", 2, false),
-    Metric("large_ready", "large object, A has hashed it before", "MiB/s", 0, true),
-    Metric("large_ready_seconds", "  time", "s", 2, false),
-    Metric("small", "small objects, A knows nothing of them", "1/s", 0, true),
-    Metric("small_seconds", "  time", "s", 2, false),
-    Metric("small_ready", "small objects, A has hashed them before", "1/s", 0, true),
-    Metric("small_ready_seconds", "  time", "s", 2, false),
-    Metric("medium", "objects of 20 MiB, A knows nothing of them", "MiB/s", 0, true),
-    Metric("medium_seconds", "  time", "s", 2, false),
-    Metric("huge", "huge object, A knows nothing of it", "MiB/s", 0, true),
-    Metric("huge_seconds", "  time", "s", 2, false),
-    Metric("large_peak_a", "memory, peak, large object: rclone, or rhio A", "MiB", 0, false),
-    Metric("large_peak_b", "  rhio B", "MiB", 0, false),
-    Metric("medium_peak_a", "memory, peak, objects of 20 MiB: rclone, or rhio A", "MiB", 0, false),
-    Metric("medium_peak_b", "  rhio B", "MiB", 0, false),
-    Metric("small_peak_a", "memory, peak, small objects: rclone, or rhio A", "MiB", 0, false),
-    Metric("small_peak_b", "  rhio B", "MiB", 0, false),
-    Metric("huge_peak_a", "memory, peak, huge object: rclone, or rhio A", "MiB", 0, false),
-    Metric("huge_peak_b", "  rhio B", "MiB", 0, false),
-    Metric("large_cpu_s3_a", "CPU, large object: S3 server A", "s", 2, false),
-    Metric("large_cpu_s3_b", "  S3 server B", "s", 2, false),
-    Metric("large_cpu_a", "  rclone, or rhio A", "s", 2, false),
-    Metric("large_cpu_b", "  rhio B", "s", 2, false),
-    Metric("large_ready_cpu_a", "  rhio A, hashed before", "s", 2, false),
-    Metric("large_ready_cpu_b", "  rhio B, hashed before", "s", 2, false),
-    Metric("medium_cpu_s3_a", "CPU, objects of 20 MiB: S3 server A", "s", 2, false),
-    Metric("medium_cpu_s3_b", "  S3 server B", "s", 2, false),
-    Metric("medium_cpu_a", "  rclone, or rhio A", "s", 2, false),
-    Metric("medium_cpu_b", "  rhio B", "s", 2, false),
-    Metric("small_cpu_s3_a", "CPU, small objects: S3 server A", "s", 2, false),
-    Metric("small_cpu_s3_b", "  S3 server B", "s", 2, false),
-    Metric("small_cpu_nats", "  both NATS servers", "s", 2, false),
-    Metric("small_cpu_a", "  rclone, or rhio A", "s", 2, false),
-    Metric("small_cpu_b", "  rhio B", "s", 2, false),
+/// What is copied: what the keys of its measurements begin with, what it is, and the unit of its rate.
+const SOURCES: [(&str, &str, &str); 6] = [
+    ("large", "large object, A knows nothing of it", "MiB/s"),
+    ("medium", "objects of 20 MiB, A knows nothing of them", "MiB/s"),
+    ("photos", "objects of 1 MiB, A knows nothing of them", "MiB/s"),
+    ("small", "small objects, A knows nothing of them", "1/s"),
+    ("huge", "huge object, A knows nothing of it", "MiB/s"),
+    ("many", "very many small objects, A knows nothing of them", "1/s"),
+];
+
+/// Everything with its whole key, in the order of the table.
+fn metrics() -> impl Iterator<Item = (String, Metric)> {
+    let of_source = |(source, what, unit)| {
+        [
+            Metric("", what, unit, 0, true),
+            Metric("_seconds", "  time", "s", 2, false),
+            Metric("_ready", "  when A has hashed before", unit, 0, true),
+            Metric("_ready_seconds", "    time", "s", 2, false),
+            Metric("_peak_a", "  memory, peak: rclone, or rhio A", "MiB", 0, false),
+            Metric("_peak_b", "    rhio B", "MiB", 0, false),
+            Metric("_cpu_s3_a", "  CPU: S3 server A", "s", 2, false),
+            Metric("_cpu_s3_b", "    S3 server B", "s", 2, false),
+            Metric("_cpu_nats", "    both NATS servers", "s", 2, false),
+            Metric("_cpu_a", "    rclone, or rhio A", "s", 2, false),
+            Metric("_cpu_b", "    rhio B", "s", 2, false),
+            Metric("_requests_a", "  requests per object: S3 server A", "", 2, false),
+            Metric("_requests_b", "    S3 server B", "", 2, false),
+        ]
+        .map(|metric| (format!("{source}{}", metric.0), metric))
+    };
+    SOURCES.into_iter().flat_map(of_source).chain(OTHERS.map(|metric| (metric.0.to_owned(), metric)))
+}
+
+/// What is measured beside copying.
+const OTHERS: [Metric; 10] = [
     Metric("import", "a file into a bucket (rhio.import)", "MiB/s", 0, true),
     Metric("import_peak", "  memory, peak", "MiB", 0, false),
     Metric("hash", "hashing with outboard; beside it b3sum, 1 and all threads", "MiB/s", 0, true),
@@ -99,7 +97,7 @@ pub struct BlobReport {
 impl BlobReport {
     /// Adds a sample.
     pub fn add(&mut self, key: &str, who: Who, turn: usize, value: f64) {
-        debug_assert!(METRICS.iter().any(|metric| metric.0 == key), "{key} is in the table");
+        debug_assert!(metrics().any(|metric| metric.0 == key), "{key} is in the table");
         self.samples.push(Sample { key: key.to_owned(), who, turn, value });
     }
 
@@ -129,7 +127,7 @@ impl BlobReport {
         let head = ["rclone", "rclone, tuned", "rhio", "rhio / rclone", "rhio / tuned"];
         let cells = |cells: [String; 5]| cells.map(|cell| format!("{cell:<26}")).concat();
         line(format!("{:<59}{:<7}{}", "", "", cells(head.map(str::to_owned))));
-        for Metric(key, what, unit, digits, ratio) in METRICS {
+        for (ref key, Metric(_, what, unit, digits, ratio)) in metrics() {
             let values = [Who::Plain, Who::Tuned, Who::Rhio].map(|who| self.values(key, who));
             if values.iter().all(Vec::is_empty) {
                 continue;
@@ -144,8 +142,8 @@ impl BlobReport {
 
     /// For programs.
     pub fn json(&self) -> Value {
-        let mut metrics = serde_json::Map::new();
-        for Metric(key, what, unit, _, ratio) in METRICS {
+        let mut all = serde_json::Map::new();
+        for (ref key, Metric(_, what, unit, _, ratio)) in metrics() {
             let of = |who| summary(&self.values(key, who));
             let mut entry = json!({
                 "what": what.trim(),
@@ -158,11 +156,11 @@ impl BlobReport {
                 entry["ratio"] = summary(&self.ratios(key, Who::Plain));
                 entry["ratio_tuned"] = summary(&self.ratios(key, Who::Tuned));
             }
-            if self.samples.iter().any(|sample| sample.key == key) {
-                metrics.insert(key.to_owned(), entry);
+            if self.samples.iter().any(|sample| sample.key == *key) {
+                all.insert(key.to_owned(), entry);
             }
         }
-        metrics.into()
+        all.into()
     }
 }
 

@@ -1,0 +1,55 @@
+//! An S3 server of either make.
+
+use testkit::{Bucket, ObjectServer, WeedServer};
+
+use crate::options::Make;
+
+/// A server that runs until it is dropped.
+pub enum Store {
+    Seaweed(Box<WeedServer>),
+    Minio(Box<ObjectServer>),
+}
+
+impl Store {
+    pub async fn start(make: Make) -> anyhow::Result<Self> {
+        Ok(match make {
+            Make::Seaweedfs => Self::Seaweed(Box::new(WeedServer::try_start().await?)),
+            Make::Minio => Self::Minio(Box::new(ObjectServer::minio().await)),
+        })
+    }
+
+    /// `http://127.0.0.1:<port>`.
+    pub fn endpoint(&self) -> String {
+        match self {
+            Self::Seaweed(server) => server.endpoint(),
+            Self::Minio(server) => server.endpoint(),
+        }
+    }
+
+    pub fn process_id(&self) -> u32 {
+        match self {
+            Self::Seaweed(server) => server.process_id(),
+            Self::Minio(server) => server.process_id(),
+        }
+    }
+
+    /// What rclone calls its make.
+    pub fn provider(&self) -> &'static str {
+        match self {
+            Self::Seaweed(_) => "SeaweedFS",
+            Self::Minio(_) => "Minio",
+        }
+    }
+
+    /// A client for one of its buckets.
+    pub fn bucket(&self, name: &str) -> Bucket {
+        Bucket::new(&self.endpoint(), name)
+    }
+
+    /// The same for one that is created now.
+    pub async fn create_bucket(&self, name: &str) -> Bucket {
+        let bucket = self.bucket(name);
+        bucket.create().await;
+        bucket
+    }
+}
