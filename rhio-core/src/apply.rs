@@ -321,6 +321,10 @@ impl Applier {
         let is_omitted = |index| {
             omission.is_some_and(|omission| omission.said().has(index)) || known.is_some_and(|known| known.omits(index))
         };
+        let is_dropped = |index| {
+            omission.is_some_and(|omission| omission.said().is_dropped(index))
+                || known.is_some_and(|known| known.is_dropped(index))
+        };
         let mut wanted = Vec::with_capacity(slots.len());
         let (mut bytes, mut gone, mut lacking) = (0, 0, false);
         for (index, (entry, slot)) in entries.iter().zip(slots).enumerate() {
@@ -331,6 +335,8 @@ impl Applier {
             };
             match slot {
                 Slot::Gone if self.holder.is_none() => gone += 1,
+                // It counts as it would if the author itself were heard, whatever a holder calls it.
+                Slot::Gone | Slot::LeftOut if is_dropped(index) && !self.may_lack(position) => gone += 1,
                 Slot::Gone if is_omitted(index) => {}
                 Slot::Gone if self.is_gone(seq, position) => gone += 1,
                 Slot::Gone => lacking |= !self.may_lack(position),

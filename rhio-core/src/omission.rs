@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | hash of the operation | 32 |
 //! | filter of whoever asked | string16 |
+//! | index before which what is left out was dropped by the author's stream | u16 |
 //! | which records were left out, by their index in the operation, a bit each, the lowest first: byte count, bytes | u8, n |
 
 use bytes::{BufMut, BytesMut};
@@ -28,6 +29,7 @@ pub type SignedOmission = Signed<Omission>;
 pub struct Omission {
     operation: OpHash,
     filter: Filter,
+    dropped: u16,
     bits: Vec<u8>,
 }
 
@@ -43,7 +45,18 @@ impl Omission {
                 *byte |= 1 << (index % 8);
             }
         }
-        Self { operation, filter, bits }
+        Self { operation, filter, dropped: 0, bits }
+    }
+
+    /// The same where the author's stream had dropped what is left out before this index. A stream drops from its beginning.
+    #[must_use]
+    pub fn dropped_before(self, index: usize) -> Self {
+        Self { dropped: index.min(MAX_RECORDS) as u16, ..self }
+    }
+
+    /// Whether a record is left out because it was dropped: it may have been under the filter.
+    pub fn is_dropped(&self, index: usize) -> bool {
+        index < usize::from(self.dropped) && self.has(index)
     }
 
     /// Whether it says something about this operation to whoever wants what is under this filter.
@@ -58,12 +71,13 @@ impl Omission {
 }
 
 impl Statement for Omission {
-    const CONTEXT: &'static str = "rhio omission 1";
-    const MAX_LEN: usize = 32 + 2 + MAX_SUBJECT_LEN + 1 + MAX_BITS_LEN;
+    const CONTEXT: &'static str = "rhio omission 2";
+    const MAX_LEN: usize = 32 + 2 + MAX_SUBJECT_LEN + 2 + 1 + MAX_BITS_LEN;
 
     fn put(&self, out: &mut BytesMut) {
         out.put_slice(self.operation.as_bytes());
         put_string16(out, self.filter.as_str());
+        out.put_u16(self.dropped);
         out.put_u8(self.bits.len() as u8);
         out.put_slice(&self.bits);
     }
@@ -72,13 +86,14 @@ impl Statement for Omission {
         let operation = OpHash::from_bytes(reader.array32("operation")?);
         let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
         let filter = Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?;
+        let dropped = reader.u16("dropped records")?;
         let len = usize::from(reader.u8("record bits")?);
         let bits = reader.take(len, "record bits")?.to_vec();
         // One set of records has one encoding.
         if len > MAX_BITS_LEN || bits.last() == Some(&0) {
             return Err(DecodeError::Invalid("record bits"));
         }
-        Ok(Self { operation, filter, bits })
+        Ok(Self { operation, filter, dropped, bits })
     }
 }
 
@@ -112,10 +127,10 @@ mod tests {
 
     #[test]
     fn the_encoding_is_the_one_that_was_agreed() {
-        let said = Omission::new(OPERATION, filter("a.*"), [0, 9].into_iter());
+        let said = Omission::new(OPERATION, filter("a.*"), [0, 9].into_iter()).dropped_before(1);
         let mut out = BytesMut::new();
         said.put(&mut out);
-        assert_eq!(hex::encode(&out), format!("{}0003612e2a020102", "07".repeat(32)));
+        assert_eq!(hex::encode(&out), format!("{}0003612e2a0001020102", "07".repeat(32)));
         let signed = SignedOmission::sign(&SigningKey::from_bytes(&[1; 32]), said.clone());
         assert_eq!(SignedOmission::read(signed.raw().clone()).unwrap().said(), &said);
         let mut altered = signed.raw().to_vec();

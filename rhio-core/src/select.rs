@@ -65,7 +65,8 @@ impl Selection {
             |(index, slot): (usize, &Selected)| matches!(slot, Selected::Outside | Selected::Dropped).then_some(index);
         let mut outside = selected.iter().enumerate().filter_map(is_outside).peekable();
         outside.peek()?;
-        Some(Omission::new(operation.hash(), self.filter.clone(), outside))
+        let dropped = selected.iter().rposition(|slot| *slot == Selected::Dropped).map_or(0, |last| last + 1);
+        Some(Omission::new(operation.hash(), self.filter.clone(), outside).dropped_before(dropped))
     }
 
     /// Picks what the subscriber gets of a batch. `records` are those of the manifest that the source still holds, in

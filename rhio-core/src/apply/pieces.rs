@@ -42,6 +42,11 @@ impl Piece {
         self.omissions.iter().any(|omission| omission.said().has(index))
     }
 
+    /// Whether it has done so because its stream had dropped it.
+    pub(super) fn is_dropped(&self, index: usize) -> bool {
+        self.omissions.iter().any(|omission| omission.said().is_dropped(index))
+    }
+
     /// Adds another one's part. Returns whether there is anything new in it.
     fn add(&mut self, slots: Vec<Slot>, omission: Option<SignedOmission>, bytes: usize) -> bool {
         let mut is_new = false;

@@ -1,6 +1,7 @@
 //! From holders: what one of them lacks is not gone, and what several have is put together.
 
 use super::*;
+use crate::select::{Selected, Selection};
 
 fn conceded(first: u64, held: u64, before: u64) -> Conceded {
     let trimmed = Trimmed { first: OpSeq(first), from: SourceSeq(held), ..Trimmed::default() };
@@ -164,4 +165,31 @@ fn a_holder_may_leave_out_what_the_author_left_out_for_it() {
     assert_eq!(held(None), withheld);
     assert_eq!(held(omission(&SigningKey::from_bytes(&[2; 32]), "a.x")), withheld, "another one says it");
     assert_eq!(held(omission(&key(), "b.x")), withheld, "it is about something else");
+}
+
+#[test]
+fn what_the_author_had_dropped_is_unclear_through_a_holder_too() {
+    let mut author = Author::new();
+    let batch = author.batch_of(&[(at(1), record(1, "a.x")), (at(2), record(2, "a.y")), (at(3), record(3, "a.x"))]);
+    let operation = Operation::verify(batch.operation.clone()).unwrap();
+    let selection = Selection::new(filter("a.x"), vec![], &filter("a.>"));
+    let said = selection.omission(&operation, &[Selected::Dropped, Selected::Outside, Selected::Record(0)]).unwrap();
+    let omission = Some(SignedOmission::sign(&key(), said).raw().clone());
+    let narrow = |floors: Vec<Floor>| applier_of("a.x", floors, Cursor::default(), FoundRecords::default());
+    let held = |floors: Vec<Floor>| narrow(floors).fed_by_holder(conceded(0, 0, 0));
+    let unclear = |mut applier: Applier, first: Slot| {
+        let slots = vec![first, Slot::LeftOut, batch.slots[2].clone()];
+        applier.receive(Batch { slots, omission: omission.clone(), ..batch.clone() }).unwrap();
+        applier.written(Some(LocalSeq(1)));
+        applier.commit().unwrap();
+        applier.committed();
+        assert_eq!(applier.lost(), Lost::default(), "nobody knows whose it was");
+        applier.unclear().unfetched
+    };
+    assert_eq!(unclear(narrow(vec![]), Slot::Gone), 1, "from the author");
+    assert_eq!(unclear(held(vec![]), Slot::LeftOut), 1);
+    assert_eq!(unclear(held(vec![]), Slot::Gone), 1);
+    assert_eq!(unclear(held(vec![]), batch.slots[0].clone()), 0, "the holder has it all the same");
+    let floor = Floor { filter: filter("a.>"), through: at(1) };
+    assert_eq!(unclear(held(vec![floor]), Slot::LeftOut), 0, "it came before");
 }
