@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{BlobHash, PublicKey};
 use crate::log::total::Total;
+use crate::providers::distance;
 use crate::subject::Filter;
+use crate::wire::frame::MAX_REFERRED;
 
 /// Readers that an author serves itself, unless set.
 pub const DEFAULT_MAX_DIRECT: u32 = 8;
@@ -29,6 +31,18 @@ const PACE: u64 = 4_000;
 const LONGEST: u64 = 300_000;
 /// Who had to wait for that is not sent away again for so many milliseconds: most likely it can reach nobody else.
 const ALONE: u64 = 3_600_000;
+
+/// From whom a reader is to take content that is not large; nobody when it is among the first `max` of the `readers`, which are
+/// in the order in which they came. Only `holders` that came before it are named, so that no two wait for each other.
+pub fn referred(reader: &PublicKey, readers: &[PublicKey], holders: &BTreeSet<PublicKey>, max: u32) -> Vec<PublicKey> {
+    let place = readers.iter().position(|known| known == reader).filter(|place| *place >= max as usize);
+    let earlier = readers.iter().take(place.unwrap_or(0)).copied();
+    let mut named: Vec<_> = earlier.filter(|peer| holders.contains(peer)).take(max as usize).collect();
+    // Not all are to ask the same few.
+    named.sort_by_key(|peer| distance(reader, peer));
+    named.truncate(MAX_REFERRED);
+    named
+}
 
 /// Who gets large content from its author, and who is to ask those. Times are as in [`FanOut`].
 #[derive(Clone, Debug, Default)]
@@ -167,6 +181,20 @@ mod tests {
         assert_eq!(asks(3, 1, 0), [key(1)].into());
         assert_eq!(asks(3, 2, 0), [key(1), key(2)].into());
         assert_eq!(asks(3, 1, LONGEST), [key(2)].into(), "nobody else gave it, so it gets it here");
+    }
+
+    #[test]
+    fn a_reader_too_many_is_referred_to_a_few_of_the_first_that_hand_on() {
+        let readers: Vec<_> = (1..=20).map(key).collect();
+        let all: BTreeSet<_> = readers.iter().copied().collect();
+        assert!(referred(&key(8), &readers, &all, 8).is_empty() && referred(&key(21), &readers, &all, 8).is_empty());
+        for reader in &readers[8..] {
+            let named = referred(reader, &readers, &all, 8);
+            assert!(named.len() == MAX_REFERRED && named.iter().all(|peer| readers[..8].contains(peer)));
+        }
+        let some = BTreeSet::from([key(2), key(3)]);
+        assert!(referred(&key(2), &readers, &some, 1).is_empty(), "the first one hands nothing on");
+        assert_eq!(referred(&key(4), &readers, &some, 1), [key(2)]);
     }
 
     #[test]

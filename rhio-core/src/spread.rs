@@ -16,9 +16,11 @@ use crate::catalog::progress::Progress;
 use crate::id::{LogId, PublicKey};
 
 use answers::Answers;
+pub use deferral::Deferral;
 use flow::Flow;
 
 mod answers;
+mod deferral;
 mod flow;
 
 /// Waits after a failure: the first, and the longest. Whoever rests is asked only when nobody else is there.
@@ -42,6 +44,8 @@ pub struct WantedContent {
     pub entry: u64,
     /// A holder lacked it, whatever it said: the author is asked next. So nothing goes a long way round.
     pub is_rare: bool,
+    /// The author serves enough others: a holder that has it is asked first, however fast the author is.
+    pub spares_author: bool,
 }
 
 /// What a node says to have.
@@ -137,8 +141,9 @@ impl Spread {
                 true => (peer.answers.is_full(now), peer.answers.cost(best.answer, now), peer.answers.owed()),
                 false => (false, peer.flow.time(len, best.rate, now), peer.flow.under_way()),
             };
+            let is_spared = wanted.spares_author && **stock == Stock::All;
             // Costs of one order count as the same, so that they take turns.
-            (!stock.has(wanted), peer.rests_until > now, is_full, cost.max(1).ilog2(), under_way, peer.turn)
+            (!stock.has(wanted), peer.rests_until > now, is_spared, is_full, cost.max(1).ilog2(), under_way, peer.turn)
         };
         // An author is heard again whatever it sent: nobody else may have what it signs next.
         let is_open = |(key, stock): &(&PublicKey, &Stock)| {

@@ -32,6 +32,7 @@ pub struct Watch {
     charters: Arc<Charters>,
     gossip: Arc<Gossip>,
     holder: Option<Holder>,
+    referred: Vec<PublicKey>,
 }
 
 /// What is needed to make something of a holder's words.
@@ -87,7 +88,8 @@ impl Watch {
             let (mut writer, reader) = stream::open(connection).await?;
             writer.send(&question).await?;
             let (charters, gossip) = (Arc::clone(&node.charters), Arc::clone(&node.gossip));
-            let mut watch = Self { _writer: writer, reader, first: None, author, charters, gossip, holder };
+            let mut watch =
+                Self { _writer: writer, reader, first: None, author, charters, gossip, holder, referred: Vec::new() };
             watch.first = Some(watch.next().await?);
             Ok(watch)
         };
@@ -137,11 +139,17 @@ impl Watch {
                         inviting.hear(self.author, raw)?;
                     }
                 }
+                Some(Frame::Referral(readers)) if self.holder.is_none() => self.referred = readers,
                 Some(Frame::Refused { code, reason }) => return Err(StreamError::Refused { code, reason }),
                 Some(_) => return Err(StreamError::Unexpected),
                 None => return Err(StreamError::Closed(CloseCode::Done)),
             }
         }
+    }
+
+    /// The readers from whom the author would have this one take small objects.
+    pub fn referred(&self) -> &[PublicKey] {
+        &self.referred
     }
 
     /// The logs that the author tells of, as far as the holder has them. One that no charter lets us have anything of can't

@@ -10,7 +10,7 @@ fn key(fill: u8) -> PublicKey {
 }
 
 fn wanted(entry: u64) -> WantedContent {
-    WantedContent { log: LOG, entry, is_rare: false }
+    WantedContent { log: LOG, entry, is_rare: false, spares_author: false }
 }
 
 /// A holder of the first hundred entries, but for one.
@@ -168,6 +168,21 @@ fn who_has_it_for_certain_is_asked_first_and_the_others_when_that_fails() {
     assert_eq!(spread.choose(&open, &[1, 2, 3].map(key).into(), (wanted(100), 1), 10), None);
     let other = WantedContent { log: LogId::from_bytes([6; 32]), ..wanted(0) };
     assert_eq!(spread.choose(&open, &BTreeSet::new(), (other, 1), 10), Some(key(1)), "of another catalog");
+}
+
+#[test]
+fn an_author_that_is_spared_is_asked_only_for_what_no_holder_gives() {
+    let (mut spread, open, tried) = (Spread::default(), open(), BTreeSet::new());
+    let sparing = |entry| (WantedContent { spares_author: true, ..wanted(entry) }, 1);
+    for _ in 0..50 {
+        let chosen = spread.choose(&open, &tried, sparing(1), 0).unwrap();
+        assert_ne!(chosen, key(1));
+        spread.ask(chosen, 1, 0);
+    }
+    assert_eq!(spread.choose(&open, &tried, sparing(50), 0), Some(key(1)), "they lack it");
+    spread.failed(key(2), 0);
+    spread.lied(key(3), 0);
+    assert_eq!(spread.choose(&open, &tried, sparing(1), 0), Some(key(1)));
 }
 
 #[test]

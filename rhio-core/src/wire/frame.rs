@@ -19,6 +19,7 @@
 //! | 13 | Whereabouts | signed whereabouts, see [`crate::whereabouts`] |
 //! | 14 | Claim | a signed claim, see [`crate::claims`] |
 //! | 15 | Invitation | a signed invitation, see [`crate::invitation`] |
+//! | 16 | Referral | count u8, then per reader its key 32 |
 //! | 132 | Batch | the same as 4, [packed](super::packed) |
 
 #![expect(clippy::indexing_slicing, reason = "a frame begins with its header")]
@@ -47,6 +48,8 @@ use super::state::{LogState, MAX_LOG_STATE_LEN};
 pub const VERSION: u8 = 3;
 /// Most logs that one answer lists: publications that match one subscription, with their older epochs.
 pub const MAX_LOGS: usize = 256;
+/// Most readers that another one is referred to.
+pub const MAX_REFERRED: usize = 4;
 
 const MAX_REASON_LEN: usize = 1024;
 
@@ -68,11 +71,12 @@ enum FrameKind {
     Whereabouts,
     Claim,
     Invitation,
+    Referral,
 }
 
 impl FrameKind {
     /// Each with the byte that stands for it and the bound of its payload.
-    const ALL: [(Self, u8, usize); 15] = [
+    const ALL: [(Self, u8, usize); 16] = [
         (Self::Watch, 1, MAX_INTEREST_LEN),
         (Self::Logs, 2, 2 + MAX_LOGS * MAX_LOG_STATE_LEN),
         (Self::Pull, 3, MAX_PULL_LEN),
@@ -88,6 +92,7 @@ impl FrameKind {
         (Self::Whereabouts, 13, statement::max_len::<Whereabouts>()),
         (Self::Claim, 14, statement::max_len::<Claim>()),
         (Self::Invitation, 15, statement::max_len::<Invitation>()),
+        (Self::Referral, 16, 1 + MAX_REFERRED * 32),
     ];
 
     fn byte(self) -> u8 {
@@ -144,6 +149,9 @@ pub enum Frame {
     Claim(Bytes),
     /// Where an author's readers find a node that serves what it holds of that author's, not verified yet.
     Invitation(Bytes),
+    /// The readers of a bucket from whom its author would have this one take small objects; nobody: from the author again. It
+    /// counts from the next [`Frame::Logs`] on.
+    Referral(Vec<PublicKey>),
 }
 
 /// A frame's header, checked.
@@ -286,6 +294,12 @@ impl Frame {
                 out = start(FrameKind::Invitation);
                 out.put_slice(signed);
             }
+            Self::Referral(readers) => {
+                out = start(FrameKind::Referral);
+                let readers = readers.iter().take(MAX_REFERRED);
+                out.put_u8(readers.len() as u8);
+                readers.for_each(|reader| out.put_slice(reader.as_bytes()));
+            }
         }
         finish(out)
     }
@@ -326,6 +340,15 @@ impl Frame {
             FrameKind::Whereabouts => Self::Whereabouts(reader.take(header.len, "whereabouts")?),
             FrameKind::Claim => Self::Claim(reader.take(header.len, "claim")?),
             FrameKind::Invitation => Self::Invitation(reader.take(header.len, "invitation")?),
+            FrameKind::Referral => {
+                let mut keys = Vec::new();
+                // The frame's length bounds them.
+                for _ in 0..reader.u8("reader count")? {
+                    let key = PublicKey::from_bytes(reader.array32("reader")?);
+                    keys.push(key.map_err(|_| DecodeError::Invalid("reader"))?);
+                }
+                Self::Referral(keys)
+            }
         };
         reader.finish()?;
         Ok(frame)

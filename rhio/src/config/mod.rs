@@ -199,7 +199,7 @@ pub struct PublishBucket {
     pub bucket: String,
     /// Who may read it; `None`: as [`Config::access`] says.
     pub allow: Option<Vec<PublicKey>>,
-    /// Readers that get large objects from this node itself; further ones are sent to those.
+    /// Readers that get objects from this node itself; further ones are sent to those.
     pub max_direct: u32,
 }
 

@@ -1,5 +1,7 @@
 //! An author that serves enough readers sends further ones to those.
 
+use std::ops::Range;
+
 use common::buckets::{Kind, cluster, content, put, wait_for_object};
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records};
 use serde_json::Value;
@@ -7,6 +9,8 @@ use testkit::{Cluster, Node, eventually};
 
 /// What [`star`] has to begin with.
 const MESSAGES: u32 = 3_000;
+/// Bytes of a small object.
+const SMALL: usize = 100_000;
 
 /// `a` publishes, and serves one reader itself; `b` and `c` subscribe. All know each other.
 async fn crowd(of_a: &str) -> [Cluster; 3] {
@@ -259,8 +263,42 @@ async fn a_large_object_leaves_its_author_once_for_two_readers_that_list_nobody_
     .await;
 }
 
-/// `a` publishes a bucket for `b` and `c`.
-async fn large_object(link: impl FnOnce(&mut Cluster, &mut Cluster, &mut Cluster)) {
+#[tokio::test]
+async fn new_small_objects_leave_their_author_once_for_two_readers_and_come_from_it_when_the_first_fails() {
+    let [mut a, mut b, mut c] = bucket_crowd(|a, b, c| {
+        introduce(a, b);
+        introduce(a, c);
+    })
+    .await;
+    common::start(&mut a, &mut b).await;
+    small_objects(&a, &b, 0..1).await;
+    c.start().await;
+    eventually!(SOON, "the second reader to be referred to the first", is_connected(&c, &b).await);
+    // Meanwhile it hears what that one has.
+    small_objects(&a, &c, 1..2).await;
+
+    let before = sent(&a).await;
+    small_objects(&a, &c, 2..42).await;
+    let (sent, copy) = (sent(&a).await - before, 40 * SMALL as u64);
+    assert!(sent < copy * 3 / 2, "{sent} bytes left the author, and all objects have {copy}");
+
+    b.rhio.kill();
+    small_objects(&a, &c, 42..52).await;
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+/// Puts objects into the author's bucket, and waits until a reader has them.
+async fn small_objects(author: &Cluster, reader: &Cluster, numbers: Range<u64>) {
+    for number in numbers.clone() {
+        put(author, "out", &format!("k{number}"), content(number, SMALL)).await;
+    }
+    for number in numbers {
+        wait_for_object(reader, "inbox", &format!("k{number}"), &content(number, SMALL)).await;
+    }
+}
+
+/// `a` publishes a bucket for `b` and `c`, and serves one reader itself.
+async fn bucket_crowd(link: impl FnOnce(&mut Cluster, &mut Cluster, &mut Cluster)) -> [Cluster; 3] {
     let kind = Kind::Folder;
     let (mut a, mut b, mut c) = tokio::join!(cluster("a", kind), cluster("b", kind), cluster("c", kind));
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"), c.create_bucket("inbox"));
@@ -270,6 +308,12 @@ async fn large_object(link: impl FnOnce(&mut Cluster, &mut Cluster, &mut Cluster
         reader.subscribe_bucket("out", "inbox", &a);
         common::expect_departures(reader);
     }
+    [a, b, c]
+}
+
+/// Both readers get a large object.
+async fn large_object(link: impl FnOnce(&mut Cluster, &mut Cluster, &mut Cluster)) {
+    let [mut a, mut b, mut c] = bucket_crowd(link).await;
     common::start(&mut a, &mut b).await;
     c.start().await;
     for reader in [&b, &c] {

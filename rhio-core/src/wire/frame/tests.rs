@@ -82,6 +82,7 @@ fn samples() -> Vec<(&'static str, Frame)> {
         ("whereabouts", Frame::Whereabouts(Bytes::from_static(b"whereabouts"))),
         ("claim", Frame::Claim(Bytes::from_static(b"claim"))),
         ("invitation", Frame::Invitation(Bytes::from_static(b"invitation"))),
+        ("referral", Frame::Referral(vec![author()])),
     ]
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use rhio_blobs::bucket::BucketError;
 use rhio_core::catalog::followed::CatalogCopy;
 use rhio_core::catalog::landing::{Outcome, Refusal, SMALL, Task};
+use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::object::ObjectKey;
 use rhio_core::spread::WantedContent;
 use tokio::time::Instant;
@@ -31,7 +32,8 @@ impl FollowRun<'_> {
             let Some(task) = self.held.plan.next(now_millis()) else { return };
             let stop = CancellationToken::new();
             let Some(log) = self.held.copy().map(CatalogCopy::log) else { return };
-            let wanted = WantedContent { log, entry: task.entry(), is_rare: false };
+            let spared = self.spared(&task);
+            let wanted = WantedContent { log, entry: task.entry(), is_rare: false, spares_author: spared.is_some() };
             let (node, subscription) = (self.node.clone(), Arc::clone(self.subscription));
             let (refused, is_asked) = (self.foresee(&task), AtomicBool::new(false));
             let landing = Fetcher { node, subscription, wanted, refused, is_asked, stop: stop.clone() };
@@ -41,6 +43,13 @@ impl FollowRun<'_> {
             };
             self.in_flight.insert(task.key().clone(), (task.entry(), stop));
             self.running.spawn(async move {
+                // Before it takes any memory. What is here already is copied.
+                if let Some((size, until)) = spared
+                    && here.is_none()
+                {
+                    let waiting = landing.subscription.sources.defer(wanted, size, until);
+                    landing.stop.run_until_cancelled(waiting).await;
+                }
                 let outcome = match work(&landing, &task, here).await {
                     // Nothing comes back to an upload that nobody wants any more.
                     Err(_) if landing.stop.is_cancelled() => {
@@ -52,6 +61,13 @@ impl FollowRun<'_> {
                 Finished { task, outcome, is_asked: landing.is_asked.into_inner() }
             });
         }
+    }
+
+    /// The size of an object that is to come from other readers, and until when. Of large ones the author decides that itself.
+    fn spared(&self, task: &Task) -> Option<(u64, u64)> {
+        let Task::Land { put, .. } = task else { return None };
+        let until = self.subscription.sources.spares_until(task.entry(), self.held.plan.received())?;
+        (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
     }
 
     /// Why there is no point in fetching an object: the bucket has refused it before this session, or had no room for a

@@ -2,7 +2,8 @@
 //!
 //! Whoever says to have the catalog, and is connected anyway, is listened to all the time: what it has is known then when
 //! something is lacking here, and no object waits for a question. When there is much to bring, and for as long as the author
-//! itself is away, everybody else who is known is asked as well, which may take a connection.
+//! itself is away, everybody else who is known is asked as well, which may take a connection. Those that the author
+//! refers this reader to are always asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -29,7 +30,7 @@ use crate::trouble::Trouble;
 use super::follow_error::FollowError;
 use super::subscription::BucketSubscription;
 
-/// Nodes that are kept in touch with at once.
+/// Nodes that are kept in touch with at once. For those that the author refers to there are as many places more.
 const MOST: usize = 8;
 /// From so much on everybody is asked: objects, and bytes.
 const MUCH: (u64, u64) = (64, LARGE_CONTENT);
@@ -59,10 +60,12 @@ pub(super) async fn keep(node: &Node, subscription: &BucketSubscription, provide
             needed = Some(Instant::now());
         }
         resting.retain(|_, since| since.elapsed() < REST);
-        for peer in candidates(node, subscription, needed.is_some()) {
+        let referred = subscription.sources.referred();
+        for peer in candidates(node, subscription, &referred, needed.is_some()) {
+            let most = if referred.contains(&peer) { 2 * MOST } else { MOST };
             let is_free =
                 peer != provider.peer && !resting.contains_key(&peer) && !subscription.sources.has_lied(&peer);
-            if is_free && together.len() < MOST && together.insert(peer) {
+            if is_free && together.len() < most && together.insert(peer) {
                 company.push(hear(node, subscription, peer));
             }
         }
@@ -79,10 +82,12 @@ pub(super) async fn keep(node: &Node, subscription: &BucketSubscription, provide
 
 /// Who may have the author's objects, the likeliest first, else in an order that is another one for each reader: not all of
 /// them are to ask the same few. `all` are also those that say nothing, or have to be dialled.
-fn candidates(node: &Node, subscription: &BucketSubscription, all: bool) -> Vec<PublicKey> {
+fn candidates(node: &Node, subscription: &BucketSubscription, referred: &[PublicKey], all: bool) -> Vec<PublicKey> {
     let claiming = node.gossip.claiming().zip(subscription.catalog());
     let claimants = claiming.map(|(claiming, log)| claiming.holders_of(log)).unwrap_or_default();
-    let is_asked = |peer: &PublicKey| all || (claimants.contains(peer) && node.links.get(peer).is_some());
+    let is_asked = |peer: &PublicKey| {
+        all || referred.contains(peer) || (claimants.contains(peer) && node.links.get(peer).is_some())
+    };
     let mut found: Vec<_> = holders(node, subscription.author).into_iter().filter(is_asked).collect();
     found.sort_by_cached_key(|peer| (!claimants.contains(peer), distance(&node.me, peer)));
     found

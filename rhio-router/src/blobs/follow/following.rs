@@ -145,6 +145,7 @@ impl FollowRun<'_> {
                     self.forget_older().await?;
                 }
                 logs = watch.next() => {
+                    self.subscription.sources.refer(watch.referred());
                     if self.hear(logs?).await? && pulled.is_none() {
                         pulled = Some(self.pull().await?);
                     }

@@ -81,6 +81,8 @@ impl Delivery {
         loop {
             if self.is_slow() {
                 (self.current, self.changes) = (None, self.changes + 1);
+                // Who is faster may be the author.
+                self.wanted.spares_author = false;
             }
             let Some((source, body)) = &mut self.current else {
                 self.ask().await?;

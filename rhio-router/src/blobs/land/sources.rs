@@ -2,15 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use rhio_core::spread::{Request, Spread, Stock, WantedContent};
+use rhio_core::spread::{Deferral, Request, Spread, Stock, WantedContent};
 use rhio_core::wire::LogState;
 use rhio_net::connection::Connection;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use crate::times::now_millis;
+
+/// How often it is looked at whether a holder has what is waited for. It tells ten times a second.
+const LOOK: Duration = Duration::from_millis(50);
 
 /// All of them.
 #[derive(Debug, Default)]
@@ -19,6 +24,7 @@ pub struct Sources(Mutex<Open>);
 #[derive(Debug, Default)]
 struct Open {
     spread: Spread,
+    deferral: Deferral,
     /// What each one has.
     stocks: BTreeMap<PublicKey, Stock>,
     connections: BTreeMap<PublicKey, Connection>,
@@ -51,6 +57,7 @@ impl Sources {
     pub(crate) fn end(&self) {
         let open = &mut *self.open();
         (open.provider, open.heads) = (None, BTreeMap::new());
+        open.deferral = Deferral::default();
         open.connections.clear();
         open.stocks.clear();
         open.spread.tidy(&open.stocks, now_millis());
@@ -85,6 +92,35 @@ impl Sources {
     /// How far the node has a catalog that has most of it.
     pub(crate) fn furthest(&self, log: LogId) -> Option<OpSeq> {
         self.open().heads.values().filter(|(of, _)| *of == log).map(|(_, seq)| *seq).max()
+    }
+
+    /// The author names the readers from whom small objects are to be taken.
+    pub(crate) fn refer(&self, readers: &[PublicKey]) {
+        self.open().deferral.referred = readers.to_vec();
+    }
+
+    /// Whom it has named.
+    pub(crate) fn referred(&self) -> Vec<PublicKey> {
+        self.open().deferral.referred.clone()
+    }
+
+    /// An entry is taken up, of so many that were received. Returns until when the author is spared, if it is.
+    pub(crate) fn spares_until(&self, entry: u64, received: u64) -> Option<u64> {
+        self.open().deferral.spares_until(entry, received, now_millis())
+    }
+
+    /// Waits for a holder to have content of so many bytes, as long as there is a point in it, and at most `until` then.
+    pub(crate) async fn defer(&self, wanted: WantedContent, len: u64, until: u64) {
+        // The clock may be set back meanwhile.
+        let (begun, longest) = (Instant::now(), Duration::from_millis(until.saturating_sub(now_millis())));
+        while begun.elapsed() < longest && self.waits(wanted, len) {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    fn waits(&self, wanted: WantedContent, len: u64) -> bool {
+        let open = &mut *self.open();
+        open.deferral.waits(&open.stocks, (wanted, len), now_millis())
     }
 
     /// Asks somebody for so many bytes, but not who was `tried`.

@@ -149,7 +149,8 @@ async fn answer(
     };
     progress.add(sent.content);
     progress.done();
-    let readers = publication.map_or(1, |publication| publication.readership.list().len());
+    // Further readers take it from those. Kept for them, it would hold up the reading of what comes next.
+    let readers = publication.map_or(1, |of| of.readership.list().len().min(of.max_direct() as usize));
     node.blobs.fresh.sent(&request.hash, sent.content, readers);
     if let Some(publication) = publication {
         publication.given(&location.key);

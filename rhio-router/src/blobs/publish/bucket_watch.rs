@@ -4,21 +4,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::charter::{Offer, SignedCharter};
+use rhio_core::fan_out;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::deadlines::{ANSWER, FRAME, within};
 use crate::node::Node;
 use crate::publish::introducing::{Introduced, introduce};
 use crate::session_error::SessionError;
+use crate::times::now_millis;
 use rhio_net::links::Incoming;
 use rhio_net::stream::{FrameWriter, StreamError};
+
+use super::publication::BucketPublication;
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
 /// How far the log is, is told at most this often.
 const PACE: Duration = Duration::from_millis(25);
+/// How often it is looked at whether a reader is one too many. Not at once: holders have to hear first that it may read.
+const LOOK: Duration = Duration::from_secs(2);
 
 /// Serves a watch of a bucket until the subscriber leaves.
 ///
@@ -42,6 +49,8 @@ pub async fn serve(node: &Node, mut incoming: Incoming, bucket: &str) -> Result<
     let mut told: Option<Vec<LogState>> = None;
     let mut sent_away = publication.sent_away.subscribe();
     let mut introduced = Introduced::new();
+    let mut referred: Vec<PublicKey> = Vec::new();
+    let mut look = Instant::now() + LOOK;
     loop {
         if !publication.readership.admits(&peer) {
             refuse(node, &mut incoming.writer, peer, bucket).await?;
@@ -52,6 +61,16 @@ pub async fn serve(node: &Node, mut incoming: Incoming, bucket: &str) -> Result<
         if let Some(charter) = charter.filter(|charter| said.as_ref() != Some(charter)) {
             within::<_, SessionError>(FRAME, incoming.writer.send(&Frame::Charter(charter.raw().clone()))).await?;
             said = Some(charter);
+        }
+        if Instant::now() >= look {
+            look = Instant::now() + LOOK;
+            let named = refer(node, &publication, &peer);
+            introduce(node, &mut incoming, &publication.readership, named.clone(), &mut introduced).await?;
+            if named != referred {
+                within::<_, SessionError>(FRAME, incoming.writer.send(&Frame::Referral(named.clone()))).await?;
+                // It counts when the log is told again.
+                (referred, told) = (named, None);
+            }
         }
         // None while the log can't be written.
         let states: Vec<LogState> = views.borrow_and_update().iter().map(super::publication::View::state).collect();
@@ -76,9 +95,21 @@ pub async fn serve(node: &Node, mut incoming: Incoming, bucket: &str) -> Result<
             }
             _ = charters.changed() => {}
             _ = sent_away.changed() => {}
+            () = tokio::time::sleep_until(look) => continue,
         }
         tokio::time::sleep(PACE).await;
     }
+}
+
+/// The readers from whom this one is to take small objects, as far as they may give them to it.
+fn refer(node: &Node, publication: &BucketPublication, reader: &PublicKey) -> Vec<PublicKey> {
+    let log = publication.view().borrow().as_ref().map(|view| view.log);
+    let log = log.filter(|log| node.charters.admits_to(reader, &node.me, *log, now_millis()));
+    let (Some(log), Some(claiming)) = (log, node.gossip.claiming()) else { return Vec::new() };
+    let mut readers = publication.readership.list();
+    readers.sort_by_key(|known| known.since);
+    let readers: Vec<_> = readers.iter().map(|known| known.peer).collect();
+    fan_out::referred(reader, &readers, &claiming.holders_of(log), publication.max_direct())
 }
 
 async fn refuse(node: &Node, writer: &mut FrameWriter, peer: PublicKey, bucket: &str) -> Result<(), SessionError> {

@@ -155,9 +155,14 @@ impl BucketPublication {
         (publication, receiver)
     }
 
-    /// Changes how many readers get large content from here; further ones are sent to those.
+    /// Changes how many readers get content from here; further ones are sent to those.
     pub fn set_max_direct(&self, max: u32) {
         self.max_direct.store(max, Ordering::Relaxed);
+    }
+
+    /// How many do.
+    pub(super) fn max_direct(&self) -> u32 {
+        self.max_direct.load(Ordering::Relaxed)
     }
 
     /// Whether a reader gets content from here, or is to ask others that have had it.
@@ -166,7 +171,7 @@ impl BucketPublication {
         let others_may = about.is_some_and(|(me, log)| charters.admits_to(reader, &me, log, now));
         let serves = !others_may || {
             let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
-            contents.serves(reader, content, self.max_direct.load(Ordering::Relaxed), now)
+            contents.serves(reader, content, self.max_direct(), now)
         };
         if !serves {
             self.sent_away.send_replace(());
