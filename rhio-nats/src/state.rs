@@ -31,6 +31,7 @@ use super::reader::ReadError;
 use messages::Messages;
 use subject::{StatePattern, StateSubject};
 
+mod appending;
 mod holdings;
 mod messages;
 mod notes;

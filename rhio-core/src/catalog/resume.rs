@@ -5,6 +5,7 @@
 use super::CatalogEntry;
 use super::inventory::Inventory;
 use crate::id::{LogId, PublicKey};
+use crate::log::chain::Chain;
 use crate::log::descriptor::LogDescriptor;
 use crate::log::operation::{Head, Operation};
 use crate::log::start::next_epoch;
@@ -83,7 +84,7 @@ pub struct Resumed {
 }
 
 /// Finds the catalog to go on with, or begins one. One that has said much more than is left of it is followed by a new
-/// one, too.
+/// one, too; and so is one that the state stream does not have from its first operation on.
 ///
 /// # Errors
 /// When the state stream does not answer.
@@ -103,7 +104,12 @@ pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Res
     if let Some(descriptor) = certain {
         let mut inventory = Inventory::default();
         let end = read(catalogs, &descriptor, &mut inventory).await?;
-        if !(end.complete && inventory.worth_new_epoch(&end.total)) {
+        // The state stream may have been deleted or purged while it was read. Then the catalog looks shorter than it is, or
+        // unused, and its numbers would be signed again. The note has gone with it, so it is asked for once more.
+        if let Some(end) = end
+            && !(end.complete && inventory.worth_new_epoch(&end.total))
+            && catalogs.is_certain(descriptor.id()).await?
+        {
             inventory.expect(remembered.len());
             return Ok(Resumed { descriptor, end, inventory, remembered, older, begun: false });
         }
@@ -118,15 +124,18 @@ pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Res
     Ok(Resumed { descriptor, end: CatalogEnd::default(), inventory, remembered, older, begun: true })
 }
 
+/// Takes in what a catalog says. Returns where it ends; `None` when operations are missing before that.
 async fn read<C: Catalogs>(
     catalogs: &C,
     log: &LogDescriptor,
     inventory: &mut Inventory,
-) -> Result<CatalogEnd, C::Error> {
+) -> Result<Option<CatalogEnd>, C::Error> {
     let mut commits = catalogs.read(log).await?;
     let mut end = CatalogEnd::default();
+    let (mut chain, mut is_whole) = (Chain::new(log.author, log.id(), log.kind()), true);
     while let Some((seq, operations)) = commits.next().await? {
         for operation in operations {
+            is_whole &= chain.accept(&operation).is_ok();
             for entry in operation.entries() {
                 inventory.apply(entry);
                 end.complete |= *entry == CatalogEntry::Complete;
@@ -135,7 +144,7 @@ async fn read<C: Catalogs>(
         }
         end.state_seq = seq;
     }
-    Ok(end)
+    Ok(is_whole.then_some(end))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! log uses it. [`writer`] keeps the one invariant of whoever writes one. [`session`] serves a log from a number on,
 //! [`commit`] is how operations stand in the state stream, and [`start`] tells a reader which log's turn it is.
 
+pub mod append;
 pub mod body;
 pub mod chain;
 pub mod commit;

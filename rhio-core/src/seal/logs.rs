@@ -233,6 +233,15 @@ async fn begin<L: OwnLogs>(own: &L, wanted: &WantedLog, logs: Logs, plan: Contin
     }
     let descriptor = LogDescriptor::messages(wanted.author, next_epoch(wanted.now, epoch), wanted.about.clone());
     own.describe(&descriptor).await?;
+    // It leaves out what the logs before it cover. Had they gone with the state stream since they were looked at, a reader
+    // that comes late would never get that. From here on they can only go together with this one.
+    if after != Position::default() {
+        let there = own.descriptors().await?;
+        if !known.iter().all(|log| there.contains(&log.descriptor)) {
+            after = Position::default();
+            closed.retain(|log| there.contains(&log.descriptor));
+        }
+    }
     own.note(descriptor.id(), after).await?;
     if full {
         closed.clear();

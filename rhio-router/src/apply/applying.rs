@@ -415,7 +415,8 @@ impl ApplyRun<'_> {
 
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
         let (state, subject, expected) = (Arc::clone(&self.node.state), self.subject.clone(), self.state_seq);
-        Box::pin(async move { state.append(&subject, &commit, expected).await })
+        let held = Arc::clone(&self.held);
+        Box::pin(async move { state.append_copy(&held.descriptor, &subject, &commit, expected).await })
     }
 
     /// Looks at the local stream, and prunes the copy of the log when that is due.

@@ -328,7 +328,8 @@ impl SealRun<'_> {
     fn append(&self, raw: Bytes) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
         let (state, subject, expected) = (Arc::clone(&self.node.state), self.subject.clone(), self.state_seq);
         let commit = Commit::own(raw);
-        Box::pin(async move { state.append(&subject, &commit, expected).await })
+        let live = Arc::clone(&self.live);
+        Box::pin(async move { state.append_own(&live.descriptor, &subject, &commit, expected).await })
     }
 
     async fn take(&mut self, sealer: &mut Sealer, delivered: Delivered) -> Result<(), SealError> {

@@ -20,6 +20,8 @@ fn log(epoch: u64) -> LogDescriptor {
 struct Node {
     logs: RefCell<Vec<(LogDescriptor, Vec<Operation>)>>,
     certain: RefCell<Vec<LogId>>,
+    /// It is deleted and created again just before a catalog is read.
+    vanishes: bool,
 }
 
 impl Node {
@@ -72,6 +74,11 @@ impl Catalogs for Node {
     }
 
     async fn read(&self, log: &LogDescriptor) -> Result<CommitReader, Infallible> {
+        if self.vanishes {
+            self.logs.take();
+            self.certain.take();
+            return Ok(CommitReader(Vec::new().into_iter()));
+        }
         let logs = self.logs.borrow();
         let (_, operations) = logs.iter().find(|(other, _)| other == log).unwrap();
         Ok(CommitReader((7..).zip(operations.clone()).collect::<Vec<_>>().into_iter()))
@@ -127,4 +134,22 @@ fn a_catalog_that_is_mostly_outdated_is_followed_by_a_new_epoch() {
     // Not before it has said everything.
     operations.pop();
     assert!(!Node::default().with(2, &operations).certain().resume(false).begun);
+}
+
+#[test]
+fn a_catalog_that_is_gone_when_it_is_read_is_not_taken_for_an_unused_one() {
+    let node = Node { vanishes: true, ..Node::default().with(9, &[&[put_entry("a")]]).certain() };
+    let found = node.resume(false);
+    assert_eq!((found.descriptor.epoch, found.begun), (10, true));
+    assert!(!Node::default().with(9, &[]).certain().resume(false).begun, "this one is unused");
+}
+
+#[test]
+fn a_catalog_that_lacks_operations_is_followed_by_a_new_epoch() {
+    for lacking in [0, 1] {
+        let node = Node::default().with(2, &[&[put_entry("a")], &[put_entry("b")], &[put_entry("c")]]).certain();
+        node.logs.borrow_mut()[0].1.remove(lacking);
+        let found = node.resume(false);
+        assert_eq!((found.begun, epochs(&found.older), found.remembered.len()), (true, vec![2], 2));
+    }
 }

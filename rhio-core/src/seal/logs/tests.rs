@@ -19,6 +19,8 @@ struct Node {
     ends: BTreeMap<u64, Tail>,
     noted: RefCell<BTreeMap<LogId, Position>>,
     answers: bool,
+    /// The state stream is deleted and created again while readers are asked.
+    vanishes: bool,
     asked: RefCell<Vec<u64>>,
 }
 
@@ -54,6 +56,9 @@ impl OwnLogs for Node {
 
     async fn take_back(&self, log: &mut KnownLog) -> Result<bool, Infallible> {
         self.asked.borrow_mut().push(log.descriptor.epoch);
+        if self.vanishes {
+            self.logs.take();
+        }
         Ok(self.answers)
     }
 }
@@ -211,4 +216,12 @@ fn logs_of_an_earlier_life_of_the_stream_are_closed() {
         (found.origin, found.after, closed(&found)),
         (Origin::Begun(Unsettled::First), Position::default(), vec![2])
     );
+}
+
+#[test]
+fn a_new_log_leaves_nothing_to_logs_that_went_while_it_was_decided_on() {
+    let node = Node { vanishes: true, ..Node::with(&[2, 3]) };
+    let found = node.find(None, 32);
+    assert_eq!((found.after, closed(&found)), (Position::default(), vec![]));
+    assert_eq!(node.noted.borrow()[&found.descriptor.id()], Position::default());
 }

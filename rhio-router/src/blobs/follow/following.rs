@@ -268,7 +268,8 @@ impl FollowRun<'_> {
     fn store(&mut self) -> Storing {
         let Append { log, commit, expected } = self.held.store()?;
         let (state, subject) = (Arc::clone(&self.node.state), Copied::new(self.node, self.subscription).subject(log));
-        Some(Box::pin(async move { state.append(&subject, &commit, expected).await }))
+        let descriptor = self.held.copy()?.descriptor.clone();
+        Some(Box::pin(async move { state.append_copy(&descriptor, &subject, &commit, expected).await }))
     }
 
     /// Notes which entries are settled.

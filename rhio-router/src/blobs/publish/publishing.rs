@@ -463,7 +463,8 @@ impl CatalogRun<'_> {
         let operation = self.writer.staged()?;
         let commit = Commit::own(operation.raw().clone());
         let (state, subject, expected) = (Arc::clone(&self.node.state), self.view.subject.clone(), self.state_seq);
-        Some(Box::pin(async move { state.append(&subject, &commit, expected).await }))
+        let descriptor = self.view.descriptor.clone();
+        Some(Box::pin(async move { state.append_own(&descriptor, &subject, &commit, expected).await }))
     }
 
     /// What was staged is durable.

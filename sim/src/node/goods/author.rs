@@ -3,9 +3,11 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use rhio_core::log::append::to_own;
 use rhio_core::log::commit::Commit;
 use rhio_core::object::ObjectKey;
 
+use super::commits::{CatalogCommit, Unappended};
 use super::publishing::Publishing;
 use super::recover::recover;
 use super::serve::{self, Shared, View};
@@ -14,7 +16,7 @@ use crate::bucket::Object;
 use crate::bucket::client::{self, Failed};
 use crate::config::Broken;
 use crate::exec::{Cx, Job, ended, first_ended};
-use crate::nats::{Lost, Nats, Request, Response, Ticket, Which};
+use crate::nats::{Lost, Nats};
 use crate::node::store::{descriptor_subject, ops_subject, server_subject};
 
 /// How long a process waits that has seen another one at work.
@@ -33,6 +35,15 @@ enum End {
 impl From<Lost> for End {
     fn from(_: Lost) -> Self {
         Self::Nats
+    }
+}
+
+impl From<Unappended> for End {
+    fn from(error: Unappended) -> Self {
+        match error {
+            Unappended::Lost => Self::Nats,
+            Unappended::Refused => Self::StandBack,
+        }
     }
 }
 
@@ -104,7 +115,7 @@ async fn publish(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, doubted: bo
     let mut publishing = Publishing::new(cx, recover(cx, nats, doubted).await?);
     let (author, log) = (publishing.descriptor.author, publishing.descriptor.id());
     let mut listing = Listing::new(cx);
-    let mut appending: Option<Ticket> = None;
+    let mut appending = None;
     loop {
         nats.check()?;
         if std::mem::take(&mut shared.borrow_mut().doubted) {
@@ -115,12 +126,9 @@ async fn publish(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, doubted: bo
             appending = append(nats, &publishing, broken, shared);
         }
         let mut moved = false;
-        if let Some(ticket) = appending
-            && let Some(answer) = nats.poll(ticket)
-        {
-            (appending, moved) = (None, true);
-            let Response::Stored(seq) = answer? else { return Err(End::StandBack) };
-            publishing.state_seq = seq;
+        if let Some(answer) = ended(&mut appending) {
+            moved = true;
+            publishing.state_seq = answer?;
             for old in publishing.said() {
                 for subject in
                     [ops_subject(author, old.id()), server_subject(old.id()), descriptor_subject(author, old.id())]
@@ -148,18 +156,15 @@ fn append(
     publishing: &Publishing,
     broken: Option<Broken>,
     shared: &Rc<RefCell<Shared>>,
-) -> Option<Ticket> {
+) -> Option<Job<Result<u64, Unappended>>> {
     let operation = publishing.writer.staged()?;
     if broken == Some(Broken::ReleaseEarly) {
         shared.borrow_mut().early.push(operation.clone());
     }
-    Some(nats.send(Request::Append {
-        which: Which::State,
-        subject: ops_subject(publishing.descriptor.author, publishing.descriptor.id()),
-        headers: vec![],
-        payload: Commit::own(operation.raw().clone()).encode(),
-        expected: (broken != Some(Broken::NoCompareAndSet)).then_some(publishing.state_seq),
-    }))
+    let (log, expected) = (publishing.descriptor.clone(), publishing.state_seq);
+    let (subject, commit) = (ops_subject(log.author, log.id()), Commit::own(operation.raw().clone()));
+    let commit = CatalogCommit { nats: nats.clone(), log, subject, commit, broken };
+    Some(Box::pin(async move { to_own(&commit, expected).await?.ok_or(Unappended::Refused) }))
 }
 
 /// Lets sessions see what is durable.

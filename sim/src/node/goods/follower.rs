@@ -6,11 +6,13 @@ use bytes::Bytes;
 use rhio_core::catalog::followed::{Append, Followed, Outlook};
 use rhio_core::catalog::landing::{Before, Outcome, Plan, Task};
 use rhio_core::id::PublicKey;
+use rhio_core::log::append::to_copy;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
 use rhio_core::wire::{Frame, Interest, LogState};
 
 use super::BUCKET;
+use super::commits::{CatalogCommit, Unappended};
 use super::held::{Copied, Unread, load, rule};
 use super::landing::Fetcher;
 use crate::base::{MS, NodeId, SECOND};
@@ -53,6 +55,15 @@ impl From<Unread> for End {
 impl From<Closed> for End {
     fn from(_: Closed) -> Self {
         Self::Network
+    }
+}
+
+impl From<Unappended> for End {
+    fn from(error: Unappended) -> Self {
+        match error {
+            Unappended::Lost => Self::Nats,
+            Unappended::Refused => Self::StandBack,
+        }
     }
 }
 
@@ -114,7 +125,7 @@ struct FollowRun {
     landing: Fetcher,
     held: Followed<u64>,
     pulled: Option<Wire>,
-    storing: Option<Ticket>,
+    storing: Option<Job<Result<u64, Unappended>>>,
     noting: Option<Ticket>,
     in_flight: BTreeMap<ObjectKey, Flight>,
     moved: u64,
@@ -227,8 +238,11 @@ impl FollowRun {
     fn store(&mut self) {
         if self.storing.is_none()
             && let Some(Append { log, commit, expected }) = self.held.store()
+            && let Some(copy) = self.held.copy()
         {
-            self.storing = Some(self.append(catalog_copy_subject(self.author, log), commit.encode(), expected));
+            let (nats, subject) = (self.nats.clone(), catalog_copy_subject(self.author, log));
+            let commit = CatalogCommit { nats, log: copy.descriptor.clone(), subject, commit, broken: self.broken };
+            self.storing = Some(Box::pin(async move { to_copy(&commit, expected).await }));
         }
     }
 
@@ -239,9 +253,8 @@ impl FollowRun {
 
     /// The copy has what was being stored.
     fn stored(&mut self) -> Result<bool, End> {
-        let Some(answer) = self.storing.and_then(|ticket| self.nats.poll(ticket)) else { return Ok(false) };
-        self.storing = None;
-        let Response::Stored(seq) = answer? else { return Err(End::StandBack) };
+        let Some(answer) = ended(&mut self.storing) else { return Ok(false) };
+        let seq = answer?;
         let now = self.now_ms();
         let stored = self.held.stored(seq, now);
         if let Some(last) = stored.last() {
