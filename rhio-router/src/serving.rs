@@ -73,6 +73,8 @@ pub trait ServedLog: Send + Sync {
     type Again: Send;
     /// The streams' priority while operations are read again.
     const PRIORITY: i32;
+    /// Whether old operations are dropped on purpose. Where they are not, one that is missing is lost.
+    const IS_PRUNED: bool = true;
 
     /// The publication's state and counters.
     fn status(&self) -> &EntryStatus;
@@ -344,6 +346,10 @@ impl<S: ServedLog> Serving<'_, S> {
         let held = stored.operations(state)?;
         let first = held.iter().map(Operation::seq).find(|held| *held >= seq).unwrap_or(seq);
         if first > seq {
+            if !S::IS_PRUNED {
+                self.source.forgotten();
+                return Err(SessionError::Refused(CloseCode::Unavailable));
+            }
             within::<_, SessionError>(ANSWER, writer.send(&Frame::Pruned { first })).await?;
             self.session().skip_to(first);
         }

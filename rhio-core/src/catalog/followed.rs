@@ -25,8 +25,8 @@ pub const MAX_UNSTORED: usize = 1024;
 
 /// One subscription's copies of an author's catalogs, in its state stream.
 pub trait CatalogCopies {
-    /// Why it does not answer, or has what no author has signed.
-    type Error: From<OperationError> + From<<Self::Commits as Commits>::Error>;
+    /// Why it does not answer.
+    type Error: From<<Self::Commits as Commits>::Error>;
     /// Reads one of them.
     type Commits: Commits;
     /// What it takes to write the note of what is settled once more. Only who knows its last version can.
@@ -43,6 +43,9 @@ pub trait CatalogCopies {
 
     /// Stores what a new one is about.
     fn begin(&self, log: &LogDescriptor) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Drops what is noted as settled of a copy that is no chain, and then its commits up to the number `end`.
+    fn discard(&self, log: LogId, end: u64, why: OperationError) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
 /// The copy of one catalog.
@@ -130,11 +133,29 @@ fn end_of(operation: &Operation) -> (u64, u64) {
 }
 
 impl<N> Followed<N> {
-    /// Reads what is stored.
+    /// Reads what is stored. A copy that is no chain of the author's operations, as after a part of it was purged, is dropped:
+    /// it is fetched again, and its objects are looked for.
     ///
     /// # Errors
-    /// When it can't be read, or a copy is no chain of the author's operations.
+    /// When it can't be read.
     pub async fn load<C: CatalogCopies<Note = N>>(copies: &C, deletes: Deletes, now_ms: u64) -> Result<Self, C::Error> {
+        // Each round but the last drops another copy.
+        let mut dropped = Vec::new();
+        loop {
+            if let Some(held) = Self::replay(copies, deletes, now_ms, &mut dropped).await? {
+                return Ok(held);
+            }
+        }
+    }
+
+    /// Makes the plan of all copies; those that were `dropped` count as empty. `None` when one more had to be: the plan has
+    /// taken a part of it.
+    async fn replay<C: CatalogCopies<Note = N>>(
+        copies: &C,
+        deletes: Deletes,
+        now_ms: u64,
+        dropped: &mut Vec<LogId>,
+    ) -> Result<Option<Self>, C::Error> {
         let (mut plan, mut all, mut note) = (Plan::new(deletes), Vec::new(), None);
         let mut unsettled = VecDeque::new();
         for descriptor in copies.known().await? {
@@ -147,13 +168,24 @@ impl<N> Followed<N> {
             plan.restore(noted.and_then(|bytes| Progress::decode(bytes).ok()).unwrap_or_default());
             let mut commits = copies.read(&descriptor).await?;
             let mut copy = CatalogCopy::new(descriptor);
-            while let Some((seq, operations)) = commits.next().await? {
+            let mut flaw = None;
+            while !dropped.contains(&copy.log())
+                && let Some((seq, operations)) = commits.next().await?
+            {
                 for operation in &operations {
-                    copy.chain.accept(operation)?;
+                    flaw = flaw.or_else(|| copy.chain.accept(operation).err());
+                    if flaw.is_some() {
+                        break;
+                    }
                     plan.receive(operation.before().items, operation.entries(), now_ms);
                     unsettled.push_back(end_of(operation));
                 }
                 copy.state_seq = seq;
+            }
+            if let Some(why) = flaw {
+                copies.discard(copy.log(), copy.state_seq, why).await?;
+                dropped.push(copy.log());
+                return Ok(None);
             }
             all.push(copy);
             note = Some(its_note);
@@ -162,7 +194,7 @@ impl<N> Followed<N> {
         let copy = all.pop();
         let (listed, unstored) = (None, VecDeque::new());
         let (older, noting, changed, storing) = (all, None, false, 0);
-        Ok(Self { plan, copy, older, note, noting, changed, unsettled, listed, unstored, storing })
+        Ok(Some(Self { plan, copy, older, note, noting, changed, unsettled, listed, unstored, storing }))
     }
 
     /// The copy of the newest catalog.

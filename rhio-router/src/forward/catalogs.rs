@@ -47,6 +47,7 @@ impl ServedLog for Forwarded {
     type Watch = Notice;
     type Again = ();
     const PRIORITY: i32 = LIVE_PRIORITY;
+    const IS_PRUNED: bool = false;
 
     fn status(&self) -> &EntryStatus {
         &self.subscription.status

@@ -74,6 +74,14 @@ impl CatalogCopies for Node {
         self.logs.borrow_mut().push((log.clone(), Vec::new(), None));
         Ok(())
     }
+
+    async fn discard(&self, log: LogId, end: u64, _why: OperationError) -> Result<(), OperationError> {
+        let mut logs = self.logs.borrow_mut();
+        let (_, operations, noted) = logs.iter_mut().find(|(other, ..)| other.id() == log).unwrap();
+        operations.drain(..end as usize);
+        *noted = None;
+        Ok(())
+    }
 }
 
 fn now<T>(future: impl Future<Output = Result<T, OperationError>>) -> T {
@@ -193,4 +201,24 @@ fn a_holder_is_asked_only_for_what_is_lacking() {
     assert_eq!(now(held.hear(&node, Some(less.clone()), true)), Outlook::Nothing);
     assert_eq!(now(held.hear(&node, Some(less), false)), Outlook::More, "an author may have more soon");
     assert_eq!(now(held.hear(&node, Some(signed(0, &[&[put_entry("a")]]).0), true)), Outlook::Anew);
+}
+
+#[test]
+fn a_copy_that_is_no_chain_is_fetched_again() {
+    let (state, operations) = signed(1, &[&[put_entry("a")], &[put_entry("b")], &[put_entry("c")]]);
+    for lacking in [0, 1] {
+        let node = Node::default();
+        let fetch = || {
+            let mut held = load(&node);
+            assert_eq!(now(held.hear(&node, Some(state.clone()), false)), Outlook::More);
+            assert_eq!((held.copy().unwrap().pull().next, held.plan.landed()), (OpSeq(0), 0));
+            operations.iter().for_each(|operation| held.receive(operation.clone()).unwrap());
+            store(&node, &mut held, 3);
+            finish(&node, &mut held);
+        };
+        fetch();
+        node.logs.borrow_mut()[0].1.remove(lacking);
+        fetch();
+        assert_eq!(load(&node).plan.landed(), 3);
+    }
 }

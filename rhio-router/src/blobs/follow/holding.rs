@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rhio_core::catalog::followed::{CatalogCopies, CatalogCopy, Followed};
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::OperationError;
 use rhio_core::record::Position;
 use rhio_core::seal::Tail;
 use tracing::warn;
@@ -64,6 +65,14 @@ impl<'a> CatalogCopies for Copied<'a> {
         self.node.state.put_descriptor(log).await?;
         failpoint::hit("catalog-known");
         Ok(())
+    }
+
+    async fn discard(&self, log: LogId, end: u64, why: OperationError) -> Result<(), FollowError> {
+        warn!("{}: the copy of the catalog is damaged ({why}); it is fetched again", self.subscription.status.name());
+        self.subscription.held.drop(log);
+        let (mut note, _) = self.node.state.landed(log, &self.id).await?;
+        self.node.state.drop_note(&mut note).await?;
+        Ok(self.node.state.prune(&self.subject(log), end + 1).await?)
     }
 }
 

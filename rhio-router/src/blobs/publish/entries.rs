@@ -39,6 +39,7 @@ impl ServedLog for Entries {
     type Again = ();
     /// Catalogs are small, and tell what there is to do: they go with live messages.
     const PRIORITY: i32 = LIVE_PRIORITY;
+    const IS_PRUNED: bool = false;
 
     fn status(&self) -> &EntryStatus {
         &self.publication.status

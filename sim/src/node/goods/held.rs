@@ -28,12 +28,6 @@ impl From<Lost> for Unread {
     }
 }
 
-impl From<OperationError> for Unread {
-    fn from(error: OperationError) -> Self {
-        Self::Broken(error)
-    }
-}
-
 /// What a delete at the author means here.
 pub fn rule(cx: &Cx) -> Deletes {
     let (follow, broken) = cx.with(|w| (w.config.buckets.as_ref().is_some_and(|b| b.follow), w.config.broken));
@@ -76,6 +70,11 @@ impl CatalogCopies for Copied<'_> {
         // Refused when it is there: as good.
         self.nats.put(&subject, log.encode(), Some(0)).await?;
         Ok(())
+    }
+
+    /// Nobody purges a part of a copy here, so rhio has damaged it itself. Mending would hide that.
+    async fn discard(&self, _log: LogId, _end: u64, why: OperationError) -> Result<(), Unread> {
+        Err(Unread::Broken(why))
     }
 }
 
