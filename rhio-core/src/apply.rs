@@ -62,7 +62,9 @@ pub struct Outgoing {
 /// What a received batch asks for, in this order.
 #[derive(Debug)]
 pub struct Write {
-    /// Messages of the local stream that are out of place and must be deleted before anything is written.
+    /// Messages of the local stream that are out of place and must be deleted before anything is written. The newest
+    /// comes first: when a crash or a power cut leaves that half done, it must not look as if the oldest had expired, for
+    /// what has expired is not brought again.
     pub delete: Vec<LocalSeq>,
     /// The operation that the records belong to.
     pub operation: Operation,
@@ -438,7 +440,7 @@ impl Applier {
                         // Later records are there, and this one is not. They must not stay before it.
                         match self.found.fixed {
                             true => write.late += 1,
-                            false => write.delete.extend(self.found.drain_ours(wanted)),
+                            false => write.delete.extend(self.found.drain_ours(wanted).into_iter().rev()),
                         }
                         write.records.push(outgoing);
                     }

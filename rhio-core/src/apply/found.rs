@@ -144,6 +144,11 @@ impl FoundRecords {
         ours
     }
 
+    /// Whether the first of them is the first message that the local stream ever had: nothing can have left before it.
+    pub(super) fn begin_the_stream(&self) -> bool {
+        self.records.front().is_some_and(|found| found.local == LocalSeq(1))
+    }
+
     /// Whether nothing was found.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()

@@ -314,11 +314,12 @@ where
     if let Some(first) = first
         && let Some(filter) = written_under(&ahead, descriptor, first)
         && (forgotten || local.drops_soon(after).await?)
+        && !found.begin_the_stream()
         && !local.is_whole().await?
     {
         // Nothing tells what was committed, or what has left the stream before it could be. But what comes first now was
-        // preceded by everything before it, though that may have left the local stream since. Where nothing ever left, the
-        // stream was created anew while an earlier connection still wrote to it.
+        // preceded by everything before it, though that may have left the local stream since. Where nothing ever left before
+        // it, a write was dropped, or the stream was created anew while an earlier connection still wrote to it.
         let before = SourceSeq(first.seq.0.saturating_sub(1));
         floors.push(Floor { filter: filter.clone(), through: Position { seq: before, time: first.time } });
     }

@@ -204,7 +204,7 @@ impl<'a> Writing<'a> {
 
     async fn take_out(&self, write: &Write) -> Result<(), ApplyError> {
         let name = self.subscription.status.name();
-        if let (Some(first), Some(last)) = (write.delete.first(), write.delete.last()) {
+        if let (Some(first), Some(last)) = (write.delete.last(), write.delete.first()) {
             let (records, first, last) = (write.delete.len(), first.0, last.0);
             info!(records, first, last, "{name}: takes out records that are out of place, to write them in order");
         }

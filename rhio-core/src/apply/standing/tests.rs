@@ -46,6 +46,8 @@ struct Node {
     /// It keeps few messages, and the first of them has this number.
     first: Option<u64>,
     is_whole: bool,
+    /// So many messages have left it before those that are found.
+    left: u64,
 }
 
 impl Node {
@@ -137,7 +139,7 @@ impl LocalStream for Node {
         let mut now = if finds.len() > 1 { finds.remove(0) } else { finds.first().cloned().unwrap_or_default() };
         now.retain(|seq| !floors.iter().any(|floor| floor.holds(at(*seq), b"a.x")));
         let mut found = FoundRecords::default();
-        (1..).zip(&now).for_each(|(n, seq)| found.push_at(b"a.x", at(*seq), LocalSeq(after.0 + n)));
+        (1..).zip(&now).for_each(|(n, seq)| found.push_at(b"a.x", at(*seq), LocalSeq(after.0 + self.left + n)));
         Ok((found, now.first().map(|seq| at(*seq))))
     }
 
@@ -184,7 +186,7 @@ fn a_commit_behind_one_that_is_refuted_is_refuted_whatever_has_its_place() {
 #[test]
 fn without_any_commit_that_holds_what_comes_first_here_was_preceded_by_everything_before_it() {
     let (log, floor) = (log(1, "a.>"), |seq| Floor { filter: Filter::parse("a.>").unwrap(), through: at(seq) });
-    let node = Node::with(&log, &[(0, 5)], &[]);
+    let node = Node { left: 6, ..Node::with(&log, &[(0, 5)], &[]) };
     node.finds.borrow_mut().push(vec![7, 8]);
     let standing = node.load(&log, false);
     assert_eq!((standing.cursor, standing.state_seq), (Cursor::default(), 0));
@@ -333,4 +335,12 @@ fn a_closed_log_is_done_when_nothing_behind_the_cursor_is_left() {
     assert!(is_done(&state(true, Some(head(3))), &cursor(3, 1)));
     assert!(is_done(&state(true, Some(head(3))), &cursor(9, 1)), "its author has forgotten the rest");
     assert!(is_done(&state(true, None), &Cursor::default()));
+}
+
+#[test]
+fn nothing_has_preceded_the_first_message_that_a_stream_ever_had_whatever_was_taken_out_behind_it() {
+    let log = log(1, "a.>");
+    let node = Node::with(&log, &[(0, 5)], &[]);
+    node.finds.borrow_mut().push(vec![7, 8]);
+    assert!(node.load(&log, false).floors.is_empty());
 }

@@ -22,7 +22,7 @@ fn what_stands_behind_a_gap_is_taken_out_and_written_in_its_turn() {
     let mut author = Author::new();
     let mut applier = applier_of("a.>", vec![], Cursor::default(), found(&[(1, 11), (3, 12), (5, 13)]));
     let write = applier.receive(author.batch(&[1, 2, 3])).unwrap();
-    assert_eq!((sources(&write), locals(&write)), (vec![2, 3], vec![12, 13]));
+    assert_eq!((sources(&write), locals(&write)), (vec![2, 3], vec![13, 12]));
     let write = applier.receive(author.batch(&[5])).unwrap();
     assert_eq!((sources(&write), locals(&write)), (vec![5], vec![]));
 }
@@ -47,7 +47,7 @@ fn what_an_app_has_sent_again_with_the_headers_it_got_is_never_taken_out() {
     let write = applier.receive(author.batch(&[1, 2])).unwrap();
     assert_eq!((sources(&write), locals(&write)), (vec![], vec![]));
     let write = applier.receive(author.batch(&[3, 4, 5])).unwrap();
-    assert_eq!((sources(&write), locals(&write)), (vec![3, 4, 5], vec![15, 18]));
+    assert_eq!((sources(&write), locals(&write)), (vec![3, 4, 5], vec![18, 15]));
     // After a crash behind that the copies come first.
     let there = found(&[(1, 11), (2, 12), (4, 17), (3, 19), (4, 20)]);
     let mut applier = applier_of("a.>", vec![], Cursor::default(), there);
