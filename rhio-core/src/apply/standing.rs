@@ -24,6 +24,8 @@ use super::{Cursor, FoundRecords};
 
 /// How often the local stream is looked at again while it still changes.
 const LOOKS: usize = 10;
+/// Logs about earlier lives of the author's stream, the latest, whose copies are compared with the local stream.
+const MAX_BYGONE: usize = 32;
 
 /// One commit of this node's copy of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +129,9 @@ pub struct Standing {
     pub found: FoundRecords,
     /// What need not come, because it was there before.
     pub floors: Vec<Floor>,
+    /// So many records at most, from earlier lives of the author's stream, the local stream was just found to have lost. The
+    /// author can't send them again. It is said once.
+    pub bygone: u64,
 }
 
 /// Where a log stands on its own.
@@ -327,7 +332,37 @@ where
         // It was in order without what is wanted only now, and apps may have it.
         found = found.fixed();
     }
-    Ok(Standing { cursor, state_seq: line.state_seq, found, floors })
+    let bygone = look_at_bygone(copies, local, descriptor, &all).await?;
+    Ok(Standing { cursor, state_seq: line.state_seq, found, floors, bygone })
+}
+
+/// Makes the copies of logs about earlier lives of the author's stream agree with the local stream, and returns how many
+/// records they cover no longer. Once the author lists such a log no more, nobody else looks at its copy.
+async fn look_at_bygone<C, L>(
+    copies: &C,
+    local: &L,
+    descriptor: &LogDescriptor,
+    all: &[LogDescriptor],
+) -> Result<u64, C::Error>
+where
+    C: Copies,
+    L: LocalStream<Error = C::Error>,
+{
+    // Such logs have had their turn, so nobody applies them now.
+    let is_bygone =
+        |log: &&LogDescriptor| log.epoch < descriptor.epoch && log.overlaps(descriptor) && !log.same_origin(descriptor);
+    // Any record of that life will do: whichever log has written it, it had this one's copy compared first.
+    let limit = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
+    let mut lost = 0_u64;
+    for log in all.iter().rev().filter(is_bygone).take(MAX_BYGONE) {
+        if let Some(last) = copies.last(log).await?
+            && !holds(local, log, &last, limit).await?
+        {
+            let line = go_back(copies, local, log, last.seq, limit).await?;
+            lost = lost.saturating_add(last.cursor.total.items.saturating_sub(line.cursor.total.items));
+        }
+    }
+    Ok(lost)
 }
 
 async fn look_at_others<C, L>(

@@ -135,7 +135,7 @@ pub async fn apply(
     // One that was deleted and created again holds nothing of it.
     let stream = format!("{} {local_created}", sink.keeper());
     let remembered = subscription.written(log, &stream);
-    let Standing { cursor, state_seq, found, mut floors } = cursor::load(&of, disturbed).await?;
+    let Standing { cursor, state_seq, found, mut floors, .. } = cursor::load(&of, disturbed).await?;
     cursor::make_room(&of, &subject, (state_seq, cursor.total.items)).await?;
     floors.extend(remembered.map(|through| Floor { filter: log_filter.clone(), through }));
     node.state.put_descriptor(&descriptor).await?;

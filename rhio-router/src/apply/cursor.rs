@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use rhio_core::apply::standing::{self, Committed, Copies, Earlier, LocalStream, Standing};
-use rhio_core::apply::{Cursor, FoundRecords};
+use rhio_core::apply::{Cursor, FoundRecords, Lost};
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
@@ -223,6 +223,11 @@ pub async fn load(of: &Of<'_>, disturbed: bool) -> Result<Standing, ApplyError> 
     if !standing.found.is_empty() {
         let (name, count) = (of.subscription.status.name(), standing.found.len());
         info!("{name}: {count} records were written and not committed");
+    }
+    if standing.bygone > 0 {
+        let (name, count) = (of.subscription.status.name(), standing.bygone);
+        warn!("{name}: the local stream lost up to {count} messages of a stream that its author has no longer");
+        of.subscription.status.may_have_lost(Lost { unfetched: count, ..Lost::default() });
     }
     Ok(standing)
 }

@@ -295,8 +295,11 @@ impl Active {
         if state.closed && is_done(state, &end(of, &[], of, descriptor).await?) {
             return Ok(None);
         }
-        let Standing { mut cursor, state_seq: expected, found, mut floors } =
+        let Standing { mut cursor, state_seq: expected, found, mut floors, bygone } =
             load(of, &[], of, descriptor, false).await?;
+        if bygone > 0 {
+            cx.note(|| format!("has lost up to {bygone} records of earlier lives of the author's stream"));
+        }
         if broken == Some(Broken::OneLogOnly) {
             cursor.local = of.last(descriptor).await?.map_or(LocalSeq(0), |commit| commit.cursor.local);
         }

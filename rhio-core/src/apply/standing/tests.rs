@@ -344,3 +344,18 @@ fn nothing_has_preceded_the_first_message_that_a_stream_ever_had_whatever_was_ta
     node.finds.borrow_mut().push(vec![7, 8]);
     assert!(node.load(&log, false).floors.is_empty());
 }
+
+#[test]
+fn what_the_local_stream_lost_of_an_earlier_life_of_the_authors_is_said_once() {
+    let old = log(1, ">");
+    let next = |stream: &str| {
+        let source = Source { stream: stream.to_owned(), created: 2, filter: Filter::parse(">").unwrap() };
+        LogDescriptor::messages(old.author, 2, source)
+    };
+    let node = Node::with(&old, &[(0, 5), (1, 9)], &[5]);
+    node.commits.borrow_mut().iter_mut().for_each(|(_, commit)| commit.cursor.total.items = commit.cursor.local.0);
+    assert_eq!(node.load(&next("other"), false).bygone, 0, "the log of another stream may be under way");
+    let standing = node.load(&next("s"), false);
+    assert_eq!((standing.bygone, standing.cursor, standing.floors), (4, Cursor::default(), vec![]));
+    assert_eq!(node.load(&next("s"), false).bygone, 0);
+}
