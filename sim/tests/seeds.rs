@@ -7,10 +7,6 @@ fn from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
 }
 
-/// Seeds of buckets that show what is not solved yet: somebody deletes a state stream in the very moment between two looks at
-/// it. Then a copy has no beginning (571), or an author takes its catalog for one that it has not written to yet (815).
-const UNSOLVED: [u64; 2] = [571, 815];
-
 /// Runs seeds on both cores. Returns the first that fails, with what is wrong.
 fn first_failure(about: About, seeds: std::ops::Range<u64>, broken: Option<Broken>) -> Option<(u64, Vec<String>)> {
     let next = std::sync::atomic::AtomicU64::new(seeds.start);
@@ -22,9 +18,6 @@ fn first_failure(about: About, seeds: std::ops::Range<u64>, broken: Option<Broke
                     let seed = next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
                     if seed >= seeds.end || failed.lock().unwrap().is_some() {
                         return;
-                    }
-                    if matches!(about, About::Buckets) && broken.is_none() && UNSOLVED.contains(&seed) {
-                        continue;
                     }
                     let verdict = run(about, seed, broken, false);
                     if !verdict.problems.is_empty() {
@@ -50,8 +43,6 @@ fn all_is_well(about: About, count: u64, replay: &str) {
 
 #[test]
 fn every_message_arrives_once_and_in_order_whatever_goes_wrong() {
-    // Seeds 6037 and 7568 show what is not solved yet: a message too few is counted as gone, and records that were taken out
-    // to be written in order are missed when a second power cut takes back that they were written again.
     all_is_well(About::Messages, 3000, "replay_messages");
 }
 
@@ -62,14 +53,20 @@ fn every_object_arrives_as_it_was_signed_and_never_goes_back_whatever_goes_wrong
 
 #[test]
 fn readers_have_from_each_other_what_the_author_lets_them_whatever_goes_wrong() {
-    // Seed 763 shows what is not solved yet: two readers that reach only a third one, which lacks a record in the middle of
-    // what its author's stream forgot and numbered anew, wait for the author.
     all_is_well(About::Holders, 700, "replay_holders");
 }
 
 #[test]
 fn objects_come_from_a_reader_that_has_them_whatever_goes_wrong() {
     all_is_well(About::HeldBuckets, 400, "replay_held_buckets");
+}
+
+#[test]
+fn seeds_beyond_the_usual_ones_that_once_failed_are_well() {
+    // One request more makes a seed take another way, so each cause has its test in rhio-core too.
+    for (about, seed) in [(About::Messages, 6037), (About::Messages, 7568), (About::Holders, 763)] {
+        assert_eq!(run(about, seed, None, false).problems, [""; 0], "seed {seed}");
+    }
 }
 
 /// Prints everything that happens in the run that `SIM_SEED` names.
