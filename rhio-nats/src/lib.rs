@@ -22,3 +22,18 @@ pub mod source;
 pub mod state;
 mod subjects;
 pub mod survey;
+
+#[cfg(test)]
+mod tests {
+    fn size<T: 'static, F: Future>(_: impl FnOnce(&'static mut T) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// A future is as large as its rarest branch, and is copied whenever it is made: at 10 kB that took a fifth of all time.
+    /// So what is rare there is boxed.
+    #[test]
+    fn futures_that_are_made_for_each_message_are_small() {
+        let sizes = [size(crate::source::Follower::next), size(crate::scan::Scan::next), size(crate::sink::Sink::told)];
+        assert!(sizes.iter().all(|size| *size <= 1024), "{sizes:?}");
+    }
+}

@@ -246,8 +246,8 @@ impl StreamReader {
     /// # Errors
     /// When NATS does not answer.
     pub async fn again(&mut self) -> Result<(), ReadError> {
-        let again = consume(&self.client, &self.stream, &self.filter, self.next, self.headers_only).await?;
-        (self.puller, self.left) = again;
+        let again = consume(&self.client, &self.stream, &self.filter, self.next, self.headers_only);
+        (self.puller, self.left) = Box::pin(again).await?;
         self.delivered = 0;
         Ok(())
     }

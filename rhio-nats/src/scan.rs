@@ -99,7 +99,7 @@ impl Scan {
         let (mut idle, mut lags) = (0, 0);
         while idle < MAX_IDLE && lags < MAX_LAGS {
             if self.reader.left() == 0 {
-                if !self.leader_has_more().await? {
+                if !Box::pin(self.leader_has_more()).await? {
                     return Ok(None);
                 }
                 lags += 1;

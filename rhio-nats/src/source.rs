@@ -376,7 +376,7 @@ impl Follower {
             }
             Kind::Work(puller, again, numbers) => loop {
                 while again.next <= again.through {
-                    match self.source.delivered_before(again).await? {
+                    match Box::pin(self.source.delivered_before(again)).await? {
                         Some(scanned) if scanned.seq <= again.through => {
                             again.next = scanned.seq + 1;
                             let gone = numbers.gone_before(scanned.position());
@@ -516,7 +516,7 @@ impl History {
                     return Ok(None);
                 }
                 let (client, stream) = (&self.source.client, &self.source.stream);
-                self.scan = Some(Scan::open(client, stream, self.filter.as_str(), seq.0, false).await?);
+                self.scan = Some(Box::pin(Scan::open(client, stream, self.filter.as_str(), seq.0, false)).await?);
                 fresh = true;
             }
         }

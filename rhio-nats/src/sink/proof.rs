@@ -59,7 +59,8 @@ impl Sink {
         let Proof::Stored { mark, subject, local } = &self.proof else { return None };
         let (mark, local) = (*mark, *local);
         // Where it is gone already, or the stream does not tell, nothing speaks against it.
-        let found = glance(&self.client, &self.name, GetRequest { seq: local.0, filter: None }).await.ok().flatten();
+        let looking = glance(&self.client, &self.name, GetRequest { seq: local.0, filter: None });
+        let found = Box::pin(looking).await.ok().flatten();
         let other = found.and_then(|found| found.subject.ok()).filter(|found| found != subject);
         let refusal = other.map(|other| self.mapped(subject, format!("'{}'", String::from_utf8_lossy(&other))));
         self.proof = Proof::Done;

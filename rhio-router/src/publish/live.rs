@@ -192,10 +192,8 @@ impl LiveLog {
     /// Notes how many messages wait to be sealed.
     pub fn set_pending(&self, pending: Option<u64>) {
         self.progress.send_if_modified(|progress| {
-            let changed = progress.pending != pending;
             progress.pending = pending;
             // Nobody needs to wake up for this; it is read when something else happens.
-            let _ = changed;
             false
         });
     }

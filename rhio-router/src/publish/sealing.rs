@@ -336,7 +336,8 @@ impl SealRun<'_> {
         let position = delivered.position;
         let is_new = self.publication.takes(position);
         self.doubts.came(position.seq);
-        if delivered.gone > 0 && self.tells_losses().await? {
+        // Boxed, because it is large and rare, and this future is made for each message.
+        if delivered.gone > 0 && Box::pin(self.tells_losses()).await? {
             self.lose(sealer, position, delivered.gone);
         }
         let admitted = delivered.record.map_err(|error| error.to_string()).and_then(|record| {
