@@ -9,5 +9,6 @@
 pub mod bucket;
 pub mod fetch;
 pub mod hashing;
+pub mod memory;
 pub mod outboard;
 pub mod serve;

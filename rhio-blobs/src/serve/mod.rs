@@ -26,6 +26,7 @@ use thiserror::Error;
 use crate::bucket::{BodyError, Bucket, BucketError, Etag};
 use crate::hashing::GROUP;
 use crate::hashing::tree::{self, CHUNK, Cv, GROUP_CHUNKS, GROUP_LEVEL};
+use crate::memory::InMemory;
 use crate::outboard::Outboard;
 
 mod reader;
@@ -50,7 +51,7 @@ pub struct BlobLocation {
     /// The version of the object that was hashed.
     pub etag: Etag,
     /// The content, when it is in memory since it was hashed: then the bucket is not asked, and nothing is verified again.
-    pub content: Option<Bytes>,
+    pub content: Option<Arc<InMemory>>,
     /// The blob's hash, size and hash tree.
     pub outboard: Outboard,
 }

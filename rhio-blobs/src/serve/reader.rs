@@ -32,8 +32,7 @@ impl RangeReader {
     pub(super) fn new(source: &BlobLocation, ranges: Vec<Range<u64>>) -> Self {
         if let Some(content) = &source.content {
             // A range beyond its end finds nothing, and the reading fails.
-            let of = |range: Range<u64>| content.get(range.start as usize..range.end as usize);
-            let held: Vec<_> = ranges.into_iter().filter_map(of).map(|part| content.slice_ref(part)).collect();
+            let held: Vec<_> = ranges.into_iter().flat_map(|range| content.range(range)).collect();
             return Self { pieces: Pieces::Held(held.into_iter()), piece: Bytes::new() };
         }
         let (sender, pieces) = mpsc::channel(AHEAD);

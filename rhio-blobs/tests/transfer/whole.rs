@@ -47,7 +47,9 @@ async fn every_part_of_every_size_arrives() {
             ranges.push(start..size.min(start + 64 * 1024));
             ranges.push(start..size.min(start + GROUP as u64));
         }
-        let held = [None, Some(blob.data.clone())];
+        let mut kept = rhio_blobs::memory::InMemory::new(size);
+        assert!(kept.add(&blob.data));
+        let held = [None, Some(std::sync::Arc::new(kept))];
         for (range, held) in ranges.iter().flat_map(|range| held.iter().map(move |held| (range.clone(), held.clone())))
         {
             blob.source.content = held;

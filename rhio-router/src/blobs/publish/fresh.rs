@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
+use rhio_blobs::memory::InMemory;
 use rhio_core::id::BlobHash;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ pub struct Room {
 
 #[derive(Debug)]
 struct Kept {
-    content: Bytes,
+    content: Arc<InMemory>,
     since: Instant,
     /// Bytes that were sent of it.
     sent: u64,
@@ -105,13 +105,13 @@ impl Fresh {
     }
 
     /// Keeps content.
-    pub fn keep(&self, hash: BlobHash, content: Bytes, room: Room) {
+    pub fn keep(&self, hash: BlobHash, content: Arc<InMemory>, room: Room) {
         self.moves();
         self.kept().insert(hash, Kept { content, since: Instant::now(), sent: 0, room: Arc::new(room) });
     }
 
     /// Content that somebody fetches, if it is kept, with its room.
-    pub fn get(&self, hash: &BlobHash) -> Option<(Bytes, Arc<Room>)> {
+    pub fn get(&self, hash: &BlobHash) -> Option<(Arc<InMemory>, Arc<Room>)> {
         self.is_idle.store(false, Ordering::Relaxed);
         let found = self.kept().get(hash).map(|kept| (kept.content.clone(), Arc::clone(&kept.room)));
         if found.is_some() {
@@ -126,7 +126,7 @@ impl Fresh {
         let Some(kept) = all.get_mut(hash) else { return };
         self.moves();
         kept.sent = kept.sent.saturating_add(bytes);
-        if kept.sent >= (kept.content.len() as u64).saturating_mul(readers.max(1) as u64) {
+        if kept.sent >= kept.content.size().saturating_mul(readers.max(1) as u64) {
             all.remove(hash);
         }
     }
@@ -163,7 +163,7 @@ mod tests {
         let fresh = Fresh::default();
         for n in 0..4 {
             let room = fresh.room(16 << 20).await.expect("there is room");
-            fresh.keep(hash(n), Bytes::from(vec![n; 16]), room);
+            fresh.keep(hash(n), Arc::new(InMemory::new(16)), room);
         }
         fresh
     }

@@ -1,10 +1,13 @@
 //! Reads an object once, and makes its hash and its outboard.
 
-use bytes::{Bytes, BytesMut};
+use std::sync::Arc;
+
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use rhio_blobs::bucket::{Bucket, BucketError, Content, Etag, Object};
 use rhio_blobs::hashing::named::Named;
 use rhio_blobs::hashing::{Hashed, Hasher};
+use rhio_blobs::memory::InMemory;
 use rhio_blobs::outboard::{Outboard, OutboardDraft};
 use rhio_core::catalog::Put;
 use rhio_core::catalog::census::Seen;
@@ -208,21 +211,20 @@ async fn hash_whole(
     mut reading: Reading,
     content: Content,
     progress: &TransferMeter,
-) -> Result<(Read, Bytes), ImportError> {
+) -> Result<(Read, Arc<InMemory>), ImportError> {
     let Content { len, mut body } = content;
-    let mut whole = BytesMut::with_capacity(usize::try_from(len).unwrap_or_default());
+    let mut whole = InMemory::new(len);
     while let Some(bytes) = body.next().await {
         let bytes = bytes.map_err(|error| ImportError::Bucket(BucketError::Body(error.0)))?;
-        if (whole.len() + bytes.len()) as u64 > len {
+        if !whole.add(&bytes) {
             return Err(BucketError::Changed.into());
         }
         progress.add(bytes.len() as u64);
-        whole.extend_from_slice(&bytes);
     }
-    let whole = whole.freeze();
-    let content = whole.clone();
+    let whole = Arc::new(whole);
+    let content = Arc::clone(&whole);
     let work = move || {
-        reading.update(&content)?;
+        content.range(0..len).try_for_each(|piece| reading.update(&piece))?;
         reading.finish()
     };
     let read = match len {
@@ -282,11 +284,7 @@ async fn hash(
 ///
 /// # Errors
 /// When the object can't be read, or has other content by now.
-pub async fn outboard(
-    blobs: &std::sync::Arc<Blobs>,
-    location: &Location,
-    hash: BlobHash,
-) -> Result<Outboard, ImportError> {
+pub async fn outboard(blobs: &Arc<Blobs>, location: &Location, hash: BlobHash) -> Result<Outboard, ImportError> {
     loop {
         if let Some(outboard) = blobs.outboards.get(hash, location.size)? {
             return Ok(outboard);
@@ -303,14 +301,14 @@ pub async fn outboard(
     }
 }
 
-fn rebuild(blobs: &std::sync::Arc<Blobs>, location: &Location, hash: BlobHash) -> watch::Receiver<Option<Trouble>> {
+fn rebuild(blobs: &Arc<Blobs>, location: &Location, hash: BlobHash) -> watch::Receiver<Option<Trouble>> {
     let mut rebuilding = blobs.lock_rebuilding();
     if let Some(done) = rebuilding.get(&hash) {
         return done.clone();
     }
     let (running, done) = watch::channel(None);
     rebuilding.insert(hash, done.clone());
-    let (blobs, location) = (std::sync::Arc::clone(blobs), location.clone());
+    let (blobs, location) = (Arc::clone(blobs), location.clone());
     blobs.tasks.clone().spawn(async move {
         debug!(key = %location.key, "reads an object again: its outboard is missing");
         if let Ok(_permit) = blobs.may_import(location.size).await {
