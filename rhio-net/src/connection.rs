@@ -81,6 +81,11 @@ impl Connection {
         self.flow.nearest()
     }
 
+    /// Bytes that the path carries in that time; 0 while that is not known.
+    pub fn path_bytes(&self) -> u64 {
+        (self.flow.rate().unwrap_or(0) as f64 * self.round_trip().as_secs_f64()) as u64
+    }
+
     /// Waits until one more stream may ask for content. The permit is kept as long as that stream, so that some are always left
     /// for logs, however many objects are wanted.
     pub async fn place(&self) -> Option<OwnedSemaphorePermit> {

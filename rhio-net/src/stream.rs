@@ -178,6 +178,7 @@ pub struct FrameWriter {
     priority: AtomicI32,
     /// Batches to send as they are before another is made smaller, and how many it were the last time.
     unpacked: (u32, u32),
+    written: u64,
 }
 
 impl Drop for FrameWriter {
@@ -192,7 +193,14 @@ impl Drop for FrameWriter {
 impl FrameWriter {
     /// Writes to this stream.
     pub fn new(stream: SendStream) -> Self {
-        Self { stream: Some(stream), broken: false, flow: None, priority: AtomicI32::new(0), unpacked: (0, UNPACKED.0) }
+        Self {
+            stream: Some(stream),
+            broken: false,
+            flow: None,
+            priority: AtomicI32::new(0),
+            unpacked: (0, UNPACKED.0),
+            written: 0,
+        }
     }
 
     /// Writes to this stream of a connection, in turn with others.
@@ -220,6 +228,7 @@ impl FrameWriter {
         let Some(stream) = &mut self.stream else { return Err(StreamError::Unexpected) };
         let urgent = self.priority.load(Ordering::Relaxed) > 0 || frame.len() <= SMALL;
         self.broken = true;
+        self.written += frame.len() as u64;
         while !frame.is_empty() {
             let most = self.flow.as_ref().map_or(PIECE, |flow| flow.piece().min(PIECE));
             let piece = frame.split_to(frame.len().min(most));
@@ -233,6 +242,11 @@ impl FrameWriter {
         }
         self.broken = false;
         Ok(())
+    }
+
+    /// Bytes of all frames so far, as they travel.
+    pub fn written(&self) -> u64 {
+        self.written
     }
 
     fn pack(&mut self, frame: Bytes) -> Bytes {

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use crate::deadlines::{ANSWER, within};
+use crate::deadlines::{ANSWER, FRAME, Silent, within};
 use crate::node::Node;
 use crate::publish::live::{LiveLog, Recent};
 use crate::publish::readership::{Presence, Readership};
@@ -26,6 +26,10 @@ use crate::publish::recovery;
 use crate::session_error::SessionError;
 use crate::shares::{Share, Shares};
 use crate::status::{Count, EntryStatus};
+
+mod lead;
+
+use lead::Lead;
 
 /// What is live goes after control frames.
 pub const LIVE_PRIORITY: i32 = 1;
@@ -184,7 +188,8 @@ pub async fn serve(
     };
     debug!(peer = %peer, log = %asked.log.short(), from = session.next().0, "session begins");
     let from = session.next();
-    let serving = Serving { node, peer, source, session: Mutex::new(session), from, heard: Notify::new() };
+    let (session, lead) = (Mutex::new(session), Mutex::default());
+    let serving = Serving { node, peer, connection, source, session, lead, from, heard: Notify::new() };
     let presence = source.readership().enter(peer, source.wanted().cloned());
     tokio::select! {
         outcome = serving.send_or_linger(writer) => outcome,
@@ -251,8 +256,10 @@ async fn hash_before(
 struct Serving<'a, S> {
     node: &'a Node,
     peer: PublicKey,
+    connection: &'a Connection,
     source: &'a S,
     session: Mutex<Session>,
+    lead: Mutex<Lead>,
     /// The first operation that was to be sent.
     from: OpSeq,
     /// The subscriber has said how far it is.
@@ -270,6 +277,10 @@ struct CatchUp<A> {
 impl<S: ServedLog> Serving<'_, S> {
     fn session(&self) -> MutexGuard<'_, Session> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lead(&self) -> MutexGuard<'_, Lead> {
+        self.lead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends what the subscriber lacks, for ever. When one operation can't be sent, the stream is broken off, and what is
@@ -393,7 +404,19 @@ impl<S: ServedLog> Serving<'_, S> {
         writer.send_bytes(parcel.frame).await?;
         self.source.status().sent(parcel.count);
         self.source.sent(self.node, operation, &self.peer, begun, parcel.count);
-        Ok(())
+        self.lead().sent(operation.seq(), writer.written());
+        tokio::time::timeout(FRAME, self.room()).await.map_err(|_| Silent.into())
+    }
+
+    /// Waits until the subscriber has applied enough of what it was sent.
+    async fn room(&self) {
+        loop {
+            let applied = self.session().durable().map(|head| head.seq);
+            if self.lead().has_room(applied, self.connection.path_bytes()) {
+                return;
+            }
+            self.heard.notified().await;
+        }
     }
 
     /// Hears what the subscriber has applied, until it leaves.
