@@ -13,6 +13,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use p2panda_core::SigningKey;
+use rhio_core::claims::{Claim, SignedClaim};
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
@@ -30,13 +31,15 @@ use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
 use rhio_net::nearby;
 use rhio_net::place::Place;
 use rhio_net::settings::NodeEndpoint;
-use rhio_net::stream;
+use rhio_net::stream::{self, FrameReader, FrameWriter};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// Fifty nodes have more than a thousand connections with each other, and two cores may be busy with something else.
 const SOON: Duration = Duration::from_secs(200);
 const NETWORK: &str = "discovery";
+/// An author that nobody follows.
+const UNKNOWN: u8 = 200;
 
 struct Uncounted;
 
@@ -64,7 +67,7 @@ async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     tokio::time::timeout(SOON, waiting).await.unwrap_or_else(|_| panic!("never happened: {what}"));
 }
 
-/// A node that has a log of its own, and wants to know who holds any.
+/// A node that has a log of its own, and wants to know who holds any but those of [`UNKNOWN`].
 struct OwnLog(u8);
 
 fn log_of(n: u8) -> LogId {
@@ -77,8 +80,8 @@ impl Shelf for OwnLog {
         vec![Held { author: public(self.0), log: log_of(self.0), head, total: Total { items: 1, bytes: 1 } }]
     }
 
-    fn follows(&self, _author: &PublicKey) -> bool {
-        true
+    fn follows(&self, author: &PublicKey) -> bool {
+        *author != public(UNKNOWN)
     }
 
     fn serves(&self, _author: &PublicKey) -> bool {
@@ -157,6 +160,13 @@ impl Node {
         tokio::spawn(Arc::clone(&gossip).run(stop.clone()));
         tokio::spawn(serve(gossip, streams));
         Self { links, discovery, claiming, inviting, stop, port }
+    }
+
+    /// The version of what it has heard that a node holds of an author's log.
+    fn heard(&self, by: u8, author: u8) -> Option<u64> {
+        let claims = self.claiming.claims();
+        let heard = claims.borrow();
+        heard.get(log_of(author), &public(by)).map(|claim| claim.version)
     }
 
     fn is_connected(&self, n: u8) -> bool {
@@ -310,4 +320,92 @@ async fn nodes_on_one_network_find_each_other_without_any_address() {
         tokio::spawn(async move { nearby::run(public(n), NETWORK, links, stop).await });
     }
     eventually("b to reach a", || b.is_connected(1)).await;
+}
+
+/// A node that a test plays, in a conversation with node 1.
+struct Talker {
+    writer: FrameWriter,
+    _open: (FrameReader, Connection, Network, mpsc::Receiver<Connection>),
+}
+
+impl Talker {
+    /// It reads the greeting, and nothing after it.
+    async fn new(n: u8, with: &Node) -> Self {
+        let (network, incoming) = Network::bind(&key(n), NETWORK, 0).await.expect("a free port");
+        let at = NodeEndpoint { host: "127.0.0.1".into(), port: with.port };
+        let connection = network.dial(public(1), &[at]).await.expect("a connection");
+        let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
+        writer.send(&Frame::Hello { seen_at: None }).await.expect("it is sent");
+        let greeting = tokio::time::timeout(SOON, reader.next()).await.expect("in time");
+        assert!(matches!(greeting, Ok(Some(Frame::Hello { .. }))));
+        Self { writer, _open: (reader, connection, network, incoming) }
+    }
+
+    /// Brings a node's word that it holds an author's log.
+    async fn claim(&mut self, by: u8, author: u8, version: u64) {
+        let head = Head { seq: OpSeq(0), hash: OpHash::from_bytes([author; 32]) };
+        let total = Total { items: 1, bytes: 1 };
+        let claim = Claim { author: public(author), log: log_of(author), version, head, total };
+        let frame = Frame::Claim(SignedClaim::sign(&key(by), claim).raw().clone());
+        self.writer.send(&frame).await.expect("it is sent");
+    }
+}
+
+/// What node 3 says reaches node 4 through node 1, several times, and sooner than that gives up on a node that is stuck.
+async fn others_are_heard(hub: &Node) {
+    let talking = async {
+        let mut holder = Talker::new(3, hub).await;
+        let reader = Node::new(4, &[(1, Some(hub.port))], &[1]).await;
+        // Far enough apart for each to be handed on.
+        for version in [100_000, 200_000, 300_000] {
+            holder.claim(3, 1, version).await;
+            eventually("it to be handed on", || reader.heard(3, 1) == Some(version)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(15), talking).await.expect("nobody holds them up");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_takes_nothing_holds_up_no_gossip_of_others() {
+    let hub = Node::new(1, &[(2, None), (3, None), (4, None)], &[]).await;
+    let _stuck = Talker::new(2, &hub).await;
+    eventually("it to be admitted", || hub.is_connected(2)).await;
+    let connection = hub.links.get(&public(2)).expect("a connection");
+    // Three streams take more than their connection does: after them, whatever it is told waits.
+    let (filling, mut full) = (vec![0_u8; 64 * 1024], Vec::new());
+    for _ in 0..3 {
+        let (mut send, recv) = connection.open_bi().await.expect("a stream");
+        while let Ok(written) = tokio::time::timeout(Duration::from_millis(500), send.write_all(&filling)).await {
+            written.expect("it is sent");
+        }
+        full.push((send, recv));
+    }
+    others_are_heard(&hub).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_floods_is_heard_slowly_and_holds_up_no_gossip_of_others() {
+    const FLOOD: u64 = 10_000;
+    let hub = Node::new(1, &[(2, None), (3, None), (4, None)], &[]).await;
+    let mut loud = Talker::new(2, &hub).await;
+    let begun = Instant::now();
+    for version in 1..=FLOOD {
+        loud.claim(2, 1, version).await;
+    }
+    eventually("the flood to arrive", || hub.heard(2, 1).is_some()).await;
+    others_are_heard(&hub).await;
+    // 256 KiB are read in a second, and a frame counts for more than one of them.
+    let (heard, seconds) = (hub.heard(2, 1).expect("it was heard"), begun.elapsed().as_secs() + 1);
+    assert!(heard <= 256 * seconds, "{heard} claims within {seconds} s");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn claims_about_an_unknown_author_are_ignored() {
+    let hub = Node::new(1, &[(2, None)], &[]).await;
+    let mut holder = Talker::new(2, &hub).await;
+    holder.claim(2, UNKNOWN, 1).await;
+    holder.claim(UNKNOWN, UNKNOWN, 1).await;
+    holder.claim(2, 3, 1).await;
+    eventually("what came after them to be heard", || hub.heard(2, 3).is_some()).await;
+    assert_eq!((hub.heard(2, UNKNOWN), hub.heard(UNKNOWN, UNKNOWN)), (None, None));
 }

@@ -158,15 +158,17 @@ fn forked(fork: &Fork) -> Problem {
     let problem = match fork.contradiction() {
         Contradiction::SameNumber => {
             format!(
-                "it has signed two operations with number {}: {} and {}",
+                "it has signed two operations with number {} of log {}: {} and {}",
                 first.seq().0,
+                first.log().short(),
                 first.hash(),
                 second.hash()
             )
         }
         Contradiction::BrokenChain => format!(
-            "it has signed operation {} of a log, {}, which does not follow operation {}, {}",
+            "it has signed operation {} of log {}, {}, which does not follow operation {}, {}",
             second.seq().0,
+            second.log().short(),
             second.hash(),
             first.seq().0,
             first.hash()

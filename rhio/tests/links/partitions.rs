@@ -132,3 +132,34 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
     }
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
+
+#[tokio::test]
+async fn a_reader_that_is_split_from_its_author_is_fed_by_a_holder_until_they_are_joined() {
+    let wan = Wan::new(3);
+    wan.set_all(Line::new(10, 100_000_000));
+    let (mut a, mut b, mut c) =
+        tokio::join!(Cluster::at("a", wan.site(0)), Cluster::at("b", wan.site(1)), Cluster::at("c", wan.site(2)));
+    for cluster in [&mut a, &mut b, &mut c] {
+        cluster.create_stream("S", &["s.>"]).await;
+        expect_departures(cluster);
+        cluster.rhio.allow_log("no progress for");
+    }
+    a.publish("s.>", "S");
+    testkit::link(&mut b, &mut c);
+    for reader in [&mut b, &mut c] {
+        testkit::link(&mut a, reader);
+        reader.subscribe("s.>", "S", &a);
+    }
+    tokio::join!(a.start(), b.start(), c.start());
+    let check = a.check("S", "s.>", &c, "S").await;
+    // Whether the reader is cut off from the author, and from the holder.
+    for (step, (author, holder)) in [(false, false), (true, false), (false, true)].into_iter().enumerate() {
+        wan.cut(2, 0, author);
+        wan.cut(2, 1, holder);
+        a.publisher(&["s.x"]).await.publish(100).await;
+        common::wait_for_records(&c, "S", 100 * (step + 1)).await;
+    }
+    wan.cut(2, 1, false);
+    check.until_clean(SOON).await.assert_clean();
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}

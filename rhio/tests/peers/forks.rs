@@ -1,5 +1,6 @@
 //! An author that signs two versions of one log is found out, and whoever looks gets both operations.
 
+use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -39,6 +40,20 @@ async fn is_told(cluster: &Cluster) {
     });
     let metrics = cluster.rhio.get("/metrics").await.body;
     assert!(metrics.contains("\nrhio_forks 1\n"));
+}
+
+/// `rhio status` names both operations, and where they can be had.
+async fn is_shown(cluster: &Cluster, fork: &Fork) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
+    command.arg("--config").arg(cluster.rhio.config_path()).arg("status");
+    command.current_dir(cluster.rhio.folder()).env_clear();
+    let output = tokio::task::spawn_blocking(move || command.output().expect("rhio runs")).await.expect("it ends");
+    let shown = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    let (first, second) = (fork.first(), fork.second());
+    let place = format!("number {} of log {}", first.seq().0, first.log().short());
+    for words in [place, first.hash().to_string(), second.hash().to_string(), "/api/v1/forks".to_owned()] {
+        assert!(shown.contains(&words), "{words} in {shown}");
+    }
 }
 
 /// The author says that it writes the log no more.
@@ -111,6 +126,7 @@ async fn two_versions_of_a_log_of_messages() {
     let found = proof(&reader, &author.public_key()).await;
     assert_eq!((found.contradiction(), found.first().seq().0), (Contradiction::SameNumber, 0));
     is_told(&reader).await;
+    is_shown(&reader, &found).await;
     assert_eq!(common::texts(&common::records(&reader, "S").await), ["for some"], "the other version is refused");
 
     // It is remembered.

@@ -348,6 +348,28 @@ async fn a_holder_forwards_until_the_authors_time_is_over() {
 }
 
 #[tokio::test]
+async fn a_holder_forwards_beyond_a_charters_time_while_the_author_renews_it() {
+    let [mut a, mut b, mut c] = chain().await;
+    a.rhio.rewrite_config(|config| config.extra = "forwarding: { valid_for: 6s }".into());
+    publish(&a, "s.x", &[], "before").await;
+    common::start(&mut a, &mut b).await;
+    wait_for_charter(&b).await;
+    c.start().await;
+    wait_for_records(&c, "S", 1).await;
+    let held = b.rhio.get("/api/v1/subscriptions").await.json();
+    let until = held[0]["forwardable_until"].as_str().expect("a time");
+    // Times have one width, so their texts are in their order.
+    eventually!(SOON, "that charter's time to be over", {
+        let status = b.rhio.get("/api/v1/status").await.json();
+        status["time"].as_str().expect("a time") > until
+    });
+    publish(&a, "s.x", &[], "after").await;
+    assert_eq!(texts(&wait_for_records(&c, "S", 2).await), ["before", "after"]);
+    assert_eq!(provider(&c).await, Some(b.rhio.public_key()));
+    finish([a, b, c]).await;
+}
+
+#[tokio::test]
 async fn nobody_forwards_what_its_author_forbids_or_when_it_is_turned_off() {
     for (forbidden, turned_off) in [("forwarding: { valid_for: 0 }", ""), ("", "forwarding: { enabled: false }")] {
         let [mut a, mut b, mut c] = chain().await;

@@ -15,7 +15,7 @@ use rhio_core::record::SourceRecord;
 use rhio_core::wire::{Absent, CloseCode, Frame, encode_batch};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter};
-use testkit::{Cluster, Subscribe};
+use testkit::{Cluster, Subscribe, eventually};
 
 /// Far enough away.
 const LATER: u64 = 9_000_000_000_000;
@@ -93,6 +93,17 @@ impl Scene {
             }
         });
         connection
+    }
+
+    /// The reader with a second holder, and with little patience for either.
+    async fn with_two_holders(self) -> (Cluster, [Peer; 2]) {
+        let Self { mut reader, holder, .. } = self;
+        let other = Peer::beside(&reader).await;
+        let node = other.as_node();
+        reader.rhio.rewrite_config(|config| config.nodes.push(node));
+        reader.rhio.set_env("RHIO_TEST_HOLDER_SECONDS", "1");
+        reader.rhio.restart().await;
+        (reader, [holder, other])
     }
 
     /// The holder is refused for this reason, and nothing of it is written.
@@ -239,17 +250,64 @@ async fn pretend(writer: &mut FrameWriter, frame: &Bytes) {
 async fn a_holder_that_only_pretends_to_send_is_left_for_another_one() {
     let scene = Scene::new().await;
     let (told, answers) = (vec![scene.charter(|_| ()), scene.logs()], scene.both());
-    let Scene { mut reader, holder, .. } = scene;
-    let other = Peer::beside(&reader).await;
-    let node = other.as_node();
-    reader.rhio.rewrite_config(|config| config.nodes.push(node));
-    reader.rhio.set_env("RHIO_TEST_HOLDER_SECONDS", "1");
-    reader.rhio.restart().await;
+    let (reader, holders) = scene.with_two_holders().await;
     let first = Arc::new(OnceLock::new());
-    for holder in [holder, other] {
+    for holder in holders {
         tokio::spawn(hold_or_pretend(holder, told.clone(), answers.clone(), Arc::clone(&first)));
     }
     assert_eq!(texts(&wait_for_records(&reader, "S", 2).await), ["one", "two"]);
+    assert!(reader.rhio.has_logged("although it says to have more"));
+    reader.rhio.finish().await;
+}
+
+/// Plays a holder that has everything and tells the `truth`. The first one that is pulled from has one operation, and tells `lies`.
+async fn hold_or_boast(
+    mut holder: Peer,
+    [truth, lies]: [Vec<Bytes>; 2],
+    answers: Vec<Bytes>,
+    first: Arc<OnceLock<String>>,
+) {
+    let me = holder.public_key();
+    let mut open: Vec<(FrameWriter, FrameReader)> = Vec::new();
+    loop {
+        let connection = holder.accept().await;
+        while let Some((mut writer, reader, frame)) = next_request(&connection).await {
+            let frames: Vec<Bytes> = match frame {
+                Frame::Pull(pull) => {
+                    let held = if *first.get_or_init(|| me.clone()) == me { 1 } else { answers.len() };
+                    answers.iter().take(held).skip(pull.next.0 as usize).cloned().collect()
+                }
+                _ if first.get().is_none_or(|liar| *liar == me) => lies.clone(),
+                _ => truth.clone(),
+            };
+            for bytes in frames {
+                let _ = writer.send_bytes(bytes).await;
+            }
+            open.push((writer, reader));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_head_from_the_future_makes_no_lag_and_its_holder_is_left_for_another_one() {
+    let scene = Scene::new().await;
+    let mut future = scene.log.state();
+    future.head.as_mut().expect("a head").seq = OpSeq(1_000_000);
+    future.total.items = 1_000_001;
+    let told = [scene.logs(), Frame::Logs(vec![future]).encode()].map(|logs| vec![scene.charter(|_| ()), logs]);
+    let answers = scene.both();
+    let (reader, holders) = scene.with_two_holders().await;
+    let first = Arc::new(OnceLock::new());
+    for holder in holders {
+        tokio::spawn(hold_or_boast(holder, told.clone(), answers.clone(), Arc::clone(&first)));
+    }
+    eventually!(SOON, "everything to arrive", {
+        let arrived = reader.stream_len("S").await;
+        let status = reader.rhio.get("/api/v1/subscriptions").await.json();
+        assert!(status[0]["lag"]["messages"].is_null(), "only the author says how much there is: {status}");
+        arrived >= 2
+    });
+    assert_eq!(texts(&records(&reader, "S").await), ["one", "two"]);
     assert!(reader.rhio.has_logged("although it says to have more"));
     reader.rhio.finish().await;
 }
