@@ -130,8 +130,7 @@ impl Providers {
         let in_vain = self.records.values().filter(|record| record.is_exhausted).count();
         if is_over || (self.is_crowded(now) && in_vain >= IN_VAIN) {
             self.records.values_mut().for_each(|record| record.is_exhausted = false);
-            if std::mem::take(&mut self.crowded_until) > now {
-                self.records.entry(self.author).or_default().rests_until = 0;
+            if self.returns_to_author(now) {
                 return None;
             }
         }
@@ -145,10 +144,23 @@ impl Providers {
         }
         let behind = |peer: &&PublicKey| self.record(peer).behind.map(|until| (until, **peer));
         let (until, peer) = rested.iter().filter_map(behind).min()?;
+        // Not everybody was asked before the author was.
+        if self.returns_to_author(now) {
+            return None;
+        }
         let stuck = self.stuck.as_mut()?;
         stuck.agreed = Some(until);
         let gap = Gap { log: stuck.log, from: stuck.from, until };
         Some(self.ask(peer, Some(gap), now))
+    }
+
+    /// Has an author asked next that would rather have others asked. Returns whether it is one.
+    fn returns_to_author(&mut self, now: u64) -> bool {
+        let was_crowded = std::mem::take(&mut self.crowded_until) > now;
+        if was_crowded {
+            self.records.entry(self.author).or_default().rests_until = 0;
+        }
+        was_crowded
     }
 
     fn ask(&mut self, peer: PublicKey, agreed: Option<Gap>, now: u64) -> Choice {
@@ -389,6 +401,16 @@ mod tests {
         assert!(!providers.prefers_author(11) && providers.is_crowded(11));
         assert_eq!(providers.author_rests(10), CROWDED);
         assert!(providers.prefers_author(10 + CROWDED) && !providers.is_crowded(10 + CROWDED));
+    }
+
+    #[test]
+    fn nothing_is_missing_everywhere_before_an_author_was_asked_that_serves_enough_others() {
+        let mut providers = providers();
+        providers.crowded(0);
+        assert!(providers.lacks(key(2), gap(3, 5), 1));
+        assert_eq!((providers.choose(&keys(&[2]), &NONE, 2), providers.prefers_author(2)), (None, true));
+        let agreed = providers.choose(&keys(&[2]), &NONE, 3).and_then(|choice| choice.agreed);
+        assert_eq!(agreed, Some(gap(3, 5)), "it did not answer");
     }
 
     #[test]

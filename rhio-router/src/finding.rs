@@ -52,6 +52,8 @@ struct Holder {
     charters: Arc<Charters>,
     /// What nobody has who can be asked.
     agreed: Option<Gap>,
+    /// It is asked because the author serves enough others.
+    spares_author: bool,
 }
 
 impl Provider {
@@ -60,9 +62,14 @@ impl Provider {
         self.holder.is_some()
     }
 
+    /// Whether it is a holder that is asked although the author could be.
+    pub fn spares_author(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.spares_author)
+    }
+
     /// What counts as gone of a log; `None` when the author itself is asked, whose word is enough.
     pub fn conceded(&self, log: &LogDescriptor) -> Option<Conceded> {
-        let Holder { charters, agreed } = self.holder.as_ref()?;
+        let Holder { charters, agreed, .. } = self.holder.as_ref()?;
         let id = log.id();
         let charter = charters.get(log.author, Offer::of(log).name());
         let terms = charter.as_ref().and_then(|charter| charter.said().terms(log.author, id));
@@ -169,9 +176,11 @@ async fn ask_holders(
         match Watch::seek::<Unserved>(node, &connection, (wanted.author, wanted.interest.clone()), over).await {
             Ok(watch) => {
                 info!(peer = %peer, "{}: asks a node that holds it, for the author is away or serves enough others", wanted.status.name());
-                let holder = Some(Holder { charters: Arc::clone(&node.charters), agreed: choice.agreed });
+                let spares_author = providers.is_crowded(now_millis());
+                let holder =
+                    Some(Holder { charters: Arc::clone(&node.charters), agreed: choice.agreed, spares_author });
                 // An author that only has enough readers can be asked as well.
-                let has_others = holders.len() > 1 || providers.is_crowded(now_millis());
+                let has_others = holders.len() > 1 || spares_author;
                 return Some((Provider { peer, connection, has_others, holder }, watch));
             }
             Err(Unserved::Stream(error)) if error.is_violation() => {

@@ -56,6 +56,22 @@ impl Watch {
         Self::ask(node, connection, author, Frame::Watch(interest), None).await
     }
 
+    /// The same for a reader that a holder feeds: it only wants to know, and is not sent away.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub async fn listen<E>(
+        node: &Node,
+        connection: &Connection,
+        author: PublicKey,
+        interest: Interest,
+    ) -> Result<Self, E>
+    where
+        E: From<StreamError> + From<Silent>,
+    {
+        Self::ask(node, connection, author, Frame::Seek { author, interest }, None).await
+    }
+
     /// Asks a node what it holds of the author's logs. That ends when `over` happens.
     ///
     /// # Errors

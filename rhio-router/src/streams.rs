@@ -9,7 +9,7 @@ use crate::publish::{pulling, watching};
 use crate::session_error::SessionError;
 use crate::shares::Shares;
 use crate::supervise::Job;
-use rhio_core::wire::{CloseCode, Frame};
+use rhio_core::wire::{CloseCode, Frame, Interest};
 use rhio_net::links::Incoming;
 use rhio_net::stream::{self, StreamError};
 use tokio::sync::mpsc;
@@ -66,6 +66,9 @@ async fn serve_stream(node: &Node, mut incoming: Incoming) {
     let first = tokio::time::timeout(FIRST_FRAME, incoming.reader.next()).await;
     let outcome: Result<(), SessionError> = match first {
         Ok(Ok(Some(Frame::Watch(interest)))) => watching::serve(node, incoming, interest).await,
+        Ok(Ok(Some(Frame::Seek { author, interest: Interest::Messages(filter) }))) if author == node.me => {
+            watching::tell(node, incoming, filter).await
+        }
         Ok(Ok(Some(Frame::Seek { author, interest }))) => telling::serve(node, incoming, author, &interest).await,
         Ok(Ok(Some(Frame::Hello { seen_at }))) => node.gossip.answer(incoming, seen_at).await.map_err(Into::into),
         Ok(Ok(Some(Frame::Pull(pull)))) => Box::pin(pulling::serve(node, incoming, pull)).await,

@@ -49,7 +49,12 @@ pub async fn finish(a: Cluster, b: Cluster) {
 
 /// Stops what the author's going away first makes a subscriber say from counting.
 pub fn expect_departures(cluster: &mut Cluster) {
-    for words in ["can't reach node", "not connected to", "has no more of them than there are here"] {
+    for words in [
+        "can't reach node",
+        "not connected to",
+        "has no more of them than there are here",
+        "does not keep up with the author",
+    ] {
         cluster.rhio.allow_log(words);
     }
 }

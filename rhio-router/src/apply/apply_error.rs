@@ -16,6 +16,8 @@ use rhio_net::stream::StreamError;
 
 /// Without progress for this long, while the author has more, the connection is closed and made anew.
 pub(super) const STALL: Duration = Duration::from_secs(20);
+/// How long after its author a holder must have something, while the author could serve it.
+pub(super) const BEHIND: Duration = Duration::from_secs(15);
 /// How long the local stream may take to acknowledge a message.
 pub(super) const ACK: Duration = Duration::from_secs(10);
 /// How long the local stream may be without a leader. An election takes up to 9 s, and the first may fail.
@@ -63,6 +65,9 @@ pub enum ApplyError {
     /// A holder says to have more, and does not bring it.
     #[error("{0} is asked for the author's messages, and has brought none for long although it says to have more")]
     Slow(PublicKey),
+    /// A holder does not keep up with the author, or lacks one of its logs.
+    #[error("{0} is asked for the author's messages, and does not keep up with the author; another node is asked")]
+    Behind(PublicKey),
     /// The local stream does not answer.
     #[error("the local stream did not acknowledge a message within {} s", ACK.as_secs())]
     Unacknowledged,
@@ -118,7 +123,7 @@ impl From<&ApplyError> for Cause {
             ApplyError::Stalled | ApplyError::Silent(Silent) | ApplyError::Slow(_) => Self::NoProgress,
             ApplyError::NothingPublished => Self::NothingPublished,
             ApplyError::Lacking { .. } => Self::HeldByNobody,
-            ApplyError::Exhausted(_) => Self::PeerUnavailable,
+            ApplyError::Exhausted(_) | ApplyError::Behind(_) => Self::PeerUnavailable,
             ApplyError::Unacknowledged => Self::NatsSilent,
             ApplyError::Leaderless => Self::StreamLeaderless,
             ApplyError::Dropped => Self::NatsOverrun,

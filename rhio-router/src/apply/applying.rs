@@ -144,7 +144,7 @@ pub async fn apply(
     let whose = (subscription.author, log, log_filter.clone());
     let mut applier = Applier::new(whose, subscription.filter.clone(), floors, cursor, found);
     let held = subscription.held.hold(&descriptor, &subject, end_of(&cursor));
-    if let Some(conceded) = conceded(subscription, &provider, &descriptor) {
+    if let Some(conceded) = conceded(node, subscription, &provider, &descriptor) {
         applier = applier.fed_by_holder(conceded);
         let is_short = || is_short(node, &provider, subscription.author, log, cursor.total);
         wait_for_more(&provider, &mut known, (log, cursor.next()), is_short, &halt).await?;
@@ -171,9 +171,15 @@ pub async fn apply(
 }
 
 /// What counts as gone of a log that comes from a holder.
-fn conceded(subscription: &Subscription, provider: &Provider, descriptor: &LogDescriptor) -> Option<Conceded> {
+fn conceded(
+    node: &Node,
+    subscription: &Subscription,
+    provider: &Provider,
+    descriptor: &LogDescriptor,
+) -> Option<Conceded> {
     let mut conceded = provider.conceded(descriptor)?;
-    if subscription.skips_missing() {
+    // An author that answers is not gone for good.
+    if subscription.skips_missing() && node.links.get(&subscription.author).is_none() {
         conceded.trimmed = Trimmed::ALL;
     }
     Some(conceded)

@@ -25,6 +25,7 @@ use rhio_net::stream::StreamError;
 use super::apply_error::ApplyError;
 use super::applying;
 use super::held::HeldLogs;
+use super::oversight;
 use super::subscription::Subscription;
 
 /// How long the author may be without a log before that is a state worth a word.
@@ -110,7 +111,9 @@ impl Follower for Messages {
             ApplyError::Violation(violation) => Fault::Violation(violation.into(), violation.code()),
             ApplyError::Stalled => Fault::Stalled,
             ApplyError::Lacking { gap, .. } => Fault::Lacking(*gap),
-            ApplyError::NothingPublished | ApplyError::Exhausted(_) | ApplyError::Slow(_) => Fault::Nothing,
+            ApplyError::NothingPublished | ApplyError::Exhausted(_) | ApplyError::Slow(_) | ApplyError::Behind(_) => {
+                Fault::Nothing
+            }
             ApplyError::Recalled => Fault::Passing,
             ApplyError::Silent(_) => Fault::Silent,
             ApplyError::Shared | ApplyError::Changed | ApplyError::OutOfPlace(_) => Fault::Anew,
@@ -148,6 +151,7 @@ async fn attend(
     let mut running: HashSet<LogId> = HashSet::new();
     let mut done: HashSet<LogId> = HashSet::new();
     let mut compared = Compared::new();
+    let mut behind = Box::pin(oversight::falls_behind(node, subscription, logs.subscribe()));
     loop {
         let list = logs.borrow().clone();
         follower::compare(node, &subscription.status, provider, (&subscription.held, &list), &mut compared).await;
@@ -181,6 +185,7 @@ async fn attend(
                 Ok(Err(error)) => return Err(error),
                 Err(panic) => return Err(StreamError::Lost(format!("a task failed: {panic}")).into()),
             },
+            () = &mut behind, if provider.spares_author() => return Err(ApplyError::Behind(provider.peer)),
             // An author that has just started has its logs in a moment.
             () = tokio::time::sleep(PATIENCE), if is_idle => {
                 if provider.has_others {

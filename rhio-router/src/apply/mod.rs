@@ -7,5 +7,6 @@ mod bursts;
 pub mod cursor;
 pub mod following;
 pub mod held;
+mod oversight;
 pub mod subscription;
 mod writing;

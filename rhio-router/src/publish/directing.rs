@@ -36,6 +36,9 @@ pub struct Looks {
 }
 
 impl Looks {
+    /// For one that asks others already.
+    pub const NEVER: Self = Self { next: None };
+
     /// At once, and then now and then.
     pub fn begin() -> Self {
         Self { next: Some(Instant::now()) }

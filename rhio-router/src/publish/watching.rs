@@ -35,18 +35,25 @@ const PRIORITY: i32 = 2;
 /// When the stream breaks, or the subscriber does not read.
 pub async fn serve(node: &Node, incoming: Incoming, interest: Interest) -> Result<(), SessionError> {
     match interest {
-        Interest::Messages(filter) => messages(node, incoming, filter).await,
+        Interest::Messages(filter) => messages(node, incoming, filter, Looks::begin()).await,
         Interest::Bucket(bucket) => bucket_watch::serve(node, incoming, &bucket).await,
     }
 }
 
-async fn messages(node: &Node, mut incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
+/// The same for a subscriber that was sent to a holder, and wants to know whether that keeps up.
+///
+/// # Errors
+/// As [`serve`].
+pub async fn tell(node: &Node, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
+    messages(node, incoming, filter, Looks::NEVER).await
+}
+
+async fn messages(node: &Node, mut incoming: Incoming, filter: Filter, mut looks: Looks) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
     let mut published = node.holdings.watch_messages();
     let mut told: Option<Vec<LogState>> = None;
     let mut said: Vec<Bytes> = Vec::new();
-    let mut looks = Looks::begin();
     loop {
         published.borrow_and_update();
         let (admitted, refused) = node.holdings.matching(&filter, &peer);

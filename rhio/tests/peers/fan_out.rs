@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use common::buckets::{Kind, cluster, content, put, wait_for_object};
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::{Cluster, Node, eventually};
 
 /// What [`star`] has to begin with.
@@ -110,6 +110,69 @@ async fn a_reader_too_many_gets_everything_from_another_reader_and_is_back_when_
     publish(&a, "s.x", &[], "newer").await;
     wait_for_records(&c, "S", 502).await;
     assert_eq!(subscription(&c).await["provider"], a.rhio.public_key().as_str());
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+/// Has `b` get 50 messages under `s.x`, and the author hear of it.
+async fn feed_holder(a: &mut Cluster, b: &mut Cluster) {
+    a.publisher(&["s.x"]).await.publish(50).await;
+    common::start(a, b).await;
+    wait_for_commits(b, 50).await;
+    eventually!(SOON, "the author to hear how far its reader is", {
+        let peers = a.rhio.get("/api/v1/peers").await.json();
+        peers.as_array().expect("a list").iter().any(|peer| peer["holds"][0]["messages"] == 50)
+    });
+}
+
+/// Has `c` get them from `b`, and have little patience with it.
+async fn feed_through_holder(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
+    feed_holder(a, b).await;
+    c.rhio.set_env("RHIO_TEST_BEHIND_SECONDS", "3");
+    c.start().await;
+    wait_for_records(c, "S", 50).await;
+    assert_eq!(subscription(c).await["provider"], b.rhio.public_key().as_str());
+}
+
+#[tokio::test]
+async fn a_reader_too_many_gets_a_new_publication_that_its_holder_does_not_want() {
+    let [mut a, mut b, mut c] = crowd("").await;
+    let publishing =
+        |more: &str| format!("publish:\n  nats_subjects: [{{subject: s.x, stream: S, max_direct: 1}}{more}]");
+    a.rhio.remove_env("RHIO_PUBLISH__NATS_SUBJECTS");
+    a.rhio.rewrite_config(|config| config.extra = publishing(""));
+    b.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.x".into());
+    feed_through_holder(&mut a, &mut b, &mut c).await;
+    a.rhio.rewrite_config(|config| config.extra = publishing(", {subject: s.y, stream: S}"));
+    a.rhio.reload();
+    publish(&a, "s.y", &[], "new").await;
+    assert_eq!(texts(&wait_for_records(&c, "S", 51).await)[50], "new");
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_reader_too_many_leaves_a_holder_that_gets_on_slowly() {
+    let [mut a, mut b, mut c] = crowd("network: { compression: never }").await;
+    let nodes =
+        json!([{"public_key": b.rhio.public_key(), "max_rate": "1Mbit/s"}, {"public_key": c.rhio.public_key()}]);
+    a.rhio.set_env("RHIO_NODES", &nodes.to_string());
+    feed_through_holder(&mut a, &mut b, &mut c).await;
+    // The holder takes four minutes for this.
+    a.publisher(&["s.x"]).await.size(30_000).publish(1_000).await;
+    assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 1_050);
+    assert!(b.stream_len("S").await < 1_050);
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_reader_too_many_skips_nothing_that_its_author_has() {
+    let [mut a, mut b, mut c] = crowd("").await;
+    feed_holder(&mut a, &mut b).await;
+    common::stream(&b, "S").await.delete_message(5).await.expect("it is deleted");
+    let entry = json!([{"subject": "s.>", "stream": "S", "public_key": a.rhio.public_key(), "missing": "skip"}]);
+    c.rhio.set_env("RHIO_SUBSCRIBE__NATS_SUBJECTS", &entry.to_string());
+    c.start().await;
+    assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 50);
+    assert!(c.rhio.has_logged("asks a node that holds it"));
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
