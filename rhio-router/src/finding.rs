@@ -109,6 +109,9 @@ where
         // Whom the author turns away gets nothing elsewhere either, as soon as others have heard of it. While the author is
         // away they know better who may read.
         let refused = node.links.is_refused_by(&author);
+        if refused && node.links.get(&author).is_none() {
+            node.charters.set_refused(author, true);
+        }
         let mut holders = if wanted.is_forwarded && !refused { holders(node, author) } else { BTreeSet::new() };
         if providers.is_crowded(now_millis()) && node.links.get(&author).is_some() {
             // It would serve as well: there is no point in asking whoever says nothing.
@@ -120,6 +123,9 @@ where
         }
         if let Ok(connection) = tokio::time::timeout(patience, node.links.wait(&author)).await {
             let watch = Watch::open(node, &connection, author, wanted.interest.clone()).await;
+            if watch.is_ok() {
+                node.charters.set_refused(author, false);
+            }
             return (Provider { peer: author, connection, has_others: !holders.is_empty(), holder: None }, watch);
         }
         patience = PATIENCE;

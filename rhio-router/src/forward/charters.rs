@@ -2,7 +2,7 @@
 //! publication counts. They are kept in the state stream, so that a node can hand on what it holds while the author is
 //! away, also after a restart.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -36,13 +36,15 @@ pub struct Charters {
     loaded: watch::Sender<bool>,
     /// Own ones that were replaced by some that admit fewer, oldest first. Others may still go by them.
     former: Mutex<VecDeque<Arc<SignedCharter>>>,
+    /// Authors that turn this node away. It does not hear what they have said since, so what it knows admits nobody else.
+    outdated: Mutex<BTreeSet<PublicKey>>,
 }
 
 impl Charters {
     /// None is known until they are [kept](Self::keep).
     pub fn new(me: PublicKey, state: Arc<StateStore>) -> Self {
-        let (known, former) = Default::default();
-        Self { me, state, known, loaded: watch::Sender::new(false), former }
+        let (known, former, outdated) = Default::default();
+        Self { me, state, known, loaded: watch::Sender::new(false), former, outdated }
     }
 
     /// Reads what the state stream has, and stores there what is learnt, until stopped.
@@ -121,10 +123,28 @@ impl Charters {
             let has_room = || known.keys().filter(|(author, _)| *author == name.0).count() < MAX_OFFERS;
             let is_new = known.get(&name).map_or_else(has_room, |before| before.said().version < version);
             if is_new {
+                self.outdated().remove(&name.0);
                 known.insert(name, Arc::new(charter));
             }
             is_new
         });
+    }
+
+    fn outdated(&self) -> std::sync::MutexGuard<'_, BTreeSet<PublicKey>> {
+        self.outdated.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes whether an author turns this node away. Nothing of it is handed on until it does not, or a newer charter comes.
+    pub fn set_refused(&self, author: PublicKey, refused: bool) {
+        self.known.send_if_modified(|_| match refused {
+            true => self.outdated().insert(author),
+            false => self.outdated().remove(&author),
+        });
+    }
+
+    /// Whether a charter says what this node may hand on.
+    fn counts(&self, charter: &SignedCharter) -> bool {
+        !self.outdated().contains(&charter.by())
     }
 
     /// The charter of one publication.
@@ -166,7 +186,10 @@ impl Charters {
     /// Until when something of an author's may be forwarded, in milliseconds since the Unix epoch; `None` when it may not.
     pub fn until(&self, author: PublicKey, interest: &Interest) -> Option<u64> {
         let (known, now) = (self.known.borrow(), now_millis());
-        let said = known.values().filter(|charter| charter.by() == author).map(|charter| charter.said());
+        let said = known
+            .values()
+            .filter(|charter| charter.by() == author && self.counts(charter))
+            .map(|charter| charter.said());
         said.filter(|said| said.offer.meets(interest)).map(|said| said.until).filter(|until| *until > now).max()
     }
 
@@ -174,7 +197,8 @@ impl Charters {
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
         let known = self.known.borrow();
         let mut of_author = known.values().filter(|charter| charter.by() == *author).map(|charter| charter.said());
-        of_author.any(|said| said.admits(reader, now) && said.terms(*author, log).is_some())
+        !self.outdated().contains(author)
+            && of_author.any(|said| said.admits(reader, now) && said.terms(*author, log).is_some())
     }
 
     /// The subject filter or bucket that a log is about, when a charter tells of it.
@@ -198,7 +222,7 @@ impl Charters {
         let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, charter)| charter);
         let found = governing(of_author().map(|charter| &**charter), interest, reader, now_millis());
         let is_found = |charter: &&Arc<SignedCharter>| found.iter().any(|one| std::ptr::eq(*one, &***charter));
-        of_author().filter(is_found).cloned().collect()
+        of_author().filter(is_found).filter(|charter| *reader == self.me || self.counts(charter)).cloned().collect()
     }
 }
 
@@ -208,6 +232,8 @@ impl Guests for Charters {
     fn admits(&self, peer: &PublicKey) -> bool {
         let now = now_millis();
         let known = self.known.borrow();
-        known.values().any(|charter| charter.by() != self.me && charter.said().admits(peer, now))
+        known
+            .values()
+            .any(|charter| charter.by() != self.me && charter.said().admits(peer, now) && self.counts(charter))
     }
 }

@@ -280,6 +280,27 @@ async fn who_is_no_reader_gets_nothing_from_a_holder() {
 }
 
 #[tokio::test]
+async fn a_holder_that_its_author_turns_away_serves_nobody_until_it_is_let_in_again() {
+    let [mut a, mut b, mut c] = chain().await;
+    for cluster in [&mut a, &mut b, &mut c] {
+        cluster.rhio.allow_log("refuse");
+        cluster.rhio.allow_log("subscription to '");
+    }
+    publish(&a, "s.x", &[], "before").await;
+    tokio::join!(a.start(), b.start(), c.start());
+    wait_for_records(&c, "S", 1).await;
+    let mut nodes = Vec::new();
+    a.rhio.rewrite_config(|config| nodes = std::mem::take(&mut config.nodes));
+    a.rhio.reload();
+    waits_with(&c, "peer-no-address", "add an address").await;
+    a.rhio.rewrite_config(|config| config.nodes = nodes);
+    a.rhio.reload();
+    publish(&a, "s.x", &[], "after").await;
+    wait_for_records(&c, "S", 2).await;
+    finish([a, b, c]).await;
+}
+
+#[tokio::test]
 async fn a_holder_that_is_struck_off_with_others_hears_of_it_and_serves_them_no_more() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.allow_log("refused a subscription");
