@@ -34,6 +34,7 @@ mod presence;
 mod proof;
 mod rights;
 
+pub use end::Filling;
 pub use last::can_be_asked_for;
 use proof::Proof;
 use rights::Rights;

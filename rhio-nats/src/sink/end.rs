@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::DiscardPolicy;
+use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use bytes::Bytes;
 use rhio_core::apply::burst::{Room, StreamEnd};
 use rhio_core::headers::Lifetimes;
@@ -28,7 +28,23 @@ const LOOK: Duration = Duration::from_millis(2);
 /// No stream has given this number, so a message that expects it is refused, and the refusal says which one it has.
 const QUESTION: &[u8] = b"NATS/1.0\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
+/// All that decides whether a stream has room for a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Filling {
+    config: Config,
+    created: u64,
+    messages: u64,
+    last: u64,
+}
+
 impl Sink {
+    /// How full the stream was when it was opened.
+    pub fn filling(&self) -> Filling {
+        let info = self.stream.cached_info();
+        let (messages, last) = (info.state.messages, info.state.last_sequence);
+        Filling { config: info.config.clone(), created: self.created, messages, last }
+    }
+
     /// Asks where the stream ends, by a message that it refuses. That takes the way of all others, so everything that was
     /// sent before has been taken or dropped when the answer comes. What is answered about other messages meanwhile is
     /// lost, so nothing may be awaited but this. `None` when nobody leads the stream.

@@ -112,6 +112,9 @@ pub async fn apply(
     if sink.created() != local_created {
         return Err(ApplyError::Recreated);
     }
+    if let Some(refusal) = subscription.still_full(&sink) {
+        return Err(refusal.into());
+    }
     // While the author takes back what it lost, nothing is begun.
     let entering = tokio::time::timeout(ANSWER, node.quiet.enter(subscription.author)).await;
     let (halt, _permit) = entering.map_err(|_| ApplyError::Silent(Silent))?;
@@ -399,6 +402,9 @@ impl ApplyRun<'_> {
         if is_full || matches!(error, ApplyError::Dropped) {
             let limit = self.subscription.overrun(self.local.waiting());
             debug!(limit, "{}: sends fewer messages at a time", self.subscription.status.name());
+        }
+        if let ApplyError::Sink(SinkError::Refused { fault, reason, .. }) = error {
+            self.subscription.note_full(&self.local.sink, *fault, reason);
         }
         let is_forbidden = matches!(error, ApplyError::Sink(SinkError::Denied(_)));
         if is_forbidden {

@@ -11,6 +11,8 @@ use rhio_core::id::{LogId, PublicKey};
 use rhio_core::policy::Readers;
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
+use rhio_nats::fault::{Limit, ServerFault};
+use rhio_nats::sink::{Filling, Sink, SinkError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +28,9 @@ const FORBIDDEN: Duration = Duration::from_secs(60);
 /// How long nothing is written after a record has become another one: each attempt leaves one behind.
 const MAPPED: Duration = Duration::from_secs(300);
 
+/// How long nothing is pulled for a stream that stays as full as it was: each attempt costs the link some MiB.
+const FULL: Duration = Duration::from_secs(120);
+
 /// How long a message that is too large here holds up those behind it. Meanwhile an operator, or another server of the cluster,
 /// may let it in.
 const TOO_LARGE: Duration = Duration::from_secs(15);
@@ -40,6 +45,15 @@ fn patience() -> Duration {
 
 /// A subject, and what the local account makes of it.
 pub(super) type Mapped = (String, String);
+
+/// The local stream had no room.
+#[derive(Debug)]
+struct NoRoom {
+    filling: Filling,
+    fault: ServerFault,
+    reason: String,
+    at: Instant,
+}
 
 /// One subscription.
 #[derive(Debug)]
@@ -79,6 +93,7 @@ pub struct Subscription {
     forbidden: Mutex<Option<Instant>>,
     /// What became of a record that was written last, when that was another one, and when.
     mapped: Mutex<Option<(Mapped, Instant)>>,
+    full: Mutex<Option<NoRoom>>,
     /// What holders have given of operations that none of them has whole.
     pieces: Mutex<HashMap<LogId, Pieces>>,
     /// How long the next holder of a log may bring nothing, where the last one did.
@@ -109,6 +124,7 @@ impl Subscription {
             too_large: Mutex::default(),
             forbidden: Mutex::default(),
             mapped: Mutex::default(),
+            full: Mutex::default(),
             pieces: Mutex::default(),
             patience: Mutex::default(),
             begun: Instant::now(),
@@ -249,6 +265,21 @@ impl Subscription {
     pub(super) fn mapped(&self) -> Option<Mapped> {
         let mapped = self.mapped.lock().unwrap_or_else(PoisonError::into_inner);
         mapped.as_ref().filter(|(_, at)| at.elapsed() < MAPPED).map(|(mapped, _)| mapped.clone())
+    }
+
+    /// Takes note when a refusal was for want of room in the stream.
+    pub(super) fn note_full(&self, sink: &Sink, fault: ServerFault, reason: &str) {
+        if matches!(fault, ServerFault::Full(Limit::Messages | Limit::Bytes | Limit::PerSubject)) {
+            let full = NoRoom { filling: sink.filling(), fault, reason: reason.to_owned(), at: Instant::now() };
+            *self.full.lock().unwrap_or_else(PoisonError::into_inner) = Some(full);
+        }
+    }
+
+    /// The same refusal, when nothing about the stream has changed since.
+    pub(super) fn still_full(&self, sink: &Sink) -> Option<SinkError> {
+        let full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
+        let full = full.as_ref().filter(|full| full.at.elapsed() < FULL && full.filling == sink.filling())?;
+        Some(SinkError::Refused { stream: self.stream.clone(), fault: full.fault, reason: full.reason.clone() })
     }
 
     /// The local stream dropped some of the records that waited for its answers. Returns how many may wait from now on.

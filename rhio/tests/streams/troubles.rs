@@ -219,6 +219,23 @@ async fn a_local_stream_that_is_full_waits_and_goes_on_after_a_purge() {
 }
 
 #[tokio::test]
+async fn nothing_is_pulled_again_and_again_for_a_local_stream_that_stays_full() {
+    let (mut a, mut b) = replicating_pair().await;
+    update_stream(&b, "S", json!({"max_msgs": 20, "discard": "new"})).await;
+    b.rhio.allow_log("local stream 'S' refuses a message: maximum messages exceeded");
+    a.publisher(&["s.x"]).await.size(10_000).publish(50).await;
+    start(&mut a, &mut b).await;
+    waits_with(&b, "stream-full-messages", "is full").await;
+    // Time for what must not come: five more attempts.
+    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    let received = b.rhio.get("/api/v1/peers").await.json()[0]["received_bytes"].as_u64().expect("a number");
+    assert!(received < 1_300_000, "{received} bytes for 500,000");
+    update_stream(&b, "S", json!({"max_msgs": 50})).await;
+    a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_local_stream_that_keeps_one_message_per_subject_gets_the_last_of_each() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"max_msgs_per_subject": 1})).await;
