@@ -415,6 +415,25 @@ async fn of_two_keys_that_are_one_on_seaweedfs_the_plain_one_is_there() {
 }
 
 #[tokio::test]
+async fn a_key_that_the_destination_refuses_is_not_missed_once_its_author_has_deleted_it() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, Some("follow")).await;
+    b.rhio.allow_log("which no URL can have");
+    // How a folder has 'a/./b'.
+    let dotted = "a/.rhio~%2E/b";
+    put(&a, "out", dotted, "dotted").await;
+    start(&mut a, &mut b).await;
+    sync(&a, &b, "other").await;
+    let lag = async || b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["lag"]["objects"].clone();
+    eventually!(SOON, "it to be missing", lag().await == 1);
+    delete(&a, "out", dotted).await;
+    delete(&a, "out", "sync-other-1").await;
+    wait_until_gone(&b, "inbox", "sync-other-1").await;
+    eventually!(SOON, "nothing to be missing", lag().await == 0);
+    assert!(!b.rhio.has_logged("is still here"));
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn links_in_a_folder_are_not_published() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     let out = a.folder().join("out");

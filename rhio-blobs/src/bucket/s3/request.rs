@@ -9,7 +9,7 @@ use rhio_core::object::ObjectKey;
 
 use super::sign::{Asked, Payload, sign};
 use super::{S3Config, S3Credentials};
-use crate::bucket::{BucketError, Condition, Etag, Upload};
+use crate::bucket::{BucketError, Condition, Denied, Etag, Upload};
 
 /// What stays as it is in a path: signatures want everything else encoded.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
@@ -86,7 +86,7 @@ impl Request {
     /// Its URL and its headers, signed if there are credentials. `is_content`: it carries content of an object's.
     pub(super) fn signed(
         &self,
-        base: &Url,
+        (bucket, base): (&str, &Url),
         config: &S3Config,
         credentials: Option<&S3Credentials>,
         is_content: bool,
@@ -99,7 +99,11 @@ impl Request {
             };
             let (method, region) = (&self.method, config.region.as_str());
             let asked = Asked { method, url: &url, payload, region, now: (config.clock)().into() };
-            let bad = || BucketError::Unsuitable("the S3 credentials can't be sent as headers".into());
+            let bad = || BucketError::Forbidden {
+                bucket: bucket.to_owned(),
+                why: Denied::Credentials,
+                reason: "the S3 credentials can't be sent as headers".into(),
+            };
             sign(&mut headers, &asked, credentials).ok_or_else(bad)?;
         }
         Ok((url, headers))

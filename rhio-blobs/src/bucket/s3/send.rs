@@ -237,7 +237,8 @@ impl S3Bucket {
                 return Ok(Err(BucketError::Forbidden { bucket, why, reason: short(&reason) }));
             }
         };
-        let signed = request.signed(&self.base, &self.server.config, credentials.as_deref(), content.is_some());
+        let signed =
+            request.signed((&self.name, &self.base), &self.server.config, credentials.as_deref(), content.is_some());
         let (url, headers) = match signed {
             Ok(signed) => signed,
             Err(error) => return Ok(Err(error)),

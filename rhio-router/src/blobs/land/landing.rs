@@ -293,7 +293,12 @@ impl Fetcher {
     /// Deletes an object that the author has deleted, if it is still the one that was brought here.
     pub(crate) async fn remove(&self, key: &ObjectKey) -> Result<(), LandError> {
         let bucket = &*self.subscription.bucket;
-        let Some(object) = bucket.head(key).await? else {
+        let there = match bucket.head(key).await {
+            // Nothing has ever been under a key that the bucket does not take.
+            Err(BucketError::Unsuitable(_)) => None,
+            there => there?,
+        };
+        let Some(object) = there else {
             bucket.forget(key).await;
             return Ok(());
         };
