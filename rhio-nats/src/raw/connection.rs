@@ -275,6 +275,14 @@ impl WriteHalf {
         self.say(|outbox| outbox.subscribe(subject, sid)).await
     }
 
+    /// The same as a member of a queue group.
+    ///
+    /// # Errors
+    /// As [`subscribe`](Self::subscribe).
+    pub async fn join(&self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), WriteError> {
+        self.say(|outbox| outbox.join(subject, group, sid)).await
+    }
+
     /// Asks for no more messages with this number, at once or after so many in all.
     ///
     /// # Errors

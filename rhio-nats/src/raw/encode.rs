@@ -154,10 +154,24 @@ impl Outbox {
     /// # Errors
     /// When it is no subject.
     pub fn subscribe(&mut self, subject: &[u8], sid: u64) -> Result<(), EncodeError> {
-        check(subject)?;
+        self.sub(&[subject], sid)
+    }
+
+    /// `SUB` in a queue group: each message goes to one of its members.
+    ///
+    /// # Errors
+    /// When subject or group can't stand in a line.
+    pub fn join(&mut self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), EncodeError> {
+        self.sub(&[subject, group], sid)
+    }
+
+    fn sub(&mut self, names: &[&[u8]], sid: u64) -> Result<(), EncodeError> {
+        names.iter().try_for_each(|name| check(name))?;
         self.put(b"SUB ");
-        self.put(subject);
-        self.put(b" ");
+        for name in names {
+            self.put(name);
+            self.put(b" ");
+        }
         self.number(sid);
         self.put(b"\r\n");
         Ok(())

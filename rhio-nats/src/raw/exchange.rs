@@ -22,6 +22,11 @@ const MAX_IDLE: usize = 8;
 const UNTOLD: Duration = Duration::from_secs(60 * 60);
 /// The subscription that answers come to.
 const ANSWERS: u64 = 1;
+/// The queue group of rhio's connections.
+const GROUP: &[u8] = b"rhio";
+/// Messages that tell whether a group has another member. The server draws one for each: that this is always the same of two
+/// happens once in 2^48 times.
+const DRAWS: usize = 48;
 
 /// Why a question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -101,6 +106,44 @@ impl Exchange {
         self.writer.subscribe(subject, self.sid).await?;
         self.listens.push(self.sid);
         Ok(self.sid)
+    }
+
+    /// Listens to a subject so that [`is_vacant`](Self::is_vacant) tells others of it; returns the subscription's number.
+    ///
+    /// # Errors
+    /// When it is no subject, or the connection is gone.
+    pub async fn occupy(&mut self, subject: &str) -> Result<u64, WriteError> {
+        self.sid += 1;
+        self.writer.join(subject.as_bytes(), GROUP, self.sid).await?;
+        self.listens.push(self.sid);
+        Ok(self.sid)
+    }
+
+    /// Whether it shows in time that no connection to this cluster occupies a subject, whoever else listens there: then all that
+    /// is sent to the group comes back. What else comes meanwhile is dropped.
+    ///
+    /// # Errors
+    /// When the connection is gone, or the server forbids it.
+    pub async fn is_vacant(&mut self, subject: &str, within: Duration) -> Result<bool, AskError> {
+        let sid = self.occupy(subject).await?;
+        // Somebody else may be drawing, too.
+        let ours = Bytes::from(self.inbox.clone());
+        let draw = Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload: &ours };
+        for _ in 0..DRAWS {
+            self.writer.publish(&draw).await?;
+        }
+        self.writer.unsubscribe(sid, None).await?;
+        self.listens.pop();
+        let (deadline, mut back) = (Instant::now() + within, 0);
+        while back < DRAWS {
+            let Ok(incoming) = timeout_at(deadline, self.reader.next()).await else { return Ok(false) };
+            match incoming? {
+                Incoming::Message(message) if message.sid() == sid && message.payload() == ours => back += 1,
+                Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
+                Incoming::Message(_) | Incoming::Info(_) => {}
+            }
+        }
+        Ok(true)
     }
 
     /// Listens to answers alone from now on.

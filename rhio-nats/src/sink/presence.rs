@@ -21,6 +21,8 @@ use super::{Presence, Sink, SinkError};
 const CLAIM: Duration = Duration::from_secs(5);
 /// How long one question after it may take; nobody answers.
 const ASK: Duration = Duration::from_millis(50);
+/// How long it may take that messages to oneself come back.
+const ECHO: Duration = Duration::from_millis(500);
 /// When a connection that is still there may be one that nobody reads any more.
 const SUSPICIOUS: Duration = Duration::from_secs(1);
 /// Bytes that are sent then to whoever reads, at once and in all. A server gives up a connection that takes nothing for ten
@@ -37,7 +39,7 @@ impl Sink {
         let waited = self.outlive(what).await?;
         // Sent before anything else on this connection, so it is known before anything else arrives.
         let subject = self.claimed(what);
-        self.exchange.subscribe(subject.as_bytes()).await?;
+        self.exchange.occupy(&subject).await?;
         Ok(waited)
     }
 
@@ -65,16 +67,28 @@ impl Sink {
         loop {
             let len = if begun.elapsed() > SUSPICIOUS { max.min(flood) } else { 0 };
             flood -= len;
-            match self.exchange.ask(&subject, vec![0; len].into(), ASK).await {
-                Ok(answer) if is_nobody(&answer) => return Ok(waited),
-                Ok(_) | Err(AskError::TimedOut(_)) => {}
-                Err(error) => return Err(error.into()),
+            if !self.is_heard(&subject, len).await? {
+                return Ok(waited);
             }
             waited = true;
+            // Whoever listens to everything, as `nats sub '>'` does, keeps the server from saying that nobody does. The same
+            // goes for a server that is far away, and says it too late.
+            if self.is_heard(&self.claimed("nothing"), 0).await? && self.exchange.is_vacant(&subject, ECHO).await? {
+                return Ok(waited);
+            }
             if begun.elapsed() > CLAIM {
                 return Err(SinkError::Occupied(self.name.clone()));
             }
             tokio::time::sleep(ASK / 5).await;
+        }
+    }
+
+    /// Sends so many bytes to a subject. `false` when the server says that nobody listens.
+    async fn is_heard(&mut self, subject: &str, len: usize) -> Result<bool, SinkError> {
+        match self.exchange.ask(subject, vec![0; len].into(), ASK).await {
+            Ok(answer) => Ok(!is_nobody(&answer)),
+            Err(AskError::TimedOut(_)) => Ok(true),
+            Err(error) => Err(error.into()),
         }
     }
 

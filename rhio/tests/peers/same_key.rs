@@ -50,7 +50,20 @@ async fn of_two_authors_one_seals_and_the_other_takes_over_when_it_is_gone() {
 
 #[tokio::test]
 async fn of_two_subscribers_one_writes_and_the_other_takes_over_when_it_is_gone() {
-    let (mut a, mut b) = replicating_pair().await;
+    let (a, b) = replicating_pair().await;
+    one_of_two_subscribers_writes(a, b).await;
+}
+
+#[tokio::test]
+async fn whoever_listens_to_all_subjects_is_not_taken_for_a_second_subscriber_and_hides_none() {
+    let (a, b) = replicating_pair().await;
+    let client = b.client().await;
+    let _listener = client.subscribe(">").await.expect("it listens");
+    client.flush().await.expect("the server knows");
+    one_of_two_subscribers_writes(a, b).await;
+}
+
+async fn one_of_two_subscribers_writes(mut a: Cluster, mut b: Cluster) {
     b.rhio.allow_log("subscription to 's.>'");
     common::expect_departures(&mut b);
     common::start(&mut a, &mut b).await;

@@ -14,10 +14,25 @@ const PER_SECOND: u32 = 1000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_steps_down_every_two_seconds_is_not_seen_by_consumers() {
+    step_down(None).await;
+}
+
+/// The server does not say then that nobody has taken a message.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nor_is_it_while_somebody_listens_to_all_subjects() {
+    step_down(Some(">")).await;
+}
+
+async fn step_down(listened: Option<&'static str>) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     // Nothing could be taken out again.
     connect(&mut a, &mut b, json!({"deny_delete": true})).await;
     let client = b.client().await;
+    let other = b.client().await;
+    let _listener = match listened {
+        Some(subjects) => Some(other.subscribe(subjects).await.expect("it listens")),
+        None => None,
+    };
     let witness = Witness::of(&client, "S");
     common::expect_outages(&mut a);
     start(&mut a, &mut b).await;
