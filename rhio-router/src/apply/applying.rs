@@ -249,9 +249,12 @@ impl ApplyRun<'_> {
         if outcome.as_ref().is_err_and(|error| !error.is_local()) {
             let _ = tokio::time::timeout(MOMENT, self.settle(&mut committing)).await;
         }
-        if let Some(committing) = committing {
-            // What becomes of it must be known before anybody reads where the log ends.
-            let _ = tokio::time::timeout(ACK, committing).await;
+        // What becomes of it must be known before anybody reads where the log ends. The next attempt begins behind it, so its
+        // messages and losses are counted here.
+        if let Some(committing) = committing
+            && let Ok(Ok(_)) = tokio::time::timeout(ACK, committing).await
+        {
+            self.committed();
         }
         if let Err(error) = &outcome {
             self.failed(error, stream);
