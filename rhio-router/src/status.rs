@@ -247,9 +247,12 @@ impl EntryStatus {
     /// What is to be told again at this time.
     fn due(&self, now: Instant) -> Option<String> {
         self.with(|inner| {
+            let gets_on = inner.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < REPEAT));
             let words = match &inner.report.state {
                 State::Active => return None,
                 State::Waiting(trouble) => trouble.to_string(),
+                // The first listing of a large bucket lasts as long as its objects are read.
+                State::Starting if gets_on => return None,
                 State::Starting => "it has not begun yet; its first steps take long".to_owned(),
             };
             let told = inner.logged.unwrap_or(inner.made);
@@ -404,6 +407,8 @@ mod tests {
         assert!(told(61).is_some_and(|words| words.contains("has not begun")));
         assert_eq!((told(62), told(120)), (None, None));
         assert!(told(122).is_some());
+        entry.progress(Count::default());
+        assert_eq!(told(200), None, "it has begun");
         entry.active();
         assert_eq!(told(300), None);
         entry.waiting(Trouble::new(Cause::NotConnected, "the author is away"));
