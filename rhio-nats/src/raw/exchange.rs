@@ -102,10 +102,7 @@ impl Exchange {
     /// # Errors
     /// When it is no subject, or the connection is gone.
     pub async fn subscribe(&mut self, subject: &[u8]) -> Result<u64, WriteError> {
-        self.sid += 1;
-        self.writer.subscribe(subject, self.sid).await?;
-        self.listens.push(self.sid);
-        Ok(self.sid)
+        self.listen(subject, None).await
     }
 
     /// Listens to a subject so that [`is_vacant`](Self::is_vacant) tells others of it; returns the subscription's number.
@@ -113,8 +110,15 @@ impl Exchange {
     /// # Errors
     /// When it is no subject, or the connection is gone.
     pub async fn occupy(&mut self, subject: &str) -> Result<u64, WriteError> {
+        self.listen(subject.as_bytes(), Some(GROUP)).await
+    }
+
+    async fn listen(&mut self, subject: &[u8], group: Option<&[u8]>) -> Result<u64, WriteError> {
         self.sid += 1;
-        self.writer.join(subject.as_bytes(), GROUP, self.sid).await?;
+        match group {
+            Some(group) => self.writer.join(subject, group, self.sid).await?,
+            None => self.writer.subscribe(subject, self.sid).await?,
+        }
         self.listens.push(self.sid);
         Ok(self.sid)
     }
