@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::ErrorCode;
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull};
+use async_nats::jetstream::context::ConsumerInfoErrorKind;
 use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionPolicy, Stream};
 use bytes::Bytes;
 use rhio_core::id::SourceSeq;
@@ -26,6 +27,10 @@ use puller::Puller;
 
 /// The server forgets the consumer when nobody has asked for this long, unless the stream allows less.
 const INACTIVE: Duration = Duration::from_secs(60);
+/// The same where consumers are few, for a reader that gets a new one by itself: that of a killed process takes a place.
+const INACTIVE_OF_FEW: Duration = Duration::from_secs(5);
+/// How long a look at a consumer may take. Nobody answers for one whose server is away.
+const LOOK: Duration = Duration::from_secs(1);
 /// Attempts in a row to begin anew without a message in between.
 const ATTEMPTS: usize = 5;
 
@@ -137,6 +142,21 @@ pub enum Start {
     Behind(u64),
 }
 
+/// What a consumer is for.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    /// A part of the stream is read.
+    Part { headers_only: bool },
+    /// The stream is followed. Without a name the server gives one.
+    Following { name: Option<&'a str> },
+}
+
+impl Purpose<'_> {
+    fn is_headers_only(self) -> bool {
+        matches!(self, Self::Part { headers_only: true })
+    }
+}
+
 /// Reads a stream from some place on, for ever.
 pub struct StreamReader {
     client: Client,
@@ -166,7 +186,42 @@ impl StreamReader {
         start: Start,
         headers_only: bool,
     ) -> Result<Self, ReadError> {
-        let (puller, left) = consume(client, stream, filter, start, headers_only).await?;
+        Self::begin(client, stream, filter, start, Purpose::Part { headers_only }).await
+    }
+
+    /// Begins to read for long. The consumer has this name unless that is taken, so that the next process knows what a killed one
+    /// has left, and removes it where there is no room for another one.
+    pub(crate) async fn follow(
+        client: &Client,
+        stream: &Stream,
+        filter: &str,
+        start: Start,
+        name: &str,
+    ) -> Result<Self, ReadError> {
+        let (is_free, is_left_over) = match tokio::time::timeout(LOOK, stream.consumer_info(name)).await {
+            // The server counts no request of a connection that is gone.
+            Ok(Ok(info)) => (false, info.num_waiting == 0),
+            Ok(Err(error)) => (error.kind() == ConsumerInfoErrorKind::NotFound, false),
+            Err(_) => (false, false),
+        };
+        let purpose = Purpose::Following { name: is_free.then_some(name) };
+        let refusal = match Self::begin(client, stream, filter, start, purpose).await {
+            Err(error) if is_left_over && error.lacks_consumers() => error,
+            begun => return begun,
+        };
+        stream.delete_consumer(name).await.map_err(|_| refusal)?;
+        Self::begin(client, stream, filter, start, Purpose::Following { name: Some(name) }).await
+    }
+
+    async fn begin(
+        client: &Client,
+        stream: &Stream,
+        filter: &str,
+        start: Start,
+        purpose: Purpose<'_>,
+    ) -> Result<Self, ReadError> {
+        let (puller, left) = consume(client, stream, filter, start, purpose).await?;
+        let headers_only = purpose.is_headers_only();
         let (client, stream, filter) = (client.clone(), stream.clone(), filter.to_owned());
         let interruption = String::new();
         Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, next: start, left, interruption })
@@ -246,7 +301,8 @@ impl StreamReader {
     /// # Errors
     /// When NATS does not answer.
     pub async fn again(&mut self) -> Result<(), ReadError> {
-        let again = consume(&self.client, &self.stream, &self.filter, self.next, self.headers_only);
+        let purpose = Purpose::Part { headers_only: self.headers_only };
+        let again = consume(&self.client, &self.stream, &self.filter, self.next, purpose);
         (self.puller, self.left) = Box::pin(again).await?;
         self.delivered = 0;
         Ok(())
@@ -258,7 +314,7 @@ async fn consume(
     stream: &Stream,
     filter: &str,
     start: Start,
-    headers_only: bool,
+    purpose: Purpose<'_>,
 ) -> Result<(Puller, u64), ReadError> {
     let deliver_policy = match start {
         Start::At(seq) => DeliverPolicy::ByStartSequence { start_sequence: seq.max(1) },
@@ -269,14 +325,20 @@ async fn consume(
     };
     // Where messages leave the stream when they are consumed, its consumers must have as many replicas as it has.
     let is_free = matches!(stream.cached_info().config.retention, RetentionPolicy::Limits);
+    let (name, inactive) = match purpose {
+        Purpose::Following { name } => (name.map(str::to_owned), INACTIVE),
+        Purpose::Part { .. } if stream.cached_info().config.max_consumers > 0 => (None, INACTIVE_OF_FEW),
+        Purpose::Part { .. } => (None, INACTIVE),
+    };
     let mut config = pull::Config {
+        name,
         filter_subject: if filter == ">" { String::new() } else { filter.to_owned() },
         deliver_policy,
         ack_policy: AckPolicy::None,
-        inactive_threshold: limits::inactive(stream, INACTIVE),
+        inactive_threshold: limits::inactive(stream, inactive),
         num_replicas: usize::from(is_free),
         memory_storage: true,
-        headers_only,
+        headers_only: purpose.is_headers_only(),
         ..pull::Config::default()
     };
     let mut created = stream.create_consumer(config.clone()).await;

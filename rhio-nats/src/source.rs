@@ -262,7 +262,7 @@ impl SourceStream {
         Ok(look_at(&self.client, &self.stream, seq.0).await?.map(|message| message.time))
     }
 
-    /// Follows the stream from sequence number `from`, for ever. `node` names the consumer that a work queue needs; `former`
+    /// Follows the stream from sequence number `from`, for ever. `node` names the consumer; `former`
     /// are filters under which it was published before and is not any more.
     ///
     /// # Errors
@@ -277,7 +277,9 @@ impl SourceStream {
             return self.work(node, filter, from, (Numbers::new(tells, next, self.created), former)).await;
         }
         let expected = Numbers::new(tells, Some(from.0.max(first)), self.created);
-        let reader = StreamReader::open(&self.client, &self.stream, filter.as_str(), Start::At(from.0), false).await?;
+        let name = format!("reader-{}", worker::name(node, filter));
+        let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &name);
+        let reader = Box::pin(reader).await?;
         let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader), expected));
         Ok(Follower { pending, kind, source: self.clone(), worker: None })
     }

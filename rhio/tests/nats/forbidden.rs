@@ -151,7 +151,8 @@ async fn what_ends_a_reader_and_what_keeps_nobody_waiting_is_told_with_the_serve
 
 #[tokio::test]
 async fn a_stream_that_may_not_be_asked_for_is_named_on_either_side() {
-    let forbids = |request: &str| server(&format!(r#"publish: {{ deny: ["$JS.API.{request}.S"] }}"#));
+    let forbids =
+        |request: &str| server(&format!(r#"publish: {{ deny: ["$JS.API.{request}.S", "$JS.API.{request}.S.>"] }}"#));
     let (a, b) = (cluster("a", forbids("CONSUMER.CREATE")), cluster("b", forbids("STREAM.INFO")));
     let (mut a, mut b) = tokio::join!(a, b);
     link(&mut a, &mut b);

@@ -49,6 +49,24 @@ async fn a_stream_that_allows_one_consumer_is_read_with_one() {
     thirty_arrive(a, b).await;
 }
 
+/// The server would forget it after a minute, which is longer than anything is waited for here.
+#[tokio::test]
+async fn the_consumer_of_a_killed_process_makes_room_for_that_of_the_next() {
+    let (mut a, mut b) = pair(json!({"max_consumers": 1}), NatsOptions::new(), json!({})).await;
+    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    start(&mut a, &mut b).await;
+    for round in 0..3 {
+        if round > 0 {
+            a.rhio.kill();
+            a.rhio.start().await;
+        }
+        let count = 10 * (round + 1);
+        publish_numbers(&a, 10 * round..count).await;
+        assert_eq!(texts(&wait_for_records(&b, "S", count).await), numbers(count));
+    }
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn a_state_stream_without_room_for_a_consumer_is_read_all_the_same() {
     let (mut a, mut b) = pair(json!({}), NatsOptions::new(), json!({})).await;

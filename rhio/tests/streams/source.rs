@@ -361,7 +361,7 @@ async fn a_reader_that_is_behind_when_sealing_begins_anew_gets_what_comes_then()
     for name in &before {
         source.delete_consumer(name).await.expect("it is deleted");
     }
-    eventually!(SOON, "sealing to begin anew", names().await.iter().any(|name| !before.contains(name)));
+    eventually!(SOON, "sealing to begin anew", names().await.iter().any(|name| name.starts_with("reader-")));
     publish(&a, "s.x", &[], "last").await;
     // Nobody says that nothing moves.
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
