@@ -36,6 +36,7 @@ mod rights;
 
 pub use end::Filling;
 pub use last::can_be_asked_for;
+pub use presence::Renamed;
 use proof::Proof;
 use rights::Rights;
 

@@ -1,5 +1,6 @@
 //! What the local stream holds of an author's messages, and whether anything may still be on its way there.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rhio_core::apply::FoundRecords;
@@ -28,6 +29,17 @@ const SUSPICIOUS: Duration = Duration::from_secs(1);
 /// Bytes that are sent then to whoever reads, at once and in all. A server gives up a connection that takes nothing for ten
 /// seconds, and buffers on the way take some megabytes; left alone, it is missed after minutes.
 const FLOOD: (usize, usize) = (1 << 20, 8 << 20);
+
+/// Records that the local stream holds under other subjects than their own: see [`Sink::renamed`].
+#[derive(Debug, Default)]
+pub struct Renamed(BTreeSet<(u64, u64)>);
+
+impl Renamed {
+    /// Whether the record from this place of the author's stream is one of them.
+    pub fn has(&self, position: Position) -> bool {
+        self.0.contains(&(position.seq.0, position.time))
+    }
+}
 
 impl Sink {
     /// Makes sure that no earlier connection can write the same messages any more, and claims them for this one. Returns
@@ -162,9 +174,39 @@ impl Sink {
         }
         Ok((self.keeping(found), first))
     }
-}
 
-impl Sink {
+    /// The records from this life of the author's stream behind `after` whose subjects the stream does not capture: it got a
+    /// `subject_transform` while they were written. They stand among the `found` ones of [`Sink::find`], or right behind `after`.
+    /// Nothing is known of streams that can't be read through, or that take messages from others.
+    ///
+    /// # Errors
+    /// When NATS does not answer.
+    pub async fn renamed(&self, life: &str, after: LocalSeq, found: usize) -> Result<Renamed, SinkError> {
+        let (mut renamed, end) = (Renamed::default(), self.end_when_opened().0);
+        let is_all_found = end.saturating_sub(after.0) <= found as u64;
+        if is_all_found || self.drops_consumed() || self.stream.cached_info().config.sources.is_some() {
+            return Ok(renamed);
+        }
+        let mut scan = match Scan::open(&self.client, &self.stream, ">", after.0 + 1, true).await {
+            Err(error) if error.lacks_consumers() => return Ok(renamed),
+            scan => scan?,
+        };
+        while let Some(message) = scan.next().await? {
+            if let Some((of, position)) = mark(&message.headers)
+                && of == life.as_bytes()
+                && !self.subjects.iter().any(|filter| filter.matches(&message.subject))
+            {
+                renamed.0.insert((position.seq.0, position.time));
+            }
+            // What others have written meanwhile may be much, and is not read at every start.
+            let is_others = found == 0 && renamed.0.is_empty();
+            if is_others || message.seq >= end || renamed.0.len() >= FoundRecords::MAX {
+                break;
+            }
+        }
+        Ok(renamed)
+    }
+
     /// With what the stream's limit for each subject tells of messages that are not there.
     fn keeping(&self, found: FoundRecords) -> FoundRecords {
         match usize::try_from(self.stream.cached_info().config.max_messages_per_subject) {

@@ -31,7 +31,7 @@ use crate::node::{Node, now_millis};
 use crate::status::{Count, LogEnd};
 use crate::telemetry::Received;
 use rhio_nats::fault::{Limit, ServerFault};
-use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::sink::{Renamed, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 
@@ -72,6 +72,8 @@ struct ApplyRun<'a> {
     subject: LogSubject,
     log: LogId,
     applier: Applier,
+    /// What is here already, though the applier can't find it.
+    renamed: Renamed,
     state_seq: u64,
     /// Batches that are not committed yet.
     timed: VecDeque<Timed>,
@@ -139,6 +141,7 @@ pub async fn apply(
     let stream = format!("{} {local_created}", sink.keeper());
     let remembered = subscription.written(log, &stream);
     let Standing { cursor, state_seq, found, mut floors, .. } = cursor::load(&of, disturbed).await?;
+    let renamed = Box::pin(sink.renamed(&descriptor.life(), cursor.local, found.len())).await?;
     cursor::make_room(&of, &subject, (state_seq, cursor.total.items)).await?;
     floors.extend(remembered.map(|through| Floor { filter: log_filter.clone(), through }));
     node.state.put_descriptor(&descriptor).await?;
@@ -163,6 +166,7 @@ pub async fn apply(
         subject,
         log,
         applier: applier.with_pieces(subscription.take_pieces(log)),
+        renamed,
         state_seq,
         timed: VecDeque::new(),
         committing: Instant::now(),
@@ -453,6 +457,7 @@ impl ApplyRun<'_> {
         let arrived = Instant::now();
         let present = count(&batch);
         let mut write = self.applier.accept(batch)?;
+        write.records.retain(|record| !self.renamed.has(record.position));
         let keys = self.local.keys(self.is_contested());
         self.local.leave_out(&mut write, keys, |position| self.applier.is_passed(position));
         self.applier.place_among(&mut write, |record| keys.decide(record));

@@ -55,6 +55,30 @@ async fn a_destination_that_changes_subjects_is_refused_by_name_and_nothing_is_w
 }
 
 #[tokio::test]
+async fn what_a_destination_renamed_before_that_was_noticed_does_not_come_again() {
+    let (mut a, mut b) = pair((&["s.>"], json!({})), (&["s.>"], json!({})), "s.>").await;
+    common::expect_outages(&mut b);
+    b.rhio.allow_log("subject_transform");
+    start(&mut a, &mut b).await;
+    publish(&a, "s.x", &[], "0").await;
+    common::wait_for_commits(&b, 1).await;
+    common::update_stream(&b, "S", json!({"subject_transform": {"src": "s.>", "dest": "site1.>"}})).await;
+    for number in 1..=10 {
+        publish(&a, "s.x", &[], number.to_string()).await;
+    }
+    waits_with(&b, "stream-changes-subjects", "without subject_transform").await;
+    b.rhio.kill();
+    common::delete_stream(&b, "RHIO").await;
+    common::update_stream(&b, "S", json!({"subject_transform": null})).await;
+    publish(&a, "s.x", &[], "11").await;
+    b.rhio.start().await;
+    common::wait_for_commits(&b, 12).await;
+    let expected: Vec<_> = (0..12).map(|number| number.to_string()).collect();
+    assert_eq!(texts(&common::records(&b, "S").await), expected);
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_key_with_an_end_has_a_value_and_an_end_and_nothing_else() {
     // The server lets no key end sooner than the markers do.
     let settings = || {
