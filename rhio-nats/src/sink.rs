@@ -30,12 +30,14 @@ use super::survey::StreamFacts;
 
 mod end;
 mod last;
+mod lines;
 mod presence;
 mod proof;
 mod rights;
 
 pub use end::Filling;
 pub use last::can_be_asked_for;
+use lines::Lines;
 pub use presence::Renamed;
 use proof::Proof;
 use rights::Rights;
@@ -113,6 +115,11 @@ pub enum SinkError {
         /// The server's limit.
         max: usize,
     },
+    /// The subject is too long for the local server.
+    #[error(
+        "a subject needs a control line of {0} bytes, which the local NATS server refuses; raise its max_control_line"
+    )]
+    TooLong(usize),
     /// The user may not do this.
     #[error("the local NATS forbids it: {}; give rhio's user the permission", .0.text)]
     Denied(Denied),
@@ -197,6 +204,7 @@ pub struct Sink {
     exchange: Exchange,
     rights: Rights,
     proof: Proof,
+    lines: Lines,
     author: PublicKey,
     /// The block of headers of the record that is being written.
     block: Vec<u8>,
@@ -261,6 +269,7 @@ impl Sink {
             exchange,
             rights,
             proof,
+            lines: Lines::default(),
             author,
             block: Vec::new(),
         })
@@ -408,7 +417,13 @@ impl Sink {
             let fault = ServerFault::Full(Limit::MessageSize);
             return Err(SinkError::Refused { stream: self.name.clone(), fault, reason });
         }
-        let reply = mark.map(|mark| self.exchange.answer_subject(mark));
+        if let Some(len) = self.long_line(stamp, record) {
+            return Err(SinkError::TooLong(len));
+        }
+        let reply = match mark {
+            Some(mark) => Some(self.reply(subject, mark).await?),
+            None => None,
+        };
         let reply = reply.as_ref().map(|reply| reply.as_bytes());
         let message = Publish { subject, reply, headers: &[&self.block], payload: &record.parts.payload };
         mark.into_iter().for_each(|mark| self.proof.send(mark, subject));

@@ -327,6 +327,23 @@ impl WriteHalf {
         }
     }
 
+    /// Whether the server takes a line with so many bytes behind its verb. If not, it has ended the connection.
+    ///
+    /// # Errors
+    /// As [`round_trip`](Self::round_trip).
+    pub async fn takes_line(&self, len: usize) -> Result<bool, WriteError> {
+        self.say(|outbox| {
+            outbox.idle_line(len);
+            Ok(())
+        })
+        .await?;
+        match self.round_trip().await {
+            Ok(()) => Ok(true),
+            Err(lost) if lost.is_long_line() => Ok(false),
+            Err(lost) => Err(lost.into()),
+        }
+    }
+
     /// What the server says about itself now.
     pub fn info(&self) -> Arc<ServerInfo> {
         Arc::clone(&self.shared.info.borrow())

@@ -188,6 +188,13 @@ impl Outbox {
         self.put(b"\r\n");
     }
 
+    /// A line with so many bytes behind its verb that does nothing: `UNSUB` of a number that no subscription has.
+    pub fn idle_line(&mut self, len: usize) {
+        self.put(b"UNSUB ");
+        self.put(&b"0".repeat(len));
+        self.put(b"\r\n");
+    }
+
     /// `PUB`, or `HPUB` for a message with headers.
     ///
     /// # Errors

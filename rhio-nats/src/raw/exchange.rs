@@ -22,6 +22,8 @@ const MAX_IDLE: usize = 8;
 const UNTOLD: Duration = Duration::from_secs(60 * 60);
 /// The subscription that answers come to.
 const ANSWERS: u64 = 1;
+/// Subscriptions from this number on are for one answer each, whose mark is the rest of the number.
+const ONE_ANSWER: u64 = 1 << 48;
 /// The queue group of rhio's connections.
 const GROUP: &[u8] = b"rhio";
 /// Messages that tell whether a group has another member. The server draws one for each: that this is always the same of two
@@ -92,9 +94,21 @@ impl Exchange {
         format!("{}.{mark}", self.inbox)
     }
 
+    /// Takes the next message under a subject of the caller's choice for the answer with this mark.
+    ///
+    /// # Errors
+    /// When it is no subject, or the connection is gone.
+    pub async fn expect_answer(&self, subject: &str, mark: u64) -> Result<(), WriteError> {
+        self.writer.subscribe(subject.as_bytes(), ONE_ANSWER + mark).await?;
+        self.writer.unsubscribe(ONE_ANSWER + mark, Some(1)).await
+    }
+
     /// The mark of an answer; `None` for any other message.
     pub fn answered(message: &Message) -> Option<u64> {
-        (message.sid() == ANSWERS).then(|| js::mark(message.subject())).flatten()
+        match message.sid() {
+            ANSWERS => js::mark(message.subject()),
+            sid => sid.checked_sub(ONE_ANSWER),
+        }
     }
 
     /// Listens to a subject; what comes there has the number that is returned.

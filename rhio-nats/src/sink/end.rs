@@ -52,7 +52,7 @@ impl Sink {
     /// # Errors
     /// When the connection is gone, or the stream refuses for another reason.
     pub async fn end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, SinkError> {
-        let reply = self.exchange.answer_subject(mark);
+        let reply = self.reply(subject, mark).await?;
         let question = Publish { subject, reply: Some(reply.as_bytes()), headers: &[QUESTION], payload: &Bytes::new() };
         self.exchange.writer.publish(&question).await?;
         let deadline = Instant::now() + ANSWER;

@@ -423,7 +423,7 @@ impl ApplyRun<'_> {
         // What could not be committed in time: workers may have taken it when the next attempt looks for it.
         let is_left = !error.is_local() && !self.applier.is_idle() && self.local.sink.drops_consumed();
         // A refusal leaves what was acknowledged before it where it is; a lost connection may mean that the server forgot.
-        let is_too_large = matches!(error, ApplyError::Sink(SinkError::TooLarge { .. }));
+        let is_too_large = matches!(error, ApplyError::Sink(SinkError::TooLarge { .. } | SinkError::TooLong(_)));
         if (fault.is_some() || is_too_large || is_forbidden || is_left)
             && let Some(through) = self.local.written()
         {
@@ -459,6 +459,7 @@ impl ApplyRun<'_> {
         let mut write = self.applier.accept(batch)?;
         write.records.retain(|record| !self.renamed.has(record.position));
         let keys = self.local.keys(self.is_contested());
+        self.local.prepare(&write).await?;
         self.local.leave_out(&mut write, keys, |position| self.applier.is_passed(position));
         self.applier.place_among(&mut write, |record| keys.decide(record));
         self.node.wishes.hear(self.subscription.author, &write.records, now_millis()).await?;

@@ -89,6 +89,8 @@ pub struct Subscription {
     /// The most that a message may have here, as far as one had more, and since when; and when the last one was stored at the
     /// author for which a new connection was made to see whether more is allowed.
     too_large: Mutex<Option<(usize, Instant, u64)>>,
+    /// The same for subjects, of which nobody says how long they may be.
+    too_long: Mutex<Option<(usize, Instant, u64)>>,
     /// When the local NATS last forbade a message.
     forbidden: Mutex<Option<Instant>>,
     /// What became of a record that was written last, when that was another one, and when.
@@ -122,6 +124,7 @@ impl Subscription {
             left_out: Mutex::default(),
             window: Mutex::default(),
             too_large: Mutex::default(),
+            too_long: Mutex::default(),
             forbidden: Mutex::default(),
             mapped: Mutex::default(),
             full: Mutex::default(),
@@ -195,8 +198,17 @@ impl Subscription {
     /// Whether a message of the author's that is larger than `max` bytes, the most that is allowed here, is waited for no longer.
     /// A server that has allowed more since says so to new connections only: unless this one `is_new`, it has to end once.
     pub(super) fn gives_up_above(&self, max: usize, position: Position, is_new: bool) -> bool {
+        Self::gives_up(&self.too_large, max, position, is_new)
+    }
+
+    /// The same for a message whose subject is too long here.
+    pub(super) fn gives_up_on_subject(&self, position: Position, is_new: bool) -> bool {
+        Self::gives_up(&self.too_long, 0, position, is_new)
+    }
+
+    fn gives_up(refused: &Mutex<Option<(usize, Instant, u64)>>, max: usize, position: Position, is_new: bool) -> bool {
         let patience = failpoint::setting("RHIO_TEST_TOO_LARGE_SECONDS").map_or(TOO_LARGE, Duration::from_secs);
-        let mut refused = self.too_large.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *refused {
             Some((most, _, asked)) if max <= *most && !is_new && position.time > *asked => {
                 *asked = position.time;

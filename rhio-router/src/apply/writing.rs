@@ -129,6 +129,15 @@ impl<'a> Writing<'a> {
         self.written
     }
 
+    /// Finds out what the server does not say of its limits, as far as they matter for an operation's records.
+    ///
+    /// # Errors
+    /// When NATS does not answer.
+    pub async fn prepare(&mut self, write: &Write) -> Result<(), ApplyError> {
+        let stamp = self.sink.stamp(&self.life, write.operation.hash());
+        Ok(self.sink.try_lines(&stamp, &write.records).await?)
+    }
+
     /// Leaves out what NATS takes nowhere, and after a while what is too large here: it would hold up everything behind it for
     /// ever. `is_passed` tells whether what is behind a record is here already.
     pub fn leave_out(&self, write: &mut Write, keys: Keys, is_passed: impl Fn(Position) -> bool) {
@@ -142,8 +151,17 @@ impl<'a> Writing<'a> {
             if !sink.has_room_for_headers(&stamp, record, is_conditional) {
                 return Some("has more headers than NATS takes together with those that rhio adds".to_owned());
             }
-            let len = sink.excess(&stamp, record, is_conditional, largest).filter(|_| !self.is_consumed)?;
             let position = record.position;
+            if let Some(len) = sink.long_line(&stamp, record).filter(|_| !self.is_consumed) {
+                waits = waits || !(is_passed(position) || subscription.gives_up_on_subject(position, is_new));
+                return (!waits).then(|| {
+                    format!(
+                        "needs a control line of {len} bytes for its subject: raise max_control_line of the local NATS \
+                         servers, and have it published again"
+                    )
+                });
+            }
+            let len = sink.excess(&stamp, record, is_conditional, largest).filter(|_| !self.is_consumed)?;
             waits = waits || !(is_passed(position) || subscription.gives_up_above(largest, position, is_new));
             (!waits).then(|| {
                 format!(
@@ -155,7 +173,8 @@ impl<'a> Writing<'a> {
         write.records.retain(|record| {
             let Some(why) = why(record) else { return true };
             let (seq, subject) = (record.position.seq.0, String::from_utf8_lossy(&record.parts.subject));
-            let words = format!("message {seq} of the author's stream ('{subject}') {why}");
+            // Of a long subject the beginning, so that the remedy is seen.
+            let words = format!("message {seq} of the author's stream ('{subject:.200}') {why}");
             if subscription.leaves_out(&self.log_filter, record.position) {
                 subscription.status.unreplicable(&words);
             }

@@ -139,6 +139,7 @@ impl From<&SinkError> for Cause {
             SinkError::Changes { .. } | SinkError::Mapped { .. } => Self::StreamChanges,
             SinkError::Refused { fault, .. } => of_fault(*fault, Self::StreamRefuses),
             SinkError::TooLarge { .. } => Self::MessageTooLarge,
+            SinkError::TooLong(_) => Self::SubjectTooLong,
             SinkError::Denied(_) => Self::NatsPermission,
             SinkError::Unsayable(_) => Self::Unreplicable,
             SinkError::Lost(lost) if lost.is_long_line() => Self::SubjectTooLong,

@@ -198,6 +198,7 @@ async fn an_account_that_is_full_is_named_and_goes_on_when_there_is_room() {
 async fn a_subject_that_is_longer_than_the_local_server_takes_is_named() {
     let server = |longest: u32| NatsOptions::new().config(&format!("max_control_line: {longest}"));
     let (mut a, mut b) = pair(json!({}), server(400), json!({})).await;
+    b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "600");
     b.rhio.allow_log("control line");
     publish(&a, "s.0", &[], "0").await;
     publish(&a, &format!("s.{}", "x".repeat(600)), &[], "1").await;
@@ -209,4 +210,25 @@ async fn a_subject_that_is_longer_than_the_local_server_takes_is_named() {
     b.nats.restart().await;
     assert_eq!(texts(&wait_for_records(&b, "S", 3).await), numbers(3));
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_subject_that_nearly_fills_a_line_arrives_and_one_that_fills_it_holds_up_only_itself() {
+    // Written one behind the other, and in bursts.
+    for destination in [json!({}), json!({"deny_delete": true})] {
+        let (mut a, mut b) = pair(json!({}), NatsOptions::new(), destination).await;
+        b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
+        b.rhio.allow_log("control line");
+        let client = a.client().await;
+        for (len, text) in [(3, "0"), (4072, "1"), (4090, "lost"), (3, "2")] {
+            // Without a subject for the answer, for which there is no room.
+            client.publish(format!("s.{}", "x".repeat(len - 2)), text.into()).await.expect("it is sent");
+        }
+        start(&mut a, &mut b).await;
+        assert_eq!(texts(&wait_for_records(&b, "S", 3).await), numbers(3));
+        let status = b.rhio.get("/api/v1/status").await.json();
+        assert_eq!(status["subscriptions"][0]["losses"]["not_replicable"], 1, "{status}");
+        b.rhio.wait_for_log("raise max_control_line", SOON).await;
+        finish(a, b).await;
+    }
 }
