@@ -28,11 +28,13 @@ use super::client::Client;
 use super::raw::exchange::AskError;
 use super::reader::ReadError;
 
+pub use intake::Intake;
 use messages::Messages;
 use subject::{StatePattern, StateSubject};
 
 mod appending;
 mod holdings;
+mod intake;
 mod messages;
 mod notes;
 mod opening;
@@ -133,6 +135,8 @@ pub struct StateStore {
     wanted: StreamConfig,
     /// It was said that another version of rhio has written here.
     foreign: Arc<AtomicBool>,
+    /// The id of the server that was tried last, and what it has shown.
+    intake: Arc<tokio::sync::Mutex<Option<(String, Intake)>>>,
 }
 
 impl StateStore {

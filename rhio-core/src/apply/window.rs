@@ -1,9 +1,9 @@
 //! How many records may wait for the local stream's answer.
 //!
 //! A server takes what comes into a queue of its own (`max_buffered_msgs`, `max_buffered_size`), and drops what does not
-//! fit. Nobody can ask how large it is. So when something was dropped, no more than half of what was under way may be from
-//! then on, and while nothing is dropped that grows again, slowly: each time the edge is found, records have to be
-//! taken out and written again.
+//! fit. A short one is found by trying before much is written, but others may fill any. So when something was dropped, no
+//! more than half of what was under way may be from then on, and while nothing is dropped that grows again, slowly: each
+//! time the edge is found, records have to be taken out and written again.
 
 /// Milliseconds between two steps of growth.
 const STEP: u64 = 5_000;

@@ -20,6 +20,8 @@ pub use single::{GetRequest, LastRequest, Single, subject_of_direct};
 
 /// What an acknowledgement of a message says.
 pub const ACK: &[u8] = b"+ACK";
+/// No stream has given this number, so a message that expects it is refused, and the refusal says which one it has.
+pub(crate) const QUESTION: &[u8] = b"NATS/1.0\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
 /// Subjects of the JetStream API.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::super::fault::{ServerFault, last_given};
 use super::super::raw::encode::Publish;
 use super::super::raw::exchange::AskError;
-use super::super::raw::js::PubAck;
+use super::super::raw::js::{PubAck, QUESTION};
 use super::super::state::is_missing;
 use super::{Sink, SinkError};
 
@@ -25,8 +25,6 @@ const GROWTH: Duration = Duration::from_secs(1);
 const BACKLOG: Duration = Duration::from_secs(10);
 /// Between two looks at one that does not say what it has stored.
 const LOOK: Duration = Duration::from_millis(2);
-/// No stream has given this number, so a message that expects it is refused, and the refusal says which one it has.
-const QUESTION: &[u8] = b"NATS/1.0\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
 /// All that decides whether a stream has room for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]

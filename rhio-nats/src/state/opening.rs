@@ -36,7 +36,8 @@ impl StateStore {
                 return Err(explained(client, &name, error.into(), "UPDATE").await);
             }
         }
-        Ok(Self { client: client.clone(), context, stream, name, node, wanted, foreign: Arc::default() })
+        let (foreign, intake) = (Arc::default(), Arc::default());
+        Ok(Self { client: client.clone(), context, stream, name, node, wanted, foreign, intake })
     }
 
     /// Creates the stream again when somebody has deleted it.

@@ -355,7 +355,7 @@ impl ApplyRun<'_> {
                     }
                     self.note_lag(state.as_ref());
                 }
-                frame = reader.next(), if self.applier.has_room() && lacking.is_none() => {
+                frame = reader.next(), if self.applier.has_room() && self.local.has_room() && lacking.is_none() => {
                     match self.take(frame?, halt).await {
                         Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
                             lacking = Some(Gap { log: self.log, from, until });
@@ -459,7 +459,7 @@ impl ApplyRun<'_> {
         let mut write = self.applier.accept(batch)?;
         write.records.retain(|record| !self.renamed.has(record.position));
         let keys = self.local.keys(self.is_contested());
-        self.local.prepare(&write).await?;
+        self.local.prepare(&write, &self.node.state).await?;
         self.local.leave_out(&mut write, keys, |position| self.applier.is_passed(position));
         self.applier.place_among(&mut write, |record| keys.decide(record));
         self.node.wishes.hear(self.subscription.author, &write.records, now_millis()).await?;

@@ -9,6 +9,7 @@ use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 use rhio_nats::sink::Sink;
+use rhio_nats::state::{Intake, StateStore};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -27,6 +28,10 @@ fn is_silent(sent: Instant, answered: Instant, longest: Duration) -> bool {
 
 /// So long a connection knows how much its server allows.
 const NEW: Duration = Duration::from_secs(10);
+/// So many records may be under way before it is tried how many the server lets wait.
+const UNTRIED: u64 = 32;
+/// No operation is begun while so many are under way. They all may have to wait in the queue of the server.
+const MAX_WAITING: u64 = 8192;
 
 /// The records of one operation, on their way.
 struct InFlight {
@@ -63,6 +68,8 @@ pub struct Writing<'a> {
     sparse: bool,
     /// The stream may drop a record and take the next one, so they go out in bursts.
     in_bursts: bool,
+    /// How many messages the server lets wait, once that has mattered.
+    intake: Option<Intake>,
     /// The sequence number of the last answer, when it was about the last record sent before those now in flight.
     previous: Option<LocalSeq>,
     /// When this began.
@@ -94,6 +101,7 @@ impl<'a> Writing<'a> {
             is_consumed,
             here,
             log_filter,
+            intake: None,
             in_flight: VecDeque::new(),
             next_mark: 0,
             waiting: 0,
@@ -112,6 +120,11 @@ impl<'a> Writing<'a> {
     /// Records that were sent and not answered for.
     pub fn waiting(&self) -> u64 {
         self.waiting
+    }
+
+    /// Whether another operation may be begun.
+    pub fn has_room(&self) -> bool {
+        self.waiting < MAX_WAITING
     }
 
     /// Operations whose records are under way.
@@ -133,7 +146,13 @@ impl<'a> Writing<'a> {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn prepare(&mut self, write: &Write) -> Result<(), ApplyError> {
+    pub async fn prepare(&mut self, write: &Write, state: &StateStore) -> Result<(), ApplyError> {
+        if self.intake.is_none() && self.waiting + write.records.len() as u64 > UNTRIED && !self.sink.may_drop() {
+            // In doubt bursts, until the next attempt.
+            let intake = Box::pin(state.intake()).await.unwrap_or(Intake::Narrow(burst::MAX_RECORDS));
+            self.in_bursts |= intake != Intake::Wide;
+            self.intake = Some(intake);
+        }
         let stamp = self.sink.stamp(&self.life, write.operation.hash());
         Ok(self.sink.try_lines(&stamp, &write.records).await?)
     }
@@ -247,12 +266,28 @@ impl<'a> Writing<'a> {
     /// Writes an operation's records to a stream that may drop one and take the next. They are all stored when this
     /// returns.
     async fn write_in_bursts(&mut self, write: &Write) -> Result<(), ApplyError> {
+        self.drain().await?;
         let first = self.next_mark;
         self.send_in_bursts(write, &write.records).await?;
         let last = (!write.records.is_empty()).then_some(self.last_local);
         self.previous = Some(self.last_local);
         self.note_stored(first, last, None);
         Ok(())
+    }
+
+    /// Takes the answers that are still to come: a burst would pass them over.
+    async fn drain(&mut self) -> Result<(), ApplyError> {
+        while self.in_flight.iter().any(|flight| flight.left > 0) {
+            tokio::time::timeout(ACK, self.answer()).await.map_err(|_| ApplyError::Unacknowledged)??;
+        }
+        Ok(())
+    }
+
+    /// How many records a burst may have. Half of a short queue is left to others.
+    fn most_at_once(&self) -> usize {
+        let room = usize::try_from(self.subscription.room(0)).unwrap_or(usize::MAX);
+        let share = if let Some(Intake::Narrow(most)) = self.intake { most / 2 } else { usize::MAX };
+        room.min(share).clamp(1, burst::MAX_RECORDS)
     }
 
     /// Notes that all records of an operation are stored, those with marks from `first` on, and the last one as `last`.
@@ -268,7 +303,7 @@ impl<'a> Writing<'a> {
         let before = records.first().map_or(usize::MAX, |record| record.index);
         let there = write.operation.records().iter().take(before).next_back();
         self.written = there.map(|entry| entry.position).or(self.written);
-        let most = usize::try_from(subscription.room(0)).unwrap_or(usize::MAX).clamp(1, burst::MAX_RECORDS);
+        let most = self.most_at_once();
         let stamp = self.sink.stamp(&self.life, write.operation.hash());
         self.waiting = most as u64;
         let mut bursts =

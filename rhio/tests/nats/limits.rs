@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use async_nats::jetstream;
 use common::{SOON, expect_outages, finish, publish, start, texts, wait_for_records};
 use serde_json::{Value, json};
+use testkit::checker::Witness;
 use testkit::{Cluster, NatsOptions, eventually, link};
 
 /// Enough to need several requests and a catch-up.
@@ -137,7 +138,7 @@ async fn a_message_above_the_limit_of_its_server_arrives_where_the_other_side_ta
     finish(a, b).await;
 }
 
-/// What arrives in order, each once, and how many lines were loud.
+/// Everything arrives in order and once, also for a consumer that reads along, and few lines are loud.
 async fn overrun(server: NatsOptions, destination: Value, count: u64) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::with("b", server, |rhio| rhio));
     a.create_stream("S", &["s.>"]).await;
@@ -148,12 +149,16 @@ async fn overrun(server: NatsOptions, destination: Value, count: u64) {
     b.rhio.allow_log("waiting: ");
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     publisher.publish(count).await;
+    let witness = Witness::of(&b.client().await, "S");
     start(&mut a, &mut b).await;
     let check = a.check("S", "s.>", &b, "S").await;
     wait_for_records(&b, "S", count as usize).await;
     let report = check.until_clean(SOON).await;
     report.assert_clean();
     assert_eq!(report.arrived as u64, count);
+    let last = common::stream(&b, "S").await.cached_info().state.last_sequence;
+    assert_eq!(last, count, "nothing was taken out and written again");
+    assert_eq!(witness.until(count as usize, SOON).await.len() as u64, count);
     let loud = b.rhio.loud_lines().len();
     assert!(loud < 20, "{loud} loud lines");
     finish(a, b).await;
@@ -165,6 +170,8 @@ async fn a_server_that_drops_what_comes_too_fast_gets_it_more_slowly() {
     overrun(server(), json!({}), 30_000).await;
     // Where every record has an answer of its own.
     overrun(server(), json!({"max_msg_size": 100_000}), 10_000).await;
+    // Less than a burst.
+    overrun(NatsOptions::new().jetstream("  max_buffered_msgs: 50"), json!({}), 3_000).await;
 }
 
 /// How many messages the server stores in this time, one after the other.

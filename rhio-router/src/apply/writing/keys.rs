@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use rhio_core::apply::burst::{MAX_BYTES, MAX_RECORDS};
+use rhio_core::apply::burst::MAX_BYTES;
 use rhio_core::apply::{Last, Outgoing, Verdict, Write};
 use rhio_core::headers::{Stamp, ends_by_age};
 use rhio_core::id::LocalSeq;
@@ -91,9 +91,7 @@ impl Writing<'_> {
     /// Writes an operation of which some records are written only if they are newer than what their subject has. Everything is
     /// decided when this returns.
     pub(super) async fn write_in_parts(&mut self, write: &Write, keys: Keys) -> Result<(), ApplyError> {
-        while self.in_flight.iter().any(|flight| flight.left > 0) {
-            timeout(ACK, self.answer()).await.map_err(|_| ApplyError::Unacknowledged)??;
-        }
+        self.drain().await?;
         let (first, mut last) = (self.next_mark, None::<LocalSeq>);
         for part in write.records.chunk_by(|one, next| keys.decide(one) == keys.decide(next)) {
             if part.iter().any(|record| keys.decide(record)) {
@@ -121,8 +119,7 @@ impl Writing<'_> {
         let mut rest: Vec<&Outgoing> = records.iter().collect();
         let (mut last, mut passed, mut moved) = (None::<LocalSeq>, 0_usize, Instant::now());
         while !rest.is_empty() {
-            let room = usize::try_from(self.subscription.room(0)).unwrap_or(usize::MAX);
-            let next = together(&rest, if self.sink.is_proven() { room.min(MAX_RECORDS) } else { 1 });
+            let next = together(&rest, if self.sink.is_proven() { self.most_at_once() } else { 1 });
             if keys.contested {
                 wait_for_clock(&next).await;
             }
