@@ -167,7 +167,7 @@
 #  style: "path"
 
   # Where the S3 server tells of changes at once, in the shape that MinIO sends to NATS. Listings go on all the same.
-  # Tags that are changed alone are known from this only.
+  # Without it, tags that are changed alone are found slowly: ten objects are looked at for each listing.
 #  events: "minio.events"
 
 # What the NATS service rhio.import may read: files below these folders. And the bucket that they go to, if the request

@@ -402,6 +402,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         self.head(key).await
     }
 
+    /// Asks for the tags of an object, where a bucket keeps them apart from its other attributes.
+    async fn tags(&self, _: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {
+        Ok(Vec::new())
+    }
+
     /// What is there under a key, with its tags and its whole content.
     async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
         let Some(object) = self.head(key).await? else { return Ok(None) };

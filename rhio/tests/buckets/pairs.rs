@@ -3,6 +3,7 @@
 use common::buckets::{
     Kind, content, delete, get, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
+use common::s3_proxy::S3Proxy;
 use common::{SOON, finish, start};
 use testkit::{Bucket, Cluster, eventually};
 
@@ -30,6 +31,7 @@ between_servers!(
     objects_are_replaced_and_deleted_and_come_again,
     what_an_app_has_written_over_ours_is_its_own,
     marks_of_folders_come_and_go,
+    tags_that_are_changed_alone_arrive_untold,
 );
 
 /// Two clusters that follow deletes, and their buckets.
@@ -135,5 +137,47 @@ async fn marks_of_folders_come_and_go(source: Kind, destination: Kind) {
         out.delete(key).await;
     }
     wait_for_keys(&b, "inbox", &["after/1.jpg", "before/1.jpg"]).await;
+    finish(a, b).await;
+}
+
+/// No listing shows them, and the server sends no notifications. There are more objects than are looked at in one turn.
+async fn tags_that_are_changed_alone_arrive_untold(source: Kind, destination: Kind) {
+    let (mut a, mut b, out, inbox) = pair(source, destination).await;
+    let names: Vec<String> = (0..12).map(|number| format!("k{number}")).collect();
+    for key in &names {
+        out.put_with(key, key.clone(), &[("x-amz-tagging", "colour=red")]).await;
+    }
+    start(&mut a, &mut b).await;
+    for key in &names {
+        wait_for_object(&b, "inbox", key, key.as_bytes()).await;
+    }
+    // The first change may be seen because the objects are new.
+    for colour in ["blue", "green"] {
+        for key in &names {
+            out.tag(key, &[("colour", colour)]).await;
+        }
+        let expected = vec![("colour".to_owned(), colour.to_owned())];
+        for key in &names {
+            eventually!(SOON, format!("'{key}' to be {colour}"), inbox.tags(key).await == expected);
+        }
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn tags_come_and_go_without_the_content() {
+    let (mut a, mut b, out, inbox) = pair(Kind::S3, Kind::S3).await;
+    let proxy = S3Proxy::of(&mut a).await;
+    out.put("k", "content").await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "k", b"content").await;
+    let reads =
+        || proxy.count(|asked| asked.method == "GET" && asked.path.ends_with("/k") && !asked.query.contains("tagging"));
+    let before = reads();
+    for tags in [&[("colour", "blue")][..], &[]] {
+        out.tag("k", tags).await;
+        eventually!(SOON, format!("{tags:?}"), inbox.tags("k").await.len() == tags.len());
+    }
+    assert_eq!(reads(), before);
     finish(a, b).await;
 }

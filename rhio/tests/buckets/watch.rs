@@ -444,7 +444,8 @@ async fn tags_that_are_changed_alone_arrive_where_the_server_tells_of_it() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::S3).await;
     a.keep_in(ObjectServer::versity_telling(&a.nats.url(), "versity.events").await);
     a.rhio.rewrite_config(|config| {
-        config.s3.as_mut().expect("a section").events = Some("versity.events".to_owned());
+        let s3 = config.s3.as_mut().expect("a section");
+        (s3.poll_interval, s3.events) = ("1h".to_owned(), Some("versity.events".to_owned()));
     });
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
     a.publish_bucket("out");

@@ -131,6 +131,11 @@ impl Bucket for S3Bucket {
         Ok(self.is_real(key, &object).await?.then_some(object))
     }
 
+    async fn tags(&self, key: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {
+        let text = self.text(Request::new(Method::GET).key(key).query("tagging", "")).await?;
+        xml::tags(&text).map_err(|reason| self.unavailable(reason))
+    }
+
     async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
         let answer = match self.get(key, None, None).await {
             Err(BucketError::Changed) => return Ok(None),
@@ -419,11 +424,6 @@ impl S3Bucket {
         }
         self.told.lacking(&self.name, key, &object.attributes.lacking(names));
         Ok(object)
-    }
-
-    async fn tags(&self, key: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {
-        let text = self.text(Request::new(Method::GET).key(key).query("tagging", "")).await?;
-        xml::tags(&text).map_err(|reason| self.unavailable(reason))
     }
 
     /// The object, or of this version a range. [`BucketError::Changed`] when it is not there.

@@ -2,8 +2,9 @@
 
 use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::catalog::census::{Look, LookResult, Seen};
+use rhio_core::catalog::inventory::Inventory;
 use rhio_core::id::PublicKey;
-use rhio_core::object::ObjectKey;
+use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 
 use super::importing::{self, ImportError, Imported};
 use crate::blobs::store::Blobs;
@@ -18,7 +19,12 @@ fn seen(key: &ObjectKey, object: Object) -> Seen {
     Seen { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
 }
 
-/// Takes a look.
+/// Whether the catalog says that an object has tags.
+pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
+    inventory.get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some())
+}
+
+/// Takes a look. `tagged`: the catalog says that the object has tags.
 ///
 /// # Errors
 /// When the object can't be read, or looked at.
@@ -26,10 +32,11 @@ pub(super) async fn take(
     (blobs, me): (&Blobs, PublicKey),
     bucket: &dyn Bucket,
     look: &Look,
+    tagged: bool,
 ) -> Result<LookResult, ImportError> {
     let key = look.key();
     if let Look::Glance(_) = look {
-        return glance((blobs, me), bucket, key).await;
+        return glance((blobs, me), bucket, key, tagged).await;
     }
     let read = matches!(look, Look::Read { .. });
     let mut doubted = None;
@@ -99,14 +106,22 @@ async fn glance(
     (blobs, me): (&Blobs, PublicKey),
     bucket: &dyn Bucket,
     key: &ObjectKey,
+    tagged: bool,
 ) -> Result<LookResult, ImportError> {
-    let (object, all) = importing::describe(bucket, key).await?;
+    let (object, mut all) = importing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(LookResult::Gone) };
     let brought = brought((blobs, me), bucket, &object);
     if let Brought::Here = brought {
         return Ok(LookResult::Foreign(object.etag.0));
     }
-    let attributes = object.attributes.clone();
+    let mut attributes = object.attributes.clone();
+    // Not every server says without the content that there are tags, and S3 does not to who may not read them any more.
+    if all && tagged && attributes.get(TAGS_ATTRIBUTE).is_none() {
+        match bucket.tags(key).await {
+            Ok(tags) => attributes = attributes.tagged(tags),
+            Err(_) => all = false,
+        }
+    }
     let seen = seen(key, object);
     Ok(if all && matches!(brought, Brought::Not) {
         LookResult::Described(seen, attributes)

@@ -6,7 +6,7 @@
 //! what does not fit its name, [`unserved`] has what the bucket does not give any more. [`notifications`] hears what
 //! the S3 server itself tells of changes. [`bucket_watch`] tells subscribers of the catalog, [`entries`] gives it to
 //! them, and [`blob_session`] content. [`chartering`] says what others may do with both. [`file_import`] puts files
-//! into the bucket.
+//! into the bucket. [`review`] finds changes that no listing shows.
 
 pub mod blob_session;
 pub mod bucket_watch;
@@ -22,5 +22,6 @@ mod looking;
 pub mod notifications;
 pub mod publication;
 pub mod publishing;
+mod review;
 pub mod sums;
 mod unserved;

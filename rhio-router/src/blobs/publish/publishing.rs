@@ -40,6 +40,7 @@ use super::lanes::Lanes;
 use super::listings::Listings;
 use super::looking;
 use super::publication::{BucketPublication, Request, View};
+use super::review::Review;
 
 /// How often the server is looked at.
 const CHECK: Duration = Duration::from_secs(1);
@@ -144,6 +145,7 @@ struct CatalogRun<'a> {
     /// Objects that came from other nodes, as the last listing has found them.
     others: usize,
     listings: Listings,
+    review: Review,
     /// When the bucket is asked again to tell of changes by itself.
     watch_at: Instant,
 }
@@ -201,6 +203,7 @@ async fn recover<'a>(
         missed: 0,
         others: 0,
         listings: Listings::new(node.poll_interval),
+        review: Review::default(),
         watch_at: Instant::now(),
     })
 }
@@ -251,9 +254,15 @@ impl CatalogRun<'_> {
                     self.hear(change);
                 }
                 Some(listed) = OptionFuture::from(self.listings.page.as_mut()) => self.listed(listed),
+                Some(keys) = self.review.turn.join_next() => {
+                    keys.unwrap_or_default().into_iter().for_each(|key| self.hear(Some(Change::Object(key))));
+                }
                 _ = check.tick() => {
                     self.is_same_server()?;
                     self.node.blobs.fresh.sweep();
+                    if self.running.is_empty() {
+                        self.review.go_on(publication);
+                    }
                 }
                 () = tokio::time::sleep_until(self.listings.next), if !self.listings.is_running() && has_room => {}
                 () = tokio::time::sleep(due) => {}
@@ -361,6 +370,8 @@ impl CatalogRun<'_> {
         }
         let (mut unfit, missed) = std::mem::take(&mut self.unfit);
         self.missed = missed;
+        // A folder tells of its changes, and each of them makes another version.
+        self.review.is_due = self.listings.changes.is_none();
         if let Some((key, count)) = self.census.odd() {
             let others = if count > 1 { format!(", and so it does for {} others", count - 1) } else { String::new() };
             let words =
@@ -396,7 +407,7 @@ impl CatalogRun<'_> {
         }
         while let Some((look, slot)) = self.lanes.next() {
             let (bucket, blobs) = (Arc::clone(&self.publication.bucket), Arc::clone(&self.node.blobs));
-            let me = self.node.me;
+            let (me, tagged) = (self.node.me, looking::is_tagged(&self.publication.inventory(), look.key()));
             self.running.spawn(async move {
                 let _slot = slot;
                 let _permit = match &look {
@@ -404,7 +415,7 @@ impl CatalogRun<'_> {
                     Look::Find(_) | Look::Glance(_) | Look::Witness(_) => None,
                 };
                 let begun = now_millis();
-                let found = looking::take((&blobs, me), &*bucket, &look).await;
+                let found = looking::take((&blobs, me), &*bucket, &look, tagged).await;
                 (look, found, begun)
             });
         }
