@@ -83,6 +83,19 @@ impl ObjectKey {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// The keys that are the names of the folders on the way to it, from the top: `a` and `a/b` for `a/b/c`, and for `a/b/c/`.
+    pub fn above(&self) -> Vec<Self> {
+        let key = self.0.trim_end_matches('/');
+        let names = key.match_indices('/').filter_map(|(end, _)| key.get(..end));
+        names.filter(|name| !name.is_empty() && !name.ends_with('/')).map(|name| Self(name.into())).collect()
+    }
+
+    /// Whether it is in a folder that has another key for its name, or further down.
+    pub fn is_below(&self, other: &Self) -> bool {
+        let rest = self.0.trim_end_matches('/').strip_prefix(other.as_str());
+        rest.is_some_and(|rest| rest.starts_with('/'))
+    }
 }
 
 impl fmt::Display for ObjectKey {

@@ -468,6 +468,12 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         Ok(())
     }
 
+    /// Fails with [`BucketError::Unsuitable`] when there is an object above or below a key, as `d` is above `d/e`, and the bucket
+    /// would take both and list only one. That may cost several requests.
+    async fn check_nested(&self, _: &ObjectKey) -> Result<(), BucketError> {
+        Ok(())
+    }
+
     /// Whether a listing names exactly this key. What is found under one that it does not name has another key, too.
     async fn is_listed(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(true)

@@ -166,7 +166,13 @@ async fn marks_of_folders_harm_nothing(place: &Place) {
 async fn an_object_beside_its_folder_is_told_apart(place: &Place) {
     for (first, second) in [("a", "a/b"), ("c/d", "c")] {
         put(&*place.bucket, first, first).await;
-        let written = place.bucket.put(&key(second), content(second), &Labels::default(), &Condition::None).await;
+        let written = match place.bucket.check_nested(&key(second)).await {
+            Ok(()) => place.bucket.put(&key(second), content(second), &Labels::default(), &Condition::None).await,
+            Err(error) => Err(error),
+        };
+        let listed = keys(&*place.bucket).await;
+        assert!(listed.contains(&first.to_owned()), "{listed:?}");
+        assert_eq!(listed.contains(&second.to_owned()), written.is_ok(), "{listed:?}");
         match written {
             Ok(_) => assert_eq!(get(&*place.bucket, second).await.as_deref(), Some(second.as_bytes())),
             Err(error) => assert!(matches!(error, BucketError::Unsuitable(_)), "{second} {error:?}"),

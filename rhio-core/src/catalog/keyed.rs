@@ -97,7 +97,8 @@ fn same_prefix(index: &BTreeSet<(u64, usize)>, prefix: u64) -> impl Iterator<Ite
     index.range((prefix, 0)..=(prefix, usize::MAX)).map(|(_, slot)| *slot)
 }
 
-fn key_prefix(key: &ObjectKey) -> u64 {
+/// Eight bytes of a key's hash.
+pub(super) fn key_prefix(key: &ObjectKey) -> u64 {
     prefix(blake3::hash(key.as_str().as_bytes()).as_bytes())
 }
 

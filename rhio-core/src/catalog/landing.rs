@@ -27,12 +27,14 @@ use super::progress::Progress;
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
 use check::Check;
+use nesting::Nesting;
 use queue::Queues;
 pub use refused::Refusal;
 use refused::{Reason, Refused};
 use state::{Object, Stock, Trust, What, Wish};
 
 mod check;
+mod nesting;
 mod queue;
 mod receive;
 mod refused;
@@ -176,6 +178,7 @@ pub struct HeldBack {
 pub struct Plan {
     deletes: Deletes,
     objects: Keyed<Object>,
+    nesting: Nesting,
     pool: Pool,
     epoch: u32,
     /// The entry that comes next.
@@ -215,6 +218,7 @@ impl Plan {
         Self {
             deletes,
             objects: Keyed::default(),
+            nesting: Nesting::default(),
             pool: Pool::default(),
             epoch: 0,
             next: 0,

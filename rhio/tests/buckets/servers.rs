@@ -245,3 +245,52 @@ async fn what_has_no_room_is_named_and_arrives_when_there_is_some() {
     finish(a, b).await;
     drop(disk);
 }
+
+#[tokio::test]
+async fn an_object_and_one_below_its_key_both_arrive_where_both_are_listed() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, None).await;
+    for key in ["d", "d/e"] {
+        put(&a, "out", key, key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &["d", "d/e"]).await;
+    finish(a, b).await;
+}
+
+/// MinIO would take both `d` and `d/e`, and list the first alone.
+#[tokio::test]
+#[ignore = "MinIO takes long to build: make test MINIO=1"]
+async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_is_gone() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Minio, Some("follow")).await;
+    b.rhio.allow_log("can't be stored here");
+    start(&mut a, &mut b).await;
+    for (first, second) in [("c/d/e", "c"), ("d", "d/e")] {
+        put(&a, "out", first, first).await;
+        wait_for_object(&b, "inbox", first, first.as_bytes()).await;
+        put(&a, "out", second, second).await;
+        is_named(&b, second, "object-unsuitable", "rename").await;
+    }
+    assert_eq!(keys(&b, "inbox").await, ["c/d/e", "d"]);
+    let lag = async || b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["lag"]["objects"].clone();
+    eventually!(SOON, "both to be counted", lag().await == 2);
+    delete(&a, "out", "d").await;
+    wait_for_keys(&b, "inbox", &["c/d/e", "d/e"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "MinIO takes long to build: make test MINIO=1"]
+async fn an_object_that_another_one_hides_at_its_author_is_not_deleted() {
+    let (mut a, mut b) = pair_of(Kind::Minio, Kind::S3, Some("follow")).await;
+    for key in ["d/e", "goes"] {
+        put(&a, "out", key, key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &["d/e", "goes"]).await;
+    put(&a, "out", "d", "d").await;
+    wait_for_object(&b, "inbox", "d", b"d").await;
+    delete(&a, "out", "goes").await;
+    wait_until_gone(&b, "inbox", "goes").await;
+    assert_eq!(keys(&b, "inbox").await, ["d", "d/e"]);
+    finish(a, b).await;
+}

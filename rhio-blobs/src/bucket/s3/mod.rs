@@ -12,6 +12,7 @@ mod headers;
 mod keyring;
 mod labelled;
 mod listing;
+mod nested;
 mod offer;
 mod request;
 mod retention;
@@ -66,6 +67,7 @@ pub struct S3Bucket {
     base: Url,
     learned: Arc<apart::Learned>,
     labelled: Arc<labelled::Learned>,
+    nested: Arc<nested::Learned>,
     /// It has refused an object that was not held in memory, and may take it in parts.
     wants_parts: Arc<AtomicBool>,
     /// The server has not shown that it takes no CRC of a part.
@@ -246,6 +248,10 @@ impl Bucket for S3Bucket {
 
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
         self.check_apart(key, size).await
+    }
+
+    async fn check_nested(&self, key: &ObjectKey) -> Result<(), BucketError> {
+        self.nested.check(self, key).await
     }
 
     async fn is_listed(&self, key: &ObjectKey) -> Result<bool, BucketError> {

@@ -139,6 +139,7 @@ impl S3Server {
             base,
             learned: Arc::default(),
             labelled: Arc::default(),
+            nested: Arc::default(),
             wants_parts: Arc::default(),
             compares_crc: Arc::new(AtomicBool::new(true)),
             told: Arc::default(),

@@ -64,8 +64,16 @@ impl Plan {
     fn slot_of(&mut self, key: &ObjectKey) -> usize {
         match self.objects.slot(key) {
             Some(slot) => slot,
-            None => self.objects.insert(key.clone(), Object::new(self.epoch)),
+            None => {
+                self.nesting.add(key);
+                self.objects.insert(key.clone(), Object::new(self.epoch))
+            }
         }
+    }
+
+    /// Whether the log has told of a key above or below this one, as `d` is above `d/e`. It may be gone by now.
+    pub fn is_nested(&self, key: &ObjectKey) -> bool {
+        self.nesting.meets(key, |name| self.objects.slot(name).is_some())
     }
 
     /// The author has an object that it can't read. What is here of an earlier version stays.
@@ -140,6 +148,11 @@ impl Plan {
 
     /// The author has no object of a key any more. Returns whether anything is to be done about it.
     fn delete(&mut self, slot: usize, wish: Wish, was_settled: bool, now_ms: u64) -> bool {
+        if self.deletes == Deletes::Keep
+            && let Some((key, _)) = self.objects.get(slot)
+        {
+            self.nesting.keep(key);
+        }
         let Some(object) = self.objects.get_mut(slot) else { return false };
         let flying = object.flying();
         if self.deletes == Deletes::Keep || (object.here.is_none() && flying.is_none()) {

@@ -30,6 +30,13 @@ impl FollowRun<'_> {
     pub(super) fn fill(&mut self) {
         while self.in_flight.len() < self.depth.most() {
             let Some(task) = self.held.plan.next(now_millis()) else { return };
+            let key = task.key();
+            let nested = matches!(task, Task::Land { .. }) && self.held.plan.is_nested(key);
+            // Whether one is in the other's way, the bucket can tell only when the first is there.
+            if nested && self.in_flight.keys().any(|other| other.is_below(key) || key.is_below(other)) {
+                self.held.plan.put_off(key, task.entry(), now_millis());
+                continue;
+            }
             let stop = CancellationToken::new();
             let Some(log) = self.held.copy().map(CatalogCopy::log) else { return };
             let spared = self.spared(&task);
@@ -50,7 +57,7 @@ impl FollowRun<'_> {
                     let waiting = landing.subscription.sources.defer(wanted, size, until);
                     landing.stop.run_until_cancelled(waiting).await;
                 }
-                let outcome = match work(&landing, &task, here).await {
+                let outcome = match work(&landing, &task, here, nested).await {
                     // Nothing comes back to an upload that nobody wants any more.
                     Err(_) if landing.stop.is_cancelled() => {
                         let bucket = &*landing.subscription.bucket;
@@ -180,7 +187,8 @@ fn refusal(cause: Cause) -> Option<Refusal> {
     }
 }
 
-async fn work(landing: &Fetcher, task: &Task, here: Option<ObjectKey>) -> Result<Outcome, LandError> {
+/// `nested`: there may be an object above or below its key.
+async fn work(landing: &Fetcher, task: &Task, here: Option<ObjectKey>, nested: bool) -> Result<Outcome, LandError> {
     let (put, before) = match task {
         Task::Remove { key, .. } => {
             landing.remove(key).await?;
@@ -188,6 +196,9 @@ async fn work(landing: &Fetcher, task: &Task, here: Option<ObjectKey>) -> Result
         }
         Task::Land { put, before, .. } => (put, *before),
     };
+    if nested {
+        landing.subscription.bucket.check_nested(&put.key).await?;
+    }
     match landing.land(put, before, here).await? {
         Landed::Conflict => Ok(Outcome::Kept),
         Landed::Still => Ok(Outcome::Done),
