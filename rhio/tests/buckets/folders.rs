@@ -72,6 +72,9 @@ async fn a_files_time_travels_with_it() {
     wait_for_object(&b, "inbox", "young", b"today").await;
     set_time(&file(&a, "out", "young"));
     eventually!(SOON, "the time to arrive", time_of(&b, "young").await == SystemTime::UNIX_EPOCH + THEN);
+    let early = SystemTime::UNIX_EPOCH - Duration::from_millis(86_400_250);
+    File::open(file(&a, "out", "old")).expect("a file").set_modified(early).expect("its time can be set");
+    eventually!(SOON, "a time before 1970 to arrive", time_of(&b, "old").await == early);
     finish(a, b).await;
 }
 

@@ -40,22 +40,27 @@ pub(super) fn modified(file: &Metadata) -> u64 {
     u64::try_from(nanos(file.ctime(), file.ctime_nsec()) / 1_000_000).unwrap_or(0)
 }
 
-/// The time of a file as an attribute has it. `None` for one before 1970.
+/// The time of a file as an attribute has it. One before 1970 has a minus. `None` where the system tells none.
 pub fn mtime(file: &Metadata) -> Option<String> {
-    let seconds = u64::try_from(file.mtime()).ok()?;
-    let text = format!("{seconds}.{:09}", file.mtime_nsec());
+    let (sign, span) = match file.modified().ok()?.duration_since(SystemTime::UNIX_EPOCH) {
+        Ok(since) => ("", since),
+        Err(before) => ("-", before.duration()),
+    };
+    let text = format!("{sign}{}.{:09}", span.as_secs(), span.subsec_nanos());
     Some(text.trim_end_matches('0').trim_end_matches('.').to_owned())
 }
 
 /// The time that an attribute tells.
 pub(super) fn time_of(text: &str) -> Option<SystemTime> {
+    let (is_before, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |text: &str| text.bytes().all(|digit| digit.is_ascii_digit());
     if seconds.is_empty() || !digits(seconds) || !digits(fraction) {
         return None;
     }
     let nanos: String = fraction.chars().chain("000000000".chars()).take(9).collect();
-    SystemTime::UNIX_EPOCH.checked_add(Duration::new(seconds.parse().ok()?, nanos.parse().ok()?))
+    let span = Duration::new(seconds.parse().ok()?, nanos.parse().ok()?);
+    if is_before { SystemTime::UNIX_EPOCH.checked_sub(span) } else { SystemTime::UNIX_EPOCH.checked_add(span) }
 }
 
 /// Milliseconds since the Unix epoch.
@@ -193,7 +198,8 @@ mod tests {
         assert_eq!(time_of("1546300800"), at(1_546_300_800, 0));
         assert_eq!(time_of("1546300800.25"), at(1_546_300_800, 250_000_000));
         assert_eq!(time_of("1546300800.1234567891"), at(1_546_300_800, 123_456_789));
-        for odd in ["", ".5", "-1", "1e9", "1.2.3", "99999999999999999999"] {
+        assert_eq!(time_of("-0.25"), SystemTime::UNIX_EPOCH.checked_sub(Duration::from_millis(250)));
+        for odd in ["", ".5", "-", "--1", "1e9", "1.2.3", "99999999999999999999"] {
             assert_eq!(time_of(odd), None, "{odd}");
         }
     }
