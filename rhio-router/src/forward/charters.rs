@@ -142,9 +142,9 @@ impl Charters {
         });
     }
 
-    /// Whether a charter says what this node may hand on.
-    fn counts(&self, charter: &SignedCharter) -> bool {
-        !self.outdated().contains(&charter.by())
+    /// Those that say what this node may hand on.
+    fn counting<'a>(&'a self, known: &'a KnownCharters) -> impl Iterator<Item = &'a Arc<SignedCharter>> {
+        known.values().filter(move |charter| !self.outdated().contains(&charter.by()))
     }
 
     /// The charter of one publication.
@@ -186,19 +186,16 @@ impl Charters {
     /// Until when something of an author's may be forwarded, in milliseconds since the Unix epoch; `None` when it may not.
     pub fn until(&self, author: PublicKey, interest: &Interest) -> Option<u64> {
         let (known, now) = (self.known.borrow(), now_millis());
-        let said = known
-            .values()
-            .filter(|charter| charter.by() == author && self.counts(charter))
-            .map(|charter| charter.said());
+        let said = self.counting(&known).filter(|charter| charter.by() == author).map(|charter| charter.said());
         said.filter(|said| said.offer.meets(interest)).map(|said| said.until).filter(|until| *until > now).max()
     }
 
     /// Whether somebody else may have a log of an author's from here, at this time in milliseconds since the Unix epoch.
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
         let known = self.known.borrow();
-        let mut of_author = known.values().filter(|charter| charter.by() == *author).map(|charter| charter.said());
-        !self.outdated().contains(author)
-            && of_author.any(|said| said.admits(reader, now) && said.terms(*author, log).is_some())
+        let mut of_author =
+            self.counting(&known).filter(|charter| charter.by() == *author).map(|charter| charter.said());
+        of_author.any(|said| said.admits(reader, now) && said.terms(*author, log).is_some())
     }
 
     /// The subject filter or bucket that a log is about, when a charter tells of it.
@@ -222,7 +219,10 @@ impl Charters {
         let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, charter)| charter);
         let found = governing(of_author().map(|charter| &**charter), interest, reader, now_millis());
         let is_found = |charter: &&Arc<SignedCharter>| found.iter().any(|one| std::ptr::eq(*one, &***charter));
-        of_author().filter(is_found).filter(|charter| *reader == self.me || self.counts(charter)).cloned().collect()
+        match *reader == self.me {
+            true => of_author().filter(is_found).cloned().collect(),
+            false => self.counting(&known).filter(is_found).cloned().collect(),
+        }
     }
 }
 
@@ -232,8 +232,6 @@ impl Guests for Charters {
     fn admits(&self, peer: &PublicKey) -> bool {
         let now = now_millis();
         let known = self.known.borrow();
-        known
-            .values()
-            .any(|charter| charter.by() != self.me && charter.said().admits(peer, now) && self.counts(charter))
+        self.counting(&known).any(|charter| charter.by() != self.me && charter.said().admits(peer, now))
     }
 }
