@@ -72,11 +72,10 @@ async fn a_server_has_something_older_for_parts_that_broke_off() {
     keeps_what_broke_off(Other::Old).await;
 }
 
-/// A subscriber on versitygw is killed in the middle of parts.
-async fn killed_on_versitygw(options: &[&str]) {
+/// A subscriber on this server is killed in the middle of parts.
+async fn killed_on(server: &ObjectServer) {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
-    let server = ObjectServer::versity(options).await;
     let inbox = server.create_bucket("inbox").await;
     let proxy = S3Proxy::between(&mut b, &server.endpoint()).await;
     let mut source = Source::default();
@@ -89,12 +88,18 @@ async fn killed_on_versitygw(options: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_subscriber_dies_in_mid_part_on_versitygw() {
-    killed_on_versitygw(&[]).await;
+    killed_on(&ObjectServer::versity(&[]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "MinIO takes long to build: make test MINIO=1"]
+async fn the_subscriber_dies_in_mid_part_on_minio() {
+    killed_on(&ObjectServer::minio().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_subscriber_dies_in_mid_part_where_versions_prove_nothing() {
-    killed_on_versitygw(&["--data-integrity-etag"]).await;
+    killed_on(&ObjectServer::versity(&["--data-integrity-etag"]).await).await;
 }
 
 /// Two clusters; the subscriber's server lies once. All the same everything arrives as it is.
