@@ -1,10 +1,7 @@
 //! Reading and writing bytes for every format of ours. Integers are big-endian and of fixed width unless a layout says
 //! `varint` (LEB128, at most ten bytes, shortest form only: one value has one encoding).
 
-#![expect(
-    clippy::indexing_slicing,
-    reason = "20 digits are enough for a u64, and a text is cut at a boundary that was looked for"
-)]
+#![expect(clippy::indexing_slicing, reason = "a text is cut at a boundary that was looked for")]
 
 use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
@@ -178,25 +175,16 @@ pub fn decimal(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }
-    digits.iter().try_fold(0_u64, |number, digit| {
-        let digit = digit.wrapping_sub(b'0');
-        if digit > 9 { None } else { number.checked_mul(10)?.checked_add(u64::from(digit)) }
-    })
+    let value = |digit: &u8| Some(u64::from(digit.wrapping_sub(b'0'))).filter(|value| *value <= 9);
+    // Nineteen digits can't overflow, and each message comes with some fifty.
+    let (safe, rest) = digits.split_at(digits.len().min(19));
+    let number = safe.iter().try_fold(0, |number, digit| Some(number * 10 + value(digit)?))?;
+    rest.iter().try_fold(number, |number: u64, digit| number.checked_mul(10)?.checked_add(value(digit)?))
 }
 
 /// Appends a number in decimal digits.
-pub fn put_decimal(out: &mut impl BufMut, mut number: u64) {
-    let mut digits = [0; 20];
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out.put_slice(&digits[at..]);
+pub fn put_decimal(out: &mut impl BufMut, number: u64) {
+    out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 /// Appends a string with a 16-bit length before it. Longer strings are cut off at the bound, which callers check first.

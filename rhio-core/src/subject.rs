@@ -95,12 +95,12 @@ impl Filter {
     /// Whether the subject falls under this filter. Wildcards in `subject` have no meaning.
     pub fn matches<S: AsRef<[u8]> + ?Sized>(&self, subject: &S) -> bool {
         let mut tokens = subject.as_ref().split(|byte| *byte == b'.');
-        for want in self.0.split('.') {
+        for want in self.0.as_bytes().split(|byte| *byte == b'.') {
             match (want, tokens.next()) {
                 (_, None) => return false,
-                (">", Some(_)) => return true,
-                ("*", Some(_)) => {}
-                (want, Some(got)) if want.as_bytes() == got => {}
+                (b">", Some(_)) => return true,
+                (b"*", Some(_)) => {}
+                (want, Some(got)) if want == got => {}
                 _ => return false,
             }
         }

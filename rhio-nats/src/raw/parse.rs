@@ -228,7 +228,7 @@ impl Head {
                 at += 1;
                 continue;
             }
-            let len = line[at..].iter().position(|b| is_blank(*b)).unwrap_or(line.len() - at);
+            let len = memchr::memchr2(b' ', b'\t', &line[at..]).unwrap_or(line.len() - at);
             *words.get_mut(count).ok_or(ParseError::MessageLine)? = at..at + len;
             count += 1;
             at += len;
