@@ -27,6 +27,8 @@ const SUFFIX: &str = ".obao4";
 const DRAFT: &str = "draft-";
 /// Bytes that a draft keeps in memory before it writes: the outboard of 16 MiB of content.
 const BUFFER: usize = 64 * 1024;
+/// Pairs that are read at once: those of 1 MiB of content.
+const NEIGHBOURS: u64 = 64;
 
 /// What the cache holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -284,22 +286,33 @@ impl Outboard {
         tree::tree(self.size)
     }
 
-    /// The left and right chaining values of a parent, as they are on disk: not verified. One read of 64 bytes, mostly
-    /// from the page cache, whatever the blob's size.
+    /// The left and right chaining values of a parent, as they are on disk: not verified. Parents that are asked for one after
+    /// the other are mostly neighbours, so those are read with it, and kept in `read` for the next call.
     ///
     /// # Errors
     /// When the file can't be read, or the tree has no such parent.
-    pub(crate) fn pair(&self, node: TreeNode) -> io::Result<(Cv, Cv)> {
-        let place = self.file.as_ref().zip(self.tree().post_order_offset(node));
-        let (file, offset) =
-            place.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the tree has no such parent"))?;
-        let (mut left, mut right) = ([0; 32], [0; 32]);
-        let mut pair = [0; 64];
-        file.read_exact_at(&mut pair, offset.value() * 64)?;
-        left.copy_from_slice(&pair[..32]);
-        right.copy_from_slice(&pair[32..]);
-        Ok((left, right))
+    pub(crate) fn pair(&self, node: TreeNode, read: &mut ReadPairs) -> io::Result<(Cv, Cv)> {
+        let unknown = || io::Error::new(io::ErrorKind::InvalidInput, "the tree has no such parent");
+        let (file, offset) = self.file.as_ref().zip(self.tree().post_order_offset(node)).ok_or_else(unknown)?;
+        let index = offset.value() % NEIGHBOURS;
+        let start = (offset.value() - index) * 64;
+        if read.start != Some(start) {
+            let count = (self.tree().outboard_size().saturating_sub(start) / 64).min(NEIGHBOURS);
+            read.start = None;
+            read.pairs.resize(count as usize, Default::default());
+            file.read_exact_at(read.pairs.as_flattened_mut().as_flattened_mut(), start)?;
+            read.start = Some(start);
+        }
+        read.pairs.get(index as usize).map(|[left, right]| (*left, *right)).ok_or_else(unknown)
     }
+}
+
+/// The pairs of one outboard that were read last.
+#[derive(Debug, Default)]
+pub(crate) struct ReadPairs {
+    /// Where they begin in its file.
+    start: Option<u64>,
+    pairs: Vec<[Cv; 2]>,
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use crate::bucket::{BodyError, Bucket, BucketError, Etag};
 use crate::hashing::GROUP;
 use crate::hashing::tree::{self, CHUNK, Cv, GROUP_CHUNKS, GROUP_LEVEL};
 use crate::memory::InMemory;
-use crate::outboard::Outboard;
+use crate::outboard::{Outboard, ReadPairs};
 
 mod reader;
 pub(crate) mod request;
@@ -139,6 +139,7 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
     let ranges = truncate_ranges(&request.ranges, outboard.size());
     let mut response = Response {
         outboard,
+        neighbours: ReadPairs::default(),
         reader: RangeReader::new(source, groups(ranges, outboard.size())),
         out: BytesMut::with_capacity(WRITE + GROUP),
         expected: vec![*outboard.hash().as_bytes()],
@@ -184,6 +185,7 @@ async fn write<W: SendStream, T: Future<Output = usize> + Send>(
 /// A response that is being made.
 struct Response<'a> {
     outboard: &'a Outboard,
+    neighbours: ReadPairs,
     reader: RangeReader,
     /// What is to be sent next.
     out: BytesMut,
@@ -202,7 +204,8 @@ impl Response<'_> {
         let expected = self.expected.pop().unwrap_or_default();
         match item {
             BaoChunk::Parent { node, is_root, left, right, .. } if node.level() >= GROUP_LEVEL => {
-                let pair = self.outboard.pair(node).map_err(|error| ServeError::Outboard(error.to_string()))?;
+                let pair = self.outboard.pair(node, &mut self.neighbours);
+                let pair = pair.map_err(|error| ServeError::Outboard(error.to_string()))?;
                 if tree::parent(&pair.0, &pair.1, is_root) != expected {
                     return Err(ServeError::Outboard(format!("parent {node} is damaged")));
                 }
