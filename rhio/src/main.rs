@@ -16,6 +16,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The configuration is wrong, nothing was started. Also what clap uses for a wrong command line.
 const WRONG_CONFIGURATION: u8 = 2;
+/// Threads for tasks, at most. A pod without a limit sees all cores of its host, and the allocator keeps memory for each thread.
+const MAX_WORKERS: usize = 8;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
@@ -113,10 +115,21 @@ fn allow_connections() {
     }
 }
 
+/// Tasks get a thread for every two cores. A message passes through several tasks, and waking another thread for one takes longer
+/// than its work; objects are hashed on further threads. `TOKIO_WORKER_THREADS` overrules this.
+fn daemon_runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        builder.worker_threads(cores.div_ceil(2).min(MAX_WORKERS));
+    }
+    builder.enable_all().build()
+}
+
 /// Runs what goes on until it is told to stop.
 fn block_on(daemon: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     allow_connections();
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match daemon_runtime() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error),
     };
