@@ -15,11 +15,16 @@ use tokio::time::Instant;
 
 /// KiB of content that are kept.
 const ROOM_KIB: usize = 64 * 1024;
+/// KiB that an object counts for at least. Small ones are read faster than they are written: of more than a thousand, the last
+/// would be gone again before their turn came.
+const LEAST_KIB: u32 = 64;
 /// Objects up to this size are kept.
 pub const LARGEST: u64 = 24 << 20;
 /// How long content is kept that nobody fetches. Whoever fetches slowly holds up reading by no more than that for all that
 /// is kept.
 const KEPT: Duration = Duration::from_secs(5);
+/// The same when one reader has had it and there is no room: a slow one must not hold up a fast one.
+const KEPT_FOR_OTHERS: Duration = Duration::from_secs(1);
 /// How long reading waits for room while nothing is kept or fetched. Readers hear of an object when its hash is durable, and
 /// one of 20 MiB may take half a second on its way.
 const STANDSTILL: Duration = Duration::from_secs(1);
@@ -81,7 +86,7 @@ impl Fresh {
         if size == 0 || size > LARGEST || self.is_idle.load(Ordering::Relaxed) {
             return None;
         }
-        let kib = u32::try_from(size.div_ceil(1024)).ok()?;
+        let kib = u32::try_from(size.div_ceil(1024)).ok()?.max(LEAST_KIB);
         loop {
             let acquiring = Arc::clone(&self.room).acquire_many_owned(kib);
             let permit = match tokio::time::timeout(self.patience(), acquiring).await {
@@ -139,7 +144,9 @@ impl Fresh {
     fn forget(&self, age: Duration) {
         let mut all = self.kept();
         let (before, mut fetched) = (all.len(), false);
+        let is_full = self.room.available_permits() < LEAST_KIB as usize;
         all.retain(|_, kept| {
+            let age = if is_full && kept.sent >= kept.content.size() { age.min(KEPT_FOR_OTHERS) } else { age };
             let stays = kept.since.elapsed() < age;
             fetched |= !stays && (kept.sent > 0 || Arc::strong_count(&kept.room) > 1);
             stays
@@ -188,6 +195,22 @@ mod tests {
             drop(held);
         });
         assert!(room.is_some());
+    }
+
+    #[tokio::test]
+    async fn small_objects_are_read_no_further_ahead_than_the_fastest_reader_soon_is() {
+        let fresh = Fresh::default();
+        let mut rooms = Vec::new();
+        while let Some(room) = fresh.room(16).await {
+            rooms.push(room);
+        }
+        assert_eq!(rooms.len(), 1024);
+        for n in 0..2 {
+            fresh.keep(hash(n), Arc::new(InMemory::new(16)), rooms.pop().unwrap());
+        }
+        fresh.sent(&hash(0), 16, 2);
+        assert!(fresh.room(16).await.is_some(), "the other reader is not waited for");
+        assert!(fresh.get(&hash(0)).is_none());
     }
 
     #[tokio::test]
