@@ -482,6 +482,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     /// Deletes an object. No error when it is not there.
     async fn delete(&self, key: &ObjectKey) -> Result<(), BucketError>;
 
+    /// The same for a version that was just seen. Where the bucket keeps to that, one that has taken its place stays.
+    async fn delete_version(&self, key: &ObjectKey, _: &Etag) -> Result<(), BucketError> {
+        self.delete(key).await
+    }
+
     /// Begins an upload in parts.
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError>;
 

@@ -8,7 +8,7 @@ use common::buckets::{
     Heard, Kind, arrivals, ask, bucket_pair, content, delete, get, keep_arrivals, keys, lines_with, linked, pair_of,
     put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
-use common::s3_proxy::{Fate, S3Proxy};
+use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, expect_outages, finish, start};
 use serde_json::Value;
 use testkit::{Cluster, eventually};
@@ -350,6 +350,68 @@ async fn a_new_object_takes_one_request_on_each_side() {
     let written = at_b.count(|asked| asked.path.contains("/new-"));
     assert_eq!((read, written), (new.len(), new.len()));
     finish(a, b).await;
+}
+
+/// As in a bucket of photos, which has no small object to try conditions with.
+#[tokio::test]
+async fn objects_of_a_mebibyte_are_soon_written_without_a_look() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
+    let at_b = S3Proxy::of(&mut b).await;
+    start(&mut a, &mut b).await;
+    let mut requests = 0;
+    // An object is visible before the trial with it has ended.
+    for number in 0..10 {
+        let (key, photo) = (format!("photo-{number}"), content(number, 1 << 20));
+        put(&a, "out", &key, photo.clone()).await;
+        wait_for_object(&b, "inbox", &key, &photo).await;
+        requests = at_b.count(|asked| asked.path.contains(&key));
+        if requests == 1 {
+            break;
+        }
+    }
+    assert_eq!(requests, 1);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn what_an_app_writes_between_a_look_and_a_delete_stays() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
+    let at_b = S3Proxy::of(&mut b).await;
+    let is_delete = |asked: &Asked| asked.method == "DELETE" && asked.path.contains("/raced");
+    at_b.set(move |asked| if is_delete(asked) { Fate::Hold } else { Fate::Pass });
+    put(&a, "out", "raced", "the author's").await;
+    start(&mut a, &mut b).await;
+    sync(&a, &b, "stays").await;
+    wait_for_object(&b, "inbox", "raced", b"the author's").await;
+    delete(&a, "out", "raced").await;
+    eventually!(SOON, "the delete to be on its way", at_b.count(is_delete) > 0);
+    put(&b, "inbox", "raced", "the app's").await;
+    at_b.heal();
+    sync(&a, &b, "later").await;
+    eventually!(SOON, "the delete to be done", entry(&b, "subscriptions").await["lag"]["objects"] == 0);
+    assert_eq!(get(&b, "inbox", "raced").await.as_deref(), Some(&b"the app's"[..]));
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_conditions_on_deletes_is_asked_without() {
+    for (status, code) in [(501, "NotImplemented"), (412, "PreconditionFailed")] {
+        let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
+        let at_b = S3Proxy::of(&mut b).await;
+        let is_first = std::sync::atomic::AtomicBool::new(true);
+        at_b.set(move |asked| {
+            let is_delete = asked.method == "DELETE" && asked.path.contains("/goes");
+            let refuses = is_delete && is_first.swap(false, std::sync::atomic::Ordering::Relaxed);
+            if refuses { Fate::refusal(status, code) } else { Fate::Pass }
+        });
+        start(&mut a, &mut b).await;
+        sync(&a, &b, "stays").await;
+        put(&a, "out", "goes", "goes").await;
+        wait_for_object(&b, "inbox", "goes", b"goes").await;
+        delete(&a, "out", "goes").await;
+        wait_until_gone(&b, "inbox", "goes").await;
+        finish(a, b).await;
+    }
 }
 
 /// An app edits what came, and writes it back with all the metadata that it had, as many tools do.

@@ -246,6 +246,22 @@ impl Bucket for S3Bucket {
         Err(self.refused_change(key, failure.into_error()).await)
     }
 
+    async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
+        let request = Request::new(Method::DELETE).key(key).header(IF_MATCH.as_str(), quoted(version));
+        let answer = self.send(request).await?;
+        if answer.status().is_success() {
+            return Ok(());
+        }
+        if answer.status().is_server_error() && answer.status() != StatusCode::NOT_IMPLEMENTED {
+            return Err(self.failure(answer).await.into_error());
+        }
+        // A server may refuse the condition itself, or be wrong about it.
+        match self.look_at(key).await? {
+            Some(there) if there.etag == *version => self.delete(key).await,
+            _ => Ok(()),
+        }
+    }
+
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
         self.check_apart(key, size).await
     }

@@ -56,7 +56,7 @@ impl Fetcher {
         }
         // Somebody may have put another one there while it was read.
         if bucket.head(&put.key).await?.is_some_and(|now| now.etag == object.etag && now.origin == object.origin) {
-            match bucket.delete(&put.key).await {
+            match bucket.delete_version(&put.key, &object.etag).await {
                 // Then it is written over.
                 Err(error @ (BucketError::Forbidden { .. } | BucketError::Retained(_))) => {
                     debug!(%error, "a wrong object can't be deleted")

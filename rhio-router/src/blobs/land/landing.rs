@@ -307,7 +307,7 @@ impl Fetcher {
             if self.stop.is_cancelled() {
                 return Err(LandError::Superseded);
             }
-            bucket.delete(key).await?;
+            bucket.delete_version(key, &object.etag).await?;
             failpoint::hit("object-removed");
         }
         Ok(())

@@ -13,8 +13,8 @@ use crate::blobs::transfers::Transfer;
 
 /// Usual bytes of a part.
 pub const PART: u64 = 8 * 1024 * 1024;
-/// Largest object with which it is tried whether a bucket keeps to conditions.
-const TRIAL: u64 = 64 * 1024;
+/// Largest object with which it is tried whether a bucket keeps to conditions. Beside larger ones a look costs little.
+const TRIAL: u64 = 2 * 1024 * 1024;
 /// Most objects of which it is remembered that they were read; then all are forgotten, and read again.
 const MAX_VERSIONS: usize = 10_000;
 /// An object goes in one request if that takes at most so many seconds: what breaks off is sent again from its beginning.
