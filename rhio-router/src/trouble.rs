@@ -71,10 +71,11 @@ causes! {
         "look whether the server hangs or is overloaded, and what rhio's user may do there";
     /// NATS forbids our user something.
     NatsPermission: "nats-permission" =>
-        "give rhio's user on the NATS server the permission that it names (README: NATS permissions)";
+        "give rhio's user on the NATS server the permission that it names (README: NATS permissions); if it has other inboxes \
+         or another JetStream domain, set 'nats.inbox_prefix' or 'nats.domain'";
     /// There is no JetStream.
     JetStreamDisabled: "jetstream-disabled" =>
-        "enable JetStream on the NATS server and for rhio's account, and look at 'nats.domain' if that is set";
+        "enable JetStream on the NATS server and for rhio's account, or name the domain that has it in 'nats.domain'";
     /// The server drops messages, because they come faster than it takes them.
     NatsOverrun: "nats-overrun" =>
         "nothing, if it passes: rhio sends fewer at a time; else give the NATS server faster storage, or raise \
@@ -109,7 +110,7 @@ causes! {
         "the local stream is full: raise its limits, or let it discard old messages";
     /// The stream or the account has as many consumers as it may.
     StreamFullConsumers: "stream-full-consumers" =>
-        "raise max_consumers of the stream or the account by one, or remove a consumer that nobody needs (nats consumer ls)";
+        "raise max_consumers of the stream or the account by one for each entry that waits, or remove a consumer that nobody needs (nats consumer ls)";
     /// A subject is longer than the server takes.
     SubjectTooLong: "subject-too-long" =>
         "raise max_control_line on the local NATS servers: a subject of the author's is longer than they take";

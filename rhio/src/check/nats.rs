@@ -92,7 +92,8 @@ async fn account(world: &World) -> CheckResult {
 fn disabled() -> CheckResult {
     CheckResult::fail(
         "is not enabled for this server and account",
-        "enable it: `jetstream {}` in the server's configuration, and `jetstream: enabled` for the account if it has accounts",
+        "enable it: `jetstream {}` in the server's configuration, and `jetstream: enabled` for the account if it has accounts; \
+         or set nats.domain if it is behind a leaf node",
     )
 }
 
@@ -106,7 +107,7 @@ async fn silent(world: &World) -> CheckResult {
     CheckResult::fail(
         "does not answer",
         "is JetStream enabled, and may this user publish to $JS.API.> and subscribe to _INBOX.>? (README: NATS \
-         permissions)",
+         permissions) For other inboxes set nats.inbox_prefix, for JetStream in another domain nats.domain",
     )
 }
 
