@@ -198,6 +198,16 @@ impl Applier {
         self.staged.len() < MAX_STAGED && self.staged_bytes < MAX_STAGED_BYTES
     }
 
+    /// Canonical bytes of the records that are under way.
+    pub fn held(&self) -> usize {
+        self.staged_bytes
+    }
+
+    /// Whether so little is under way that it holds up nothing when its commit comes a moment later.
+    pub fn is_light(&self) -> bool {
+        self.staged.len() < MAX_STAGED / 2 && self.staged_bytes < MAX_STAGED_BYTES / 64
+    }
+
     /// Whether nothing is under way.
     pub fn is_idle(&self) -> bool {
         self.staged.is_empty()

@@ -3,6 +3,7 @@
 
 pub mod address_book;
 pub mod apply;
+pub mod budget;
 pub mod catalog;
 pub mod charter;
 pub mod claims;

@@ -105,6 +105,16 @@ impl Sealer {
         self.queued_bytes < QUEUE_BYTES && self.queue.len() < QUEUE_RECORDS
     }
 
+    /// The same where those that wait may take no more memory than `limit` bytes.
+    pub fn has_room_within(&self, limit: usize) -> bool {
+        self.has_room() && self.held() < limit
+    }
+
+    /// Bytes of memory that the records take which wait to be sealed.
+    pub fn held(&self) -> usize {
+        self.queued_bytes + self.queue.len() * size_of::<(SourceRecord, Losses)>()
+    }
+
     /// Whether records wait to be sealed, or an operation to be acknowledged.
     pub fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.writer.staged().is_none()

@@ -6,6 +6,7 @@
 pub mod addresses;
 pub mod apply;
 pub mod blobs;
+pub mod budgets;
 pub mod deadlines;
 pub mod finding;
 pub mod follower;

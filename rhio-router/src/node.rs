@@ -9,6 +9,7 @@ use rhio_nats::client::Client;
 
 use crate::blobs::named::wishes::Wishes;
 use crate::blobs::store::Blobs;
+use crate::budgets::Budgets;
 use crate::forks::Forks;
 use crate::forward::charters::Charters;
 use crate::holdings::Holdings;
@@ -58,6 +59,8 @@ pub struct Node {
     pub refused: Arc<Refused>,
     /// Bounds how many subscribers logs are read again for at once.
     pub catch_ups: Arc<Shares>,
+    /// What its publications and subscriptions of messages share.
+    pub budgets: Arc<Budgets>,
     /// Holds appliers still while an author takes its operations back.
     pub quiet: Arc<Quiet>,
     /// What authors let others do while they are away.

@@ -232,6 +232,7 @@ async fn start(
         started: now_micros() / 1000,
         poll_interval: config.s3.as_ref().map_or(config::DEFAULT_S3_POLL_INTERVAL, |s3| s3.poll_interval),
         settle: config.s3.as_ref().map_or(Duration::ZERO, config::S3::settle),
+        budgets: Arc::default(),
         quiet: Arc::default(),
         refused: Arc::default(),
         catch_ups: rhio_router::serving::catch_ups(),

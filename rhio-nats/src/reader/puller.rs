@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rhio_core::budget::Allotment;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ReadError, Scanned, limits};
@@ -13,6 +14,7 @@ use crate::raw::connection::Incoming;
 use crate::raw::encode::Publish;
 use crate::raw::exchange::{AskError, Lent};
 use crate::raw::js::{Api, Pull, PullRequest, Pulled, inbox};
+use crate::raw::pace;
 use crate::raw::parse::Message;
 
 /// Messages that are asked for at once.
@@ -60,6 +62,9 @@ pub(crate) struct Puller {
     /// What is asked for at once; made smaller when the server wants that. A single message that is larger is asked for alone.
     batch: u32,
     bytes: usize,
+    memory: Allotment,
+    /// What was asked for last, which is less where many read.
+    step: usize,
     begun: Instant,
     /// Bytes that have come since.
     brought: usize,
@@ -69,7 +74,8 @@ pub(crate) struct Puller {
     /// Requests under way, the oldest first: the server serves them in that order.
     asked: VecDeque<Asked>,
     mark: u64,
-    heard: Instant,
+    /// Since when nothing has come. The clock is not read for each message.
+    silent: Option<Instant>,
     /// Where the consumer is removed, if it is for this reader alone.
     remove: Option<String>,
 }
@@ -100,7 +106,7 @@ impl Puller {
         let mut lent = client.pool.lend().await?;
         let inbox = inbox(settings);
         let sid = lent.exchange()?.subscribe(format!("{inbox}.*").as_bytes()).await?;
-        let bytes = lent.pace().bytes();
+        let (bytes, memory) = (lent.pace().bytes(), lent.pace().join());
         Ok(Self {
             lent,
             sid,
@@ -110,13 +116,15 @@ impl Puller {
             consumer: consumer.as_bytes().to_vec(),
             batch: BATCH,
             bytes,
+            memory,
+            step: bytes,
             begun: Instant::now(),
             brought: 0,
             expires: EXPIRES,
             alone: false,
             asked: VecDeque::new(),
             mark: 0,
-            heard: Instant::now(),
+            silent: None,
             remove: None,
         })
     }
@@ -148,10 +156,12 @@ impl Puller {
             let reader = &mut self.lent.exchange()?.reader;
             let incoming = match reader.next_ready() {
                 Some(incoming) => incoming,
-                None => timeout_at(self.heard + SILENCE, reader.next()).await.map_err(|_| ReadError::Stalled)??,
+                None => {
+                    let deadline = *self.silent.get_or_insert_with(Instant::now) + SILENCE;
+                    timeout_at(deadline, reader.next()).await.map_err(|_| ReadError::Stalled)??
+                }
             };
-            // Also what was there already: whoever reads slowly, or without ever waiting, has heard the server.
-            self.heard = Instant::now();
+            self.silent = None;
             match incoming {
                 Incoming::Message(message) if message.sid() == self.sid => {
                     if let Some(delivered) = self.take(&message)? {
@@ -172,14 +182,15 @@ impl Puller {
         let enough = if self.alone {
             !self.asked.is_empty()
         } else {
-            messages > u64::from(self.batch / 2) && bytes > self.bytes / 2
+            messages > u64::from(self.batch / 2) && bytes > self.step / 2
         };
         if enough {
             return Ok(());
         }
+        self.step = self.bytes.min(self.memory.part().max(pace::LEAST));
         let mark = self.mark + 1;
         let batch = if self.alone { 1 } else { self.batch };
-        let max_bytes = if self.alone { 0 } else { self.bytes };
+        let max_bytes = if self.alone { 0 } else { self.step };
         let idle_heartbeat = HEARTBEAT.min(self.expires * 2 / 5);
         let payload = PullRequest { batch, max_bytes, expires: self.expires, idle_heartbeat }.json().into();
         let reply = format!("{}.{mark}", self.inbox);
@@ -188,10 +199,7 @@ impl Puller {
         writer.publish(&Publish { subject, reply, headers: &[], payload: &payload }).await?;
         // Nothing is awaited behind the publishing, so both happen or none.
         self.mark = mark;
-        if self.asked.is_empty() {
-            self.heard = Instant::now();
-        }
-        let bytes = if self.alone { usize::MAX / 2 } else { self.bytes };
+        let bytes = if self.alone { usize::MAX / 2 } else { self.step };
         self.asked.push_back(Asked { mark, messages: u64::from(batch), bytes, fresh: true });
         Ok(())
     }

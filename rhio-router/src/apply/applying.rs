@@ -315,7 +315,10 @@ impl ApplyRun<'_> {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut watchdog = Watchdog::new(self.applier.durable().next());
         let mut lacking: Option<Gap> = None;
+        let mut memory = self.node.budgets.staged.join();
         loop {
+            memory.hold(self.applier.held());
+            let has_room = self.applier.has_room() && self.local.has_room() && self.applier.held() < memory.limit();
             // What came before it is brought to its end first.
             if let Some(gap) = lacking.filter(|_| self.applier.is_idle()) {
                 self.gather(&mut reader, halt).await?;
@@ -355,7 +358,7 @@ impl ApplyRun<'_> {
                     }
                     self.note_lag(state.as_ref());
                 }
-                frame = reader.next(), if self.applier.has_room() && self.local.has_room() && lacking.is_none() => {
+                frame = reader.next(), if has_room && lacking.is_none() => {
                     match self.take(frame?, halt).await {
                         Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
                             lacking = Some(Gap { log: self.log, from, until });

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
+use rhio_core::budget::Allotment;
 use rhio_core::id::{LogId, OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
@@ -18,6 +19,8 @@ use rhio_nats::source::SourceStream;
 
 /// Bytes that a ring holds, at most; a single larger batch is held too.
 const RING_BYTES: usize = 6 * 1024 * 1024;
+/// How long a ring keeps a batch while those of other publications need the room.
+const STALE: Duration = Duration::from_secs(5);
 /// What a batch takes beside its operation and its records, and a record beside its bytes.
 const BATCH_COST: usize = 512;
 const RECORD_COST: usize = 96;
@@ -30,6 +33,7 @@ pub struct Recent {
     /// Its records.
     pub records: Vec<SourceRecord>,
     bytes: usize,
+    sealed: Instant,
     whole: OnceLock<Bytes>,
 }
 
@@ -37,7 +41,13 @@ impl Recent {
     fn new(sealed: Sealed) -> Self {
         let records: usize = sealed.records.iter().map(|r| RECORD_COST + r.record.as_bytes().len()).sum();
         let bytes = BATCH_COST + sealed.operation.raw().len() + records;
-        Self { operation: sealed.operation, records: sealed.records, bytes, whole: OnceLock::new() }
+        Self {
+            operation: sealed.operation,
+            records: sealed.records,
+            bytes,
+            sealed: Instant::now(),
+            whole: OnceLock::new(),
+        }
     }
 
     /// The frame with every record, encoded once for all subscribers that want it all.
@@ -48,22 +58,33 @@ impl Recent {
 }
 
 /// The most recent batches.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Ring {
     batches: VecDeque<Arc<Recent>>,
     /// The sum of theirs. There may be thousands, so they are not added up at every look.
     bytes: usize,
+    memory: Allotment,
 }
 
 impl Ring {
+    /// Bytes that it may hold now.
+    fn limit(&self) -> usize {
+        self.memory.limit().min(RING_BYTES)
+    }
+
     fn push(&mut self, recent: Arc<Recent>) {
         self.bytes += recent.bytes;
-        while self.bytes > RING_BYTES
-            && let Some(oldest) = self.batches.pop_front()
-        {
+        let limit = self.limit();
+        self.drop_while(|bytes, _| bytes > limit);
+        self.batches.push_back(recent);
+    }
+
+    /// Drops the oldest batch as long as that is wanted for it, given the bytes of all.
+    fn drop_while(&mut self, is_wanted: impl Fn(usize, &Recent) -> bool) {
+        while let Some(oldest) = self.batches.pop_front_if(|oldest| is_wanted(self.bytes, oldest)) {
             self.bytes -= oldest.bytes;
         }
-        self.batches.push_back(recent);
+        self.memory.hold(self.bytes);
     }
 
     fn start(&self) -> Option<OpSeq> {
@@ -124,14 +145,14 @@ pub type Applied = Vec<(Filter, SourceSeq)>;
 const MAX_APPLIED: usize = 64;
 
 impl LiveLog {
-    /// A log that ends at `tail`, with nothing in its ring.
-    pub fn new(descriptor: LogDescriptor, source: SourceStream, tail: Tail) -> Self {
+    /// A log that ends at `tail`, with nothing in its ring, for which it has this `memory`.
+    pub fn new(descriptor: LogDescriptor, source: SourceStream, tail: Tail, memory: Allotment) -> Self {
         Self {
             log: descriptor.id(),
             descriptor,
             source,
             progress: watch::Sender::new(LogProgress { tail, pending: None }),
-            ring: Mutex::default(),
+            ring: Mutex::new(Ring { batches: VecDeque::new(), bytes: 0, memory }),
             pace: Mutex::default(),
             paced: Notify::new(),
             applied: watch::Sender::default(),
@@ -151,6 +172,14 @@ impl LiveLog {
         let tail = Tail::after(&recent.operation);
         self.ring().push(recent);
         self.progress.send_modify(|progress| progress.tail = tail);
+    }
+
+    /// Lets go of old batches when memory for rings is short: those of publications that rest would keep it for ever.
+    pub fn make_room(&self) {
+        let mut ring = self.ring();
+        if ring.memory.is_tight() {
+            ring.drop_while(|_, oldest| oldest.sealed.elapsed() > STALE);
+        }
     }
 
     /// A session has sent everything before `next`, or begins there.
@@ -174,7 +203,7 @@ impl LiveLog {
     pub fn is_ahead(&self) -> bool {
         let oldest = {
             let ring = self.ring();
-            ring.start().filter(|_| ring.bytes >= RING_BYTES * 3 / 4)
+            ring.start().filter(|_| ring.bytes >= ring.limit() * 3 / 4)
         };
         let pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
         let moving = |pace: &&Pace| pace.moved.elapsed() < STANDSTILL && pace.begun.elapsed() < HEAD_START;

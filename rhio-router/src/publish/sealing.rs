@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use rhio_core::apply::Lost;
+use rhio_core::budget::Allotment;
 use rhio_core::headers::{Lifetimes, Stamp};
 use rhio_core::id::{OpHash, SourceSeq};
 use rhio_core::log::commit::Commit;
@@ -112,6 +113,8 @@ struct SealRun<'a> {
     state_seq: u64,
     /// When the last operation was signed.
     signed: Instant,
+    /// Memory for records that wait to be sealed.
+    unsealed: Allotment,
     /// Messages of a queue that nobody has acknowledged.
     queued: Queued,
     /// What is asked of apps' signatures.
@@ -139,7 +142,7 @@ async fn seal(node: &Node, publication: &Publication, doubt: Doubt) -> Result<In
     let Recovered { descriptor, tail, after, state_seq, closed, .. } = recovered;
     let former = if source.is_queue() { former(node, publication).await? } else { Vec::new() };
     let follower = source.follow(node.me, after.seq.next(), &former).await?;
-    let live = Arc::new(LiveLog::new(descriptor.clone(), source, tail));
+    let live = Arc::new(LiveLog::new(descriptor.clone(), source, tail, node.budgets.rings.join()));
     if node.server_id() != server {
         return Err(restarted());
     }
@@ -160,6 +163,7 @@ async fn seal(node: &Node, publication: &Publication, doubt: Doubt) -> Result<In
         live,
         state_seq,
         signed: Instant::now(),
+        unsealed: node.budgets.unsealed.join(),
         queued: Queued::new(follower.worker().cloned()),
         signatures: publication.signatures(),
         stamp: Stamp::new(node.me, &descriptor.life(), OpHash::from_bytes([0; 32])),
@@ -230,6 +234,7 @@ impl SealRun<'_> {
                 *append = Some(self.append(operation.raw().clone()));
                 self.signed = Instant::now();
             }
+            self.unsealed.hold(sealer.held());
             if upkeep.is_none() && self.queued.is_crowded() {
                 check.reset_immediately();
             }
@@ -267,7 +272,7 @@ impl SealRun<'_> {
                     }
                     upkeep = Some(self.upkeep(prune));
                 }
-                delivered = follower.next(), if sealer.has_room() => {
+                delivered = follower.next(), if sealer.has_room_within(self.unsealed.limit()) => {
                     let delivered = delivered?;
                     // What a server that was started anew delivers may have taken the place of what was sealed.
                     self.is_same_server()?;
@@ -311,10 +316,10 @@ impl SealRun<'_> {
         follower: &mut Follower,
     ) -> Result<(), SealError> {
         self.signatures = self.publication.signatures();
-        let mut pending = first.pending;
+        let (mut pending, limit) = (first.pending, self.unsealed.limit());
         self.take(sealer, first).await?;
         for _ in 0..BURST {
-            if !sealer.has_room() {
+            if !sealer.has_room_within(limit) {
                 break;
             }
             let Some(delivered) = follower.next().now_or_never().transpose()? else { break };
@@ -446,6 +451,7 @@ impl SealRun<'_> {
     /// Has the consumer forget what it is to forget, and looks at the stream.
     fn upkeep(&mut self, prune: bool) -> Pin<Box<dyn Future<Output = Result<Bounds, SealError>> + Send>> {
         let (live, state, subject) = (Arc::clone(&self.live), Arc::clone(&self.node.state), self.subject.clone());
+        live.make_room();
         let (looked_at, forget) = (self.queued.worker().cloned(), self.queued.take_passed());
         let seen = if prune { self.doubts.take_unkept() } else { None };
         Box::pin(async move {

@@ -154,3 +154,29 @@ async fn headers_count_as_much_as_payloads() {
     assert_eq!(records(&b, "S").await.len(), 2);
     finish(a, b).await;
 }
+
+/// With the bounds of one publication for each, the author would keep all 160 MiB, and twice.
+#[tokio::test]
+async fn many_publications_with_a_backlog_share_their_memory() {
+    const PUBLICATIONS: usize = 40;
+    const EACH: u64 = 256;
+    let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
+    link(&mut a, &mut b);
+    for number in 0..PUBLICATIONS {
+        let (stream, subject) = (format!("W{number}"), format!("w.{number}"));
+        for cluster in [&a, &b] {
+            cluster.create_stream(&stream, &[&subject]).await;
+        }
+        a.publish(&subject, &stream);
+        b.subscribe(&subject, &stream, &a);
+        a.publisher(&[&subject]).await.size(16 * 1024).publish(EACH).await;
+    }
+    start(&mut a, &mut b).await;
+    for number in 0..PUBLICATIONS {
+        eventually!(3 * SOON, "the backlog to arrive", b.stream_len(&format!("W{number}")).await == EACH);
+    }
+    let peaks = [&a, &b].map(|cluster| cluster.rhio.rss_peak_bytes() >> 20);
+    assert!(peaks.iter().all(|peak| *peak < 256), "author and subscriber took {peaks:?} MiB");
+    println!("author and subscriber took {peaks:?} MiB");
+    finish(a, b).await;
+}
