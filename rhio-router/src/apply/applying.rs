@@ -4,16 +4,14 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use rhio_core::apply::standing::Standing;
 use rhio_core::apply::{Applier, Conceded, Cursor, Violation};
 use rhio_core::charter::Trimmed;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
 use rhio_core::providers::Gap;
 use rhio_core::seal::Tail;
@@ -28,7 +26,7 @@ use crate::deadlines::{ANSWER, Silent};
 use crate::finding::Provider;
 use crate::follower;
 use crate::node::{Node, now_millis};
-use crate::status::{Count, LogEnd};
+use crate::status::Count;
 use crate::telemetry::Received;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Renamed, Sink, SinkError};
@@ -39,8 +37,9 @@ use super::apply_error::{ACK, ApplyError, STALL};
 use super::cursor::{self, Of};
 use super::held::HeldLog;
 use super::subscription::Subscription;
-use super::writing::Writing;
+use super::writing::{Writing, writers};
 
+mod committing;
 mod lagging;
 
 use lagging::Watchdog;
@@ -141,7 +140,11 @@ pub async fn apply(
     let stream = format!("{} {local_created}", sink.keeper());
     let remembered = subscription.written(log, &stream);
     let Standing { cursor, state_seq, found, mut floors, .. } = cursor::load(&of, disturbed).await?;
-    let renamed = Box::pin(sink.renamed(&descriptor.life(), cursor.local, found.len())).await?;
+    let renamed = match writers(node, subscription) {
+        1 => Box::pin(sink.renamed(&descriptor.life(), cursor.local, found.len())).await?,
+        // Each would read what all the others have written.
+        _ => Renamed::default(),
+    };
     cursor::make_room(&of, &subject, (state_seq, cursor.total.items)).await?;
     floors.extend(remembered.map(|through| Floor { filter: log_filter.clone(), through }));
     node.state.put_descriptor(&descriptor).await?;
@@ -162,7 +165,7 @@ pub async fn apply(
     let mut run = ApplyRun {
         subscription,
         node,
-        local: Writing::new(sink, subscription, (descriptor.life(), log_filter, is_consumed), node.me, cursor.local),
+        local: Writing::new(sink, subscription, (descriptor.life(), log_filter, is_consumed), node, cursor.local),
         subject,
         log,
         applier: applier.with_pieces(subscription.take_pieces(log)),
@@ -276,31 +279,6 @@ impl ApplyRun<'_> {
             self.advance(committing).await?;
         }
         Ok(())
-    }
-
-    /// Has what is written committed, and takes the next answer of the state stream or the local stream. Returns what the
-    /// provider is to be told. Cancel-safe.
-    async fn advance(&mut self, committing: &mut Committing) -> Result<Option<Head>, ApplyError> {
-        if committing.is_none()
-            && let Some(commit) = self.applier.commit()
-        {
-            *committing = Some(self.append(commit));
-            self.committing = Instant::now();
-        }
-        tokio::select! {
-            biased;
-            Some(stored) = OptionFuture::from(committing.as_mut()) => {
-                *committing = None;
-                self.state_seq = stored?;
-                failpoint::hit("commit-stored");
-                Ok(self.committed())
-            }
-            answer = self.local.answer() => {
-                answer?;
-                self.settle_written();
-                Ok(None)
-            }
-        }
     }
 
     async fn run(
@@ -435,12 +413,6 @@ impl ApplyRun<'_> {
         self.writer.reset(CloseCode::Unavailable);
     }
 
-    fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
-        let (state, subject, expected) = (Arc::clone(&self.node.state), self.subject.clone(), self.state_seq);
-        let held = Arc::clone(&self.held);
-        Box::pin(async move { state.append_copy(&held.descriptor, &subject, &commit, expected).await })
-    }
-
     /// Looks at the local stream, and prunes the copy of the log when that is due.
     fn upkeep(&self, prune: bool) -> Pin<Box<dyn Future<Output = Result<(), ApplyError>> + Send>> {
         let (state, subject, last) = (Arc::clone(&self.node.state), self.subject.clone(), self.state_seq);
@@ -500,52 +472,6 @@ impl ApplyRun<'_> {
         let stored = self.timed.len().checked_sub(self.local.in_flight() + 1);
         if let Some(traced) = stored.and_then(|index| self.timed.get_mut(index)?.traced.as_mut()) {
             traced.stored();
-        }
-    }
-
-    /// The commit is stored. Returns what the provider is to be told.
-    fn committed(&mut self) -> Option<Head> {
-        let (before, lost, unclear) = (self.applier.durable(), self.applier.lost(), self.applier.unclear());
-        let head = self.applier.committed()?;
-        let after = self.applier.durable();
-        self.held.advance(end_of(&after));
-        let gone = after.gone - before.gone;
-        let messages = (after.total.items - before.total.items).saturating_sub(gone);
-        let bytes = after.total.bytes - before.total.bytes;
-        self.subscription.status.progress(Count { messages, bytes });
-        self.subscription.status.lost(self.applier.lost().since(lost));
-        self.subscription.status.may_have_lost(self.applier.unclear().since(unclear));
-        self.show_end();
-        self.subscription.status.active();
-        self.note_latency(head.seq);
-        Some(head)
-    }
-
-    /// Shows how far the log is durably applied.
-    fn show_end(&self) {
-        let Cursor { head, through, total, .. } = self.applier.durable();
-        let end = LogEnd {
-            log: self.log,
-            head,
-            total: Count { messages: total.items, bytes: total.bytes },
-            source: head.map(|_| through.seq.0),
-        };
-        let newest = head.map(|_| UNIX_EPOCH + Duration::from_nanos(through.time));
-        self.subscription.status.set_end(end, newest);
-    }
-
-    /// Everything up to this operation is committed.
-    fn note_latency(&mut self, through: OpSeq) {
-        let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(u64::MAX);
-        while let Some(timed) = self.timed.pop_front_if(|timed| timed.seq <= through) {
-            let metrics = &self.node.metrics;
-            metrics.apply_seconds.observe(timed.arrived.elapsed().as_secs_f64());
-            // Another cluster's clock may be ahead of ours.
-            let age = Duration::from_nanos(now.saturating_sub(timed.oldest));
-            metrics.replication_seconds.observe(age.as_secs_f64());
-            if let Some(traced) = timed.traced {
-                self.node.telemetry.applied(*traced, self.committing);
-            }
         }
     }
 }

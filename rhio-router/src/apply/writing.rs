@@ -16,6 +16,7 @@ use tracing::{debug, info, warn};
 use super::apply_error::{ACK, ApplyError};
 use super::bursts::Bursts;
 use super::subscription::Subscription;
+use crate::node::Node;
 
 mod keys;
 
@@ -24,6 +25,11 @@ pub use keys::Keys;
 /// Whether a stream says nothing of what it was sent: one that stores slowly still answers, if only to what came long before.
 fn is_silent(sent: Instant, answered: Instant, longest: Duration) -> bool {
     sent.max(answered).elapsed() > longest
+}
+
+/// How many subscriptions of the node write to the stream of this one; 1 at least.
+pub(super) fn writers(node: &Node, subscription: &Subscription) -> u64 {
+    node.holdings.subscriptions().iter().filter(|other| other.stream == subscription.stream).count().max(1) as u64
 }
 
 /// So long a connection knows how much its server allows.
@@ -59,6 +65,8 @@ pub struct Writing<'a> {
     is_consumed: bool,
     /// This node, whose the values are that apps have written to the stream.
     here: PublicKey,
+    /// Subscriptions that share the stream, and the server's queue for it.
+    writers: u64,
     log_filter: Filter,
     in_flight: VecDeque<InFlight>,
     next_mark: u64,
@@ -88,18 +96,20 @@ impl<'a> Writing<'a> {
         sink: Sink,
         subscription: &'a Subscription,
         (life, log_filter, is_consumed): (String, Filter, bool),
-        here: PublicKey,
+        node: &Node,
         local: LocalSeq,
     ) -> Self {
+        let writers = writers(node, subscription);
         Self {
-            sparse: sink.answers_for_all() && !sink.is_short_lived() && !subscription.is_shared(),
+            sparse: sink.answers_for_all() && !sink.is_short_lived() && !subscription.is_shared() && writers == 1,
             in_bursts: !sink.answers_for_all(),
             last_local: local.max(sink.end_when_opened()),
             sink,
             subscription,
             life,
             is_consumed,
-            here,
+            here: node.me,
+            writers,
             log_filter,
             intake: None,
             in_flight: VecDeque::new(),
@@ -127,6 +137,11 @@ impl<'a> Writing<'a> {
         self.waiting < MAX_WAITING
     }
 
+    /// Whether what is written is to be committed at once: after a crash it might not be found here, or a queue waits for it.
+    pub fn hurries_commits(&self) -> bool {
+        self.is_consumed || self.sink.drops_consumed() || self.sink.is_short_lived()
+    }
+
     /// Operations whose records are under way.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
@@ -147,7 +162,8 @@ impl<'a> Writing<'a> {
     /// # Errors
     /// When NATS does not answer.
     pub async fn prepare(&mut self, write: &Write, state: &StateStore) -> Result<(), ApplyError> {
-        if self.intake.is_none() && self.waiting + write.records.len() as u64 > UNTRIED && !self.sink.may_drop() {
+        let at_once = (self.waiting + write.records.len() as u64) * self.writers;
+        if self.intake.is_none() && at_once > UNTRIED && !self.sink.may_drop() {
             // In doubt bursts, until the next attempt.
             let intake = Box::pin(state.intake()).await.unwrap_or(Intake::Narrow(burst::MAX_RECORDS));
             self.in_bursts |= intake != Intake::Wide;
@@ -227,7 +243,8 @@ impl<'a> Writing<'a> {
         let mut sent = 0;
         while sent < write.records.len() {
             let room = match self.sink.is_proven() {
-                true => usize::try_from(self.subscription.room(self.waiting)).unwrap_or(usize::MAX),
+                true => usize::try_from(self.subscription.room(self.waiting).min(self.room_among_others()))
+                    .unwrap_or(usize::MAX),
                 false => usize::from(self.waiting == 0),
             };
             // A server that takes nothing would hold this loop, which is what notices that it does not answer.
@@ -238,6 +255,18 @@ impl<'a> Writing<'a> {
             sent = next;
         }
         Ok(())
+    }
+
+    /// How many more records may be sent where several write. With a batch of each in the server's queue, the last one would not
+    /// be answered in time.
+    fn room_among_others(&self) -> u64 {
+        let part = MAX_WAITING.div_ceil(self.writers);
+        match self.writers {
+            1 => u64::MAX,
+            // Not one for each answer.
+            _ if self.waiting > part / 2 => 0,
+            _ => part - self.waiting,
+        }
     }
 
     async fn take_out(&self, write: &Write) -> Result<(), ApplyError> {
@@ -283,11 +312,11 @@ impl<'a> Writing<'a> {
         Ok(())
     }
 
-    /// How many records a burst may have. Half of a short queue is left to others.
+    /// How many records a burst may have. Half of a short queue is left to apps.
     fn most_at_once(&self) -> usize {
         let room = usize::try_from(self.subscription.room(0)).unwrap_or(usize::MAX);
         let share = if let Some(Intake::Narrow(most)) = self.intake { most / 2 } else { usize::MAX };
-        room.min(share).clamp(1, burst::MAX_RECORDS)
+        room.min(share / self.writers as usize).clamp(1, burst::MAX_RECORDS)
     }
 
     /// Notes that all records of an operation are stored, those with marks from `first` on, and the last one as `last`.

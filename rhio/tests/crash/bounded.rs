@@ -60,6 +60,26 @@ async fn state_stays_bounded_on_both_sides() {
     assert_no_fork(&[&a, &b]).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_that_come_one_by_one_are_committed_together() {
+    let (mut a, mut b) = pruning_pair([json!({}), json!({})]).await;
+    tokio::join!(a.start(), b.start());
+    let mut publisher = a.publisher(&["s.a"]).await;
+    publisher.publish(1).await;
+    eventually!(SETTLED, "the first one to arrive", b.stream_len("S").await == 1);
+    let begun = std::time::Instant::now();
+    for _ in 0..1000 {
+        publisher.publish(1).await;
+    }
+    eventually!(SETTLED, "the last one to be committed", {
+        operations(&b).await.last().is_some_and(|last| last.after().items == 1001)
+    });
+    let commits = read_stream(&b.client().await, "RHIO", "$RHIO.*.ops.>").await.expect("the state stream").len();
+    // One in 10 ms, and one whenever 32 operations wait.
+    let most = begun.elapsed().as_millis() as usize / 10 + 40;
+    assert!(commits <= most, "{commits} commits instead of {most} at most");
+}
+
 /// One key is put once, another one all the time. The state must not tell of more than a part of that, `left` at the subscriber.
 async fn stays_bounded_beside_a_still_key(settings: [Value; 2], left: usize) {
     let (mut a, mut b) = pruning_pair(settings).await;

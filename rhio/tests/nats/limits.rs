@@ -174,6 +174,42 @@ async fn a_server_that_drops_what_comes_too_fast_gets_it_more_slowly() {
     overrun(NatsOptions::new().jetstream("  max_buffered_msgs: 50"), json!({}), 3_000).await;
 }
 
+/// So many subscriptions catch up into one stream. Returns how often one began anew in mid writing.
+async fn share_a_stream(server: NatsOptions, subscriptions: usize) -> usize {
+    const COUNT: u64 = 12_000;
+    let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::with("b", server, |rhio| rhio));
+    tokio::join!(a.create_stream("S", &["s.>"]), b.create_stream("S", &["s.>"]));
+    link(&mut a, &mut b);
+    let subjects: Vec<_> = (0..subscriptions).map(|number| format!("s.{number}")).collect();
+    for subject in &subjects {
+        a.publish(subject, "S");
+        b.subscribe(subject, "S", &a);
+    }
+    // The trial of the queue may cost another subscription a write to the state stream.
+    b.rhio.allow_log("waiting: ");
+    a.publisher(&subjects.iter().map(String::as_str).collect::<Vec<_>>()).await.publish(COUNT).await;
+    start(&mut a, &mut b).await;
+    eventually!(3 * SOON, "all of them to arrive", b.stream_len("S").await >= COUNT);
+    for subject in &subjects {
+        a.check("S", subject, &b, "S").await.until_clean(SOON).await.assert_clean();
+    }
+    let last = common::stream(&b, "S").await.cached_info().state.last_sequence;
+    assert_eq!(last, COUNT, "nothing was taken out and written again");
+    let interrupted = common::buckets::lines_with(&b, "written and not committed");
+    finish(a, b).await;
+    interrupted
+}
+
+#[tokio::test]
+async fn subscriptions_into_one_stream_share_a_short_queue() {
+    share_a_stream(NatsOptions::new().jetstream("  max_buffered_msgs: 200"), 8).await;
+}
+
+#[tokio::test]
+async fn subscriptions_into_one_stream_do_not_interrupt_each_other() {
+    assert_eq!(share_a_stream(NatsOptions::new(), 30).await, 0);
+}
+
 /// How many messages the server stores in this time, one after the other.
 async fn stored_within(cluster: &Cluster, time: Duration) -> u64 {
     const SOME: u32 = 50;
