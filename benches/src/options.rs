@@ -124,7 +124,7 @@ pub enum Part {
     LinkObjects,
     /// Objects from one node and from two, over a link of 100 Mbit/s each, which needs root
     Providers,
-    /// What leaves an author that has 1, 5 and 20 readers: only when it is named
+    /// What leaves an author that has 1, 5, 10 and 20 readers: only when it is named
     FanOut,
 }
 

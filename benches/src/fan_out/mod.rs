@@ -13,7 +13,7 @@ use crate::report::Report;
 use crate::report::fan_out::{Row, served_by};
 use crate::usage::settle;
 
-const READERS: [usize; 3] = [1, 5, 20];
+const READERS: [usize; 4] = [1, 5, 10, 20];
 const STREAM: &str = "BENCH";
 const ALONE: &str = "network: { gossip: false }\nforwarding: { enabled: false }";
 /// The slowest rate that is waited for, in bytes per second and reader.
