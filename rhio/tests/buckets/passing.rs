@@ -152,7 +152,9 @@ async fn objects_of_one_author_do_not_wait_for_those_of_a_slow_one() {
     let other = content(1, 9 << 20);
     put(&a, "out", "other", other.clone()).await;
     wait_for_object(&b, "inbox", "other", &other).await;
-    tokio::join!(a.rhio.finish(), b.rhio.finish(), slow.rhio.finish());
+    // An author that stopped first would break off what is under way, and the subscriber would say so.
+    finish(a, b).await;
+    slow.rhio.finish().await;
 }
 
 fn is_stuck(asked: &Asked) -> bool {

@@ -230,7 +230,7 @@ async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_come
     relays[used].rhio.terminate().await;
     let before = b.stream_len("S").await;
     eventually!(DIRECT, "messages over the other relay", b.stream_len("S").await > before + 100);
-    assert!(way(&b).await.1.starts_with(&relays[other].url));
+    eventually!(DIRECT, "the other relay to be named", way(&b).await.1.starts_with(&relays[other].url));
     // Now there is none, and then the first one again.
     relays[other].rhio.kill();
     b.rhio.wait_for_log("\"message\":\"disconnected\"", DIRECT).await;

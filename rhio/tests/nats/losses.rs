@@ -65,8 +65,11 @@ async fn what_a_stream_dropped_before_rhio_ever_ran_is_counted_as_gone() {
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 100).await;
     eventually!(SOON, "both to count", losses(&a, &b).await == [[900, 0, 0]; 2]);
-    let lag = b.rhio.get("/api/v1/subscriptions").await.json()[0]["lag"].clone();
-    assert_eq!((&lag["messages"], &lag["bytes"]), (&json!(0), &json!(0)), "{lag}");
+    // That nothing waits to be sealed any more, the author tells apart from the messages.
+    eventually!(SOON, "no lag", {
+        let lag = b.rhio.get("/api/v1/subscriptions").await.json()[0]["lag"].clone();
+        if lag["messages"] == 0 && lag["bytes"] == 0 { Ok(()) } else { Err(lag.to_string()) }
+    });
     assert_eq!(b.rhio.get("/api/v1/subscriptions").await.json()[0]["applied"]["messages"], 100);
     let metrics = b.rhio.get("/metrics").await.body;
     let counted = metrics.lines().find(|line| line.contains("lost_messages") && line.contains("gone-before-signing"));
