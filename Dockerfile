@@ -18,7 +18,7 @@ WORKDIR /src
 # Cargo.lock would not hold, but builds nothing of it. It gets an empty library in place of its programs.
 FROM rust AS sources
 COPY . .
-RUN set -e; for manifest in */Cargo.toml; do \
+RUN set -e; for manifest in */Cargo.toml dev/*/Cargo.toml; do \
         crate=${manifest%/*}; \
         if [ ! -d "$crate/src" ]; then \
             sed -i '/^\[\[/,/^$/d' "$manifest"; \

@@ -52,8 +52,8 @@ image-check: ## Lints the Dockerfile and the workflows, and looks at what a buil
 	@scripts/image
 
 .PHONY: fuzz
-fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in fuzz/src/lib.rs
-	fuzz/run $(or $(TARGET),applier) $(or $(SECONDS),60)
+fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/src/lib.rs
+	dev/fuzz/run $(or $(TARGET),applier) $(or $(SECONDS),60)
 
 .PHONY: lint
 lint: ## Checks the format, and clippy with warnings denied

@@ -14,11 +14,11 @@ const CRATES: [&str; 14] = [
     "rhio",
     "rhio-client",
     "rhio-key",
-    "testkit",
-    "testbed",
-    "sim",
-    "fuzz",
-    "benches",
+    "dev/testkit",
+    "dev/daemon-fixtures",
+    "dev/sim",
+    "dev/fuzz",
+    "dev/benches",
 ];
 
 /// A module's path in its crate; the crate's own is empty.

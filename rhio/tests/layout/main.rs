@@ -9,7 +9,6 @@
 )]
 
 mod circles;
-mod rooms;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

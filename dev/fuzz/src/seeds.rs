@@ -32,14 +32,14 @@ pub const SIGNED: u8 = 1;
 /// longer form, which means the same to a reader of CBOR and to the signature, but has another hash.
 pub const LOOSE: u8 = 2;
 
-const FRAMES: &str = include_str!("../../rhio-core/tests/vectors/frames.txt");
-const WHEREABOUTS: &str = include_str!("../../rhio-core/tests/vectors/whereabouts.txt");
-const INVITATIONS: &str = include_str!("../../rhio-core/tests/vectors/invitations.txt");
-const CLAIM: &str = include_str!("../../rhio-core/tests/vectors/claim.hex");
-const NEARBY: &str = include_str!("../../rhio-core/tests/vectors/nearby.txt");
+const FRAMES: &str = include_str!("../../../rhio-core/tests/vectors/frames.txt");
+const WHEREABOUTS: &str = include_str!("../../../rhio-core/tests/vectors/whereabouts.txt");
+const INVITATIONS: &str = include_str!("../../../rhio-core/tests/vectors/invitations.txt");
+const CLAIM: &str = include_str!("../../../rhio-core/tests/vectors/claim.hex");
+const NEARBY: &str = include_str!("../../../rhio-core/tests/vectors/nearby.txt");
 const OPERATIONS: [&str; 2] = [
-    include_str!("../../rhio-core/tests/vectors/operation-0.hex"),
-    include_str!("../../rhio-core/tests/vectors/operation-1.hex"),
+    include_str!("../../../rhio-core/tests/vectors/operation-0.hex"),
+    include_str!("../../../rhio-core/tests/vectors/operation-1.hex"),
 ];
 
 fn unhex(text: &str) -> Vec<u8> {
@@ -172,7 +172,7 @@ pub fn commits() -> Vec<Vec<u8>> {
     worlds().map(commit).chain([small.encode().to_vec()]).collect()
 }
 
-const CATALOGS: &str = include_str!("../../rhio-core/tests/vectors/catalog.txt");
+const CATALOGS: &str = include_str!("../../../rhio-core/tests/vectors/catalog.txt");
 
 fn catalog_vector(name: &str) -> Vec<u8> {
     let mut lines = CATALOGS.lines().filter_map(|line| line.split_once(' '));
@@ -210,7 +210,7 @@ pub fn progresses() -> Vec<Vec<u8>> {
         entries.for_each(|entry| progress.insert(entry));
         progress.encode().to_vec()
     };
-    let vector = unhex(include_str!("../../rhio-core/tests/vectors/progress.hex"));
+    let vector = unhex(include_str!("../../../rhio-core/tests/vectors/progress.hex"));
     let full = of(&mut (0..MAX_RANGES as u64).map(|n| n * 2 + 1));
     vec![vector, of(&mut std::iter::empty()), of(&mut [7, u64::MAX - 1].into_iter()), full]
 }

@@ -207,7 +207,7 @@ pub(crate) fn find(name: &str, variable: &str, source: &str) -> anyhow::Result<P
     if let Some(found) = on_path(name) {
         return Ok(found);
     }
-    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(".servers").join("bin").join(name);
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.servers/bin").join(name);
     ensure!(installed.is_file(), "{name} is missing: {source} (or name one in {variable}, or put one on PATH)");
     Ok(installed)
 }

@@ -1,5 +1,5 @@
 //! One target under libFuzzer: `RHIO_FUZZ_TARGET` names it, `RHIO_FUZZ_SEEDS` the folder that its seeds are written to.
-//! `fuzz/run` builds and starts it.
+//! `dev/fuzz/run` builds and starts it.
 
 #![no_main]
 #![forbid(unsafe_code)]
