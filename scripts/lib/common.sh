@@ -1,0 +1,44 @@
+# shellcheck shell=bash
+# Shared by the shell scripts. `make demo` uses it, so it stays within bash 3.2, the version that macOS has.
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# Everything that the scripts install goes below this folder.
+home="$root/.servers"
+
+say() {
+    echo "${0##*/}: $*" >&2
+}
+
+fail() {
+    say "$@"
+    exit 1
+}
+
+have() {
+    command -v "$1" >/dev/null 2>&1
+}
+
+# need <program> <how to get it>
+need() {
+    have "$1" || fail "$1 is missing: $2"
+}
+
+need_pip() {
+    need python3 "install Python 3.9 or later, with pip"
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 9))' || fail "$(python3 -V) is too old: install 3.9 or later"
+    python3 -c 'import pip' 2>/dev/null || fail "pip is missing: install it for python3 (Debian: python3-pip)"
+}
+
+# Sets `work` to a folder that is removed on exit. Installers fill it and then rename the result into place, so an
+# interrupted run leaves nothing half installed.
+make_work_folder() {
+    mkdir -p "$home"
+    work=$(mktemp -d "$home/install.XXXXXX")
+    trap 'rm -rf "$work"' EXIT
+}
+
+# pip_install <folder> <arguments of pip install>: writes nothing outside the folder, whatever pip's configuration says.
+pip_install() {
+    PIP_ROOT_USER_ACTION=ignore PIP_USER=0 PIP_REQUIRE_VIRTUALENV=0 python3 -m pip install \
+        --quiet --disable-pip-version-check --no-input --no-cache-dir --no-deps --target "$@" >&2
+}
