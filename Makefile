@@ -2,10 +2,11 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 CARGO ?= cargo
+export CARGO
 
 .PHONY: help
 help: ## This list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: servers
 servers: ## Installs the servers that tests and the demo need into .servers
@@ -15,25 +16,36 @@ servers: ## Installs the servers that tests and the demo need into .servers
 demo-servers:
 	@scripts/servers demo
 
-.PHONY: browser
-browser:
-	@scripts/servers browser
-
 .PHONY: minio
 minio:
 	@scripts/servers minio
 
-# MINIO=1 as .ci/run sets it: MinIO takes many minutes to build.
+# MINIO=1 is another way to say test-all.
 .PHONY: test
-test: servers browser $(if $(MINIO),minio) ## Runs every test (MINIO=1: on MinIO, too)
-	$(CARGO) test --workspace --doc
-	@scripts/python
-	@scripts/nextest run --workspace $(if $(MINIO),--run-ignored all -E 'not (test(soak) | test(=speed::speed) | test(how_fast) | test(=wan::tests::capacity))')
+test: ## Runs the tests that need no root, browser or MinIO; installs only below .servers
+	@scripts/test default $(if $(MINIO),extra)
 
-# T is a part of its name, such as T=random or T=power_cut::readers. What it prints is shown, and it runs once.
+.PHONY: test-extra
+test-extra: ## Runs only the tests that need root, a browser or MinIO
+	@scripts/test extra
+
+.PHONY: test-all
+test-all: ## Runs test and test-extra
+	@scripts/test default extra
+
+.PHONY: test-release
+test-release: ## Runs only the tests that are too slow for CI
+	@scripts/test release
+
+# T is a part of the name, such as T=random or T=power_cut::readers. MINIO=1 installs MinIO first.
 .PHONY: test-one
-test-one: servers ## Runs the tests whose names contain T=name, and shows what they print
-	@scripts/nextest run --workspace --no-capture --retries 0 -E 'test($(or $(T),$(error which one? make test-one T=name)))'
+test-one: servers $(if $(MINIO),minio) ## Runs the tests whose names contain T=name, ignored ones too, and shows their output
+	@scripts/nextest run --workspace --no-capture --run-ignored all --ignore-default-filter \
+		-E 'test($(or $(T),$(error which one? make test-one T=name)))'
+
+.PHONY: sim-replay
+sim-replay: ## Prints one simulation run: SCENARIO=messages|buckets|holders|held-buckets SEED=7
+	$(CARGO) run --bin sim-replay -- $(or $(SCENARIO),messages) $(or $(SEED),$(error which seed? make sim-replay SCENARIO=messages SEED=7))
 
 # RHIO_CRASH_SEED=… makes the same choices again.
 .PHONY: soak
@@ -43,9 +55,10 @@ soak: servers ## Random faults: two clusters of three NATS servers for SECONDS=1
 	$(CARGO) test --workspace --test buckets soak -- --ignored
 
 .PHONY: chart
-chart: servers ## Checks the Helm chart with helm, Kubernetes' schemas, promtool, and rhio on what it renders
+chart: ## Checks the Helm chart with helm, Kubernetes' schemas, promtool, and rhio on what it renders
 	@[ -n "$$RHIO_BIN" ] || $(CARGO) build --bin rhio
-	@scripts/chart
+	@scripts/servers nats-server
+	@PATH="$(CURDIR)/scripts/shim:$$PATH" scripts/chart
 
 .PHONY: image-check
 image-check: ## Lints the Dockerfile and the workflows, and looks at what a build would get
@@ -56,8 +69,10 @@ fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/s
 	dev/fuzz/run $(or $(TARGET),applier) $(or $(SECONDS),60)
 
 .PHONY: lint
-lint: ## Checks the format, and clippy with warnings denied
+lint: ## Runs ruff, mypy, shellcheck, rustfmt, and clippy with warnings denied
+	@scripts/lint
 	$(CARGO) fmt --all --check
+	$(CARGO) fmt --manifest-path rhio-client/python/Cargo.toml --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 
 .PHONY: deny
@@ -76,7 +91,8 @@ bench: demo-servers ## Measures speed beside NATS's own replication and rclone (
 	@$(CARGO) run --quiet --release --bin bench -- $(ARGS)
 
 .PHONY: python
-python: servers ## Builds the Python package of rhio-client and runs its tests
+python: ## Builds the Python package of rhio-client and runs its tests
+	@scripts/servers nats-server
 	@scripts/python
 
 .PHONY: clean
