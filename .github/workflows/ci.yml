@@ -40,18 +40,13 @@ jobs:
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
 
-      # As root: one test mounts a file system, and tools for the chart come from apt. The runner's browser is named,
-      # because Ubuntu's own package is none.
-      - name: Run .ci/run
-        run: |
-          RHIO_TEST_CHROMIUM=$(command -v chromium || command -v google-chrome)
-          export RHIO_TEST_CHROMIUM
-          sudo --preserve-env env PATH="$PATH" HOME="$HOME" bash .ci/run
+      # The chart's check unpacks promtool from a package, which needs current lists.
+      - run: sudo apt-get update -q
 
-      # So that the cache can be tidied up and saved.
-      - name: Give what was built back to the user
-        if: always()
-        run: sudo chown --recursive "$(id -u):$(id -g)" "${CARGO_HOME:-$HOME/.cargo}" target
+      # As the runner's user: `make test-extra` uses sudo only to run test binaries that are already built. The runner's
+      # Chrome is named because Ubuntu's chromium package is only a stub for a snap.
+      - name: Run .ci/run
+        run: RHIO_TEST_CHROMIUM=$(command -v google-chrome) bash .ci/run
 
   # Apart from the tests, because they ask the network for what is known today: a commit that passed may fail tomorrow.
   advisories:
