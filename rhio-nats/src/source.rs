@@ -1,9 +1,7 @@
 //! The streams that are published: following them as they grow, and reading again what an operation covers.
 
-use async_nats::Subject;
 use async_nats::jetstream::stream::{Config, Info, RetentionPolicy, Stream};
-use bytes::Bytes;
-use rhio_core::headers::{self, Marks};
+use rhio_core::headers::Marks;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::manifest::ManifestEntry;
 use rhio_core::record::{CanonicalRecord, Position, RecordError, SourceRecord};
@@ -22,11 +20,14 @@ use super::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_lo
 use super::survey::StreamFacts;
 
 mod numbers;
+mod order;
+mod queue;
 mod untold;
 mod worker;
 
+use numbers::Numbers;
 pub use numbers::most_within;
-use numbers::{Again, Numbers};
+use queue::{Fetch, QueueReader};
 
 /// Reads of single messages that are under way at once.
 pub(crate) const CONCURRENT_READS: usize = 64;
@@ -224,22 +225,27 @@ impl SourceStream {
         Ok(single.and_then(|single| recorded(&single.into())))
     }
 
-    /// The first message that a queue's consumer has delivered and that is to be read from the stream.
-    async fn delivered_before(&self, again: &Again) -> Result<Option<Scanned>, SourceError> {
+    /// The next messages under the filter from sequence number `from` on, read from the stream with `window` requests in flight.
+    /// Empty at the end of the stream. `consumer` is the queue's.
+    async fn read_queued(&self, consumer: &str, from: u64, window: u64) -> Result<Vec<Scanned>, SourceError> {
         let filter = self.filter.as_str();
-        match get(&self.client, &self.name, GetRequest { seq: again.next, filter: Some(filter) }).await {
-            // Its subject is told only where it is delivered.
-            Err(ReadError::Untold(_)) => {}
-            read => return Ok(read?.map(Scanned::from)),
+        let requests: Vec<_> = (from..from + window).map(|seq| GetRequest { seq, filter: Some(filter) }).collect();
+        let replies = get_all(&self.client, &self.name, &requests).await?;
+        let mut found: Vec<_> = replies.into_iter().map_while(|reply| reply).collect();
+        // Each request gets the first match at or after its number.
+        found.dedup_by(|later, earlier| later.seq <= earlier.seq);
+        if found.first().is_none_or(|first| first.subject.is_ok()) {
+            return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(Scanned::from).collect());
         }
+        // Its subject is told only where it is delivered.
         if matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue) {
             // No other consumer may read it. A new one gets everything that is there, in order.
-            self.dismiss_worker(&again.worker).await?;
+            self.dismiss_worker(consumer).await?;
             return Err(SourceError::Interrupted("the queue has to deliver a message anew".to_owned()));
         }
-        let mut reader = StreamReader::open(&self.client, &self.stream, filter, Start::At(again.next), false).await?;
+        let mut reader = StreamReader::open(&self.client, &self.stream, filter, Start::At(from), false).await?;
         let next = tokio::time::timeout(SILENCE, reader.next()).await.map_err(|_| ReadError::Stalled)?;
-        Ok(Some(next?))
+        Ok(vec![next?])
     }
 
     /// The first message that was stored after this time, whatever its subject; `None` when there is none, or when the
@@ -281,7 +287,7 @@ impl SourceStream {
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &name);
         let reader = Box::pin(reader).await?;
         let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader), expected));
-        Ok(Follower { pending, kind, source: self.clone(), worker: None })
+        Ok(Follower { pending, kind, worker: None })
     }
 
     /// A queue keeps its consumer for ever under one name: a second one for the same subjects would be refused, and
@@ -304,11 +310,15 @@ impl SourceStream {
             self.deliver_again(filter, &name, limit).await?;
         }
         let puller = Puller::open(&self.client, &self.name, &name).await?;
-        let before = (from.0, delivered.stream_sequence);
-        let again = Again::new(name.clone(), before, delivered.consumer_sequence);
-        let worker = Worker { source: self.clone(), name, filter: filter.clone(), limit };
-        let kind = Kind::Work(Box::new(puller), again, numbers);
-        Ok(Follower { kind, pending, source: self.clone(), worker: Some(worker) })
+        let worker = Worker { source: self.clone(), name: name.clone(), filter: filter.clone(), limit };
+        let source = self.clone();
+        let fetch: Fetch<SourceError> = Box::new(move |from, window| {
+            let (source, name) = (source.clone(), name.clone());
+            Box::pin(async move { source.read_queued(&name, from, window).await })
+        });
+        let reader = QueueReader::new(puller, fetch, from.0, &delivered, pending);
+        let kind = Kind::Work(Box::new(reader), numbers);
+        Ok(Follower { kind, pending, worker: Some(worker) })
     }
 
     /// Begins to read again what operations cover.
@@ -319,7 +329,7 @@ impl SourceStream {
 
 enum Kind {
     Ordered(Box<StreamReader>, Numbers),
-    Work(Box<Puller>, Again, Numbers),
+    Work(Box<QueueReader<SourceError>>, Numbers),
 }
 
 /// The consumer that a queue has for a publication.
@@ -335,9 +345,8 @@ pub struct Worker {
 /// Follows a stream.
 pub struct Follower {
     kind: Kind,
-    /// Messages that waited when following began, or behind the last one that was read from the stream instead.
+    /// Messages that waited when following began.
     pub pending: u64,
-    source: SourceStream,
     worker: Option<Worker>,
 }
 
@@ -350,7 +359,7 @@ impl Follower {
     /// Whether [`Delivered::gone`] tells of everything that the stream has lost since following began, its first message included.
     pub fn counts_losses(&self) -> bool {
         match &self.kind {
-            Kind::Ordered(_, numbers) | Kind::Work(_, _, numbers) => numbers.counts(),
+            Kind::Ordered(_, numbers) | Kind::Work(_, numbers) => numbers.counts(),
         }
     }
 
@@ -360,6 +369,15 @@ impl Follower {
         match &mut self.kind {
             Kind::Ordered(_, numbers) => numbers.gone_at_beginning(first.0),
             Kind::Work(..) => 0,
+        }
+    }
+
+    /// Whether deliveries of a queue's consumer went elsewhere, so that it should [redeliver](Worker::redeliver). To be called
+    /// periodically with its [count](Worker::deliveries). `is_idle`: the caller has been waiting for messages.
+    pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
+        match &mut self.kind {
+            Kind::Ordered(..) => false,
+            Kind::Work(reader, _) => reader.poll_missed(deliveries, is_idle),
         }
     }
 
@@ -376,42 +394,13 @@ impl Follower {
                 let gone = expected.gone_before(scanned.position());
                 Ok(Delivered { gone, ..delivered(&scanned, reader.left(), None) })
             }
-            Kind::Work(puller, again, numbers) => loop {
-                while again.next <= again.through {
-                    match Box::pin(self.source.delivered_before(again)).await? {
-                        Some(scanned) if scanned.seq <= again.through => {
-                            again.next = scanned.seq + 1;
-                            let gone = numbers.gone_before(scanned.position());
-                            // Those before the last one are acknowledged when they are delivered again.
-                            let ack = if scanned.seq == again.through { again.ack.take() } else { None };
-                            return Ok(Delivered { gone, ..delivered(&scanned, self.pending, ack) });
-                        }
-                        _ => (again.next, again.ack) = (again.through + 1, None),
-                    }
-                }
-                let (scanned, delivery) = puller.next().await?;
-                // It may wait for a subscriber for long, and must not keep what came along with it.
-                let ack = delivery.ack.map(|ack| Bytes::copy_from_slice(&ack));
-                let ack = ack.and_then(|ack| Subject::from_utf8(ack).ok()).map(Ack);
-                let first = again.since(delivery.number, scanned.seq, numbers.next());
-                if first < scanned.seq || lacks_payload(&scanned) {
-                    // It is in the stream, and is read from there, with what is missing before it.
-                    (again.next, again.through, self.pending) = (first, scanned.seq, delivery.pending);
-                    again.ack = ack;
-                    continue;
-                }
+            Kind::Work(reader, numbers) => {
+                let (scanned, ack) = reader.next().await?;
                 let gone = numbers.gone_before(scanned.position());
-                return Ok(Delivered { gone, ..delivered(&scanned, delivery.pending, ack) });
-            },
+                Ok(Delivered { gone, ..delivered(&scanned, reader.pending(), ack) })
+            }
         }
     }
-}
-
-/// Whether a consumer may have left a message's payload out, because somebody has told it to. Also where messages are passed
-/// on without their payloads by a server, their headers say so.
-fn lacks_payload(message: &Scanned) -> bool {
-    let len = headers::get(&message.headers, "Nats-Msg-Size");
-    message.payload.is_empty() && len.is_some_and(|len| len != b"0")
 }
 
 /// Numbers that a stream lacks between its first and its last one, where nothing but a loss explains that.

@@ -335,20 +335,33 @@ impl StateStore {
     /// # Errors
     /// When NATS does not answer, or a message is damaged.
     pub async fn find(&self, subject: &LogSubject, wanted: OpSeq) -> Result<Option<Stored>, StateError> {
+        self.find_by(subject, |last| last.seq() >= wanted).await
+    }
+
+    /// The first commit whose last operation satisfies `is_reached`, by binary search. Once true, it must hold for every later one.
+    ///
+    /// # Errors
+    /// When NATS does not reply, or a message is damaged.
+    pub async fn find_by(
+        &self,
+        subject: &LogSubject,
+        is_reached: impl Fn(&Operation) -> bool,
+    ) -> Result<Option<Stored>, StateError> {
+        let is_reached = |stored: &Stored| self.last_op(stored).map(|last| is_reached(&last));
         let Some(last) = self.last(subject).await? else { return Ok(None) };
-        if self.last_op(&last)? < wanted {
+        if !is_reached(&last)? {
             return Ok(None);
         }
         let Some(first) = self.first(subject, 1).await? else { return Ok(None) };
-        if self.last_op(&first)? >= wanted {
+        if is_reached(&first)? {
             return Ok(Some(first));
         }
-        // Invariant: the commit at or behind `low` ends before `wanted`; `best` does not.
+        // Invariant: the commit at or behind `low` is not reached; `best` is.
         let (mut low, mut high, mut best) = (first.seq, last.seq, last);
         while low + 1 < high {
             let middle = low + (high - low) / 2;
             match self.first(subject, middle).await? {
-                Some(stored) if self.last_op(&stored)? < wanted => low = stored.seq.min(high - 1).max(middle),
+                Some(stored) if !is_reached(&stored)? => low = stored.seq.min(high - 1).max(middle),
                 Some(stored) => (high, best) = (middle, stored),
                 None => high = middle,
             }
@@ -366,13 +379,8 @@ impl StateStore {
         Ok(found.map(|operation| operation.hash()))
     }
 
-    fn last_op(&self, stored: &Stored) -> Result<OpSeq, StateError> {
-        self.op_seq(stored, stored.commit.operations.last())
-    }
-
-    /// The number of one of a commit's operations.
-    fn op_seq(&self, stored: &Stored, raw: Option<&Bytes>) -> Result<OpSeq, StateError> {
-        self.operation(stored.seq, raw.cloned().unwrap_or_default()).map(|operation| operation.seq())
+    fn last_op(&self, stored: &Stored) -> Result<Operation, StateError> {
+        self.operation(stored.seq, stored.commit.operations.last().cloned().unwrap_or_default())
     }
 
     /// Reads a log's commits in order, from a place in the state stream to its present end.

@@ -1,6 +1,6 @@
 //! Serves a log to a subscriber, whatever the log is about. Where the payloads come from, its [`ServedLog`] knows.
 
-use std::future::{Future, ready};
+use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -152,12 +152,7 @@ pub trait ServedLog: Send + Sync {
     /// An operation has been handed to the connection, which began at this instant.
     fn sent(&self, node: &Node, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count);
     /// The subscriber has everything durably up to here.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
-    fn applied(&self, _node: &Node, _head: Head) -> impl Future<Output = Result<(), SessionError>> + Send {
-        ready(Ok(()))
-    }
+    fn applied(&self, _head: Head) {}
 }
 
 /// An operation that nothing goes along with.
@@ -430,7 +425,7 @@ impl<S: ServedLog> Serving<'_, S> {
             self.session().applied(head).map_err(|Unsent| SessionError::Refused(CloseCode::Protocol))?;
             presence.applied(head.seq);
             self.heard.notify_one();
-            self.source.applied(self.node, head).await?;
+            self.source.applied(head);
         }
     }
 }

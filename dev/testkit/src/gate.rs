@@ -1,8 +1,9 @@
 //! A way for TCP connections that can be shut.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,11 +27,17 @@ struct Way {
 impl Gate {
     /// An open gate to `127.0.0.1:<port>`, where something may listen later.
     pub async fn to(target: u16) -> Self {
+        Self::with_jitter(target, Duration::ZERO).await
+    }
+
+    /// The same, holding back one in eight reads from the target for a random time up to `jitter`. Each connection keeps its
+    /// order, but replies on one overtake those on another.
+    pub async fn with_jitter(target: u16, jitter: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("the kernel gives a port");
         let port = listener.local_addr().expect("a bound socket has an address").port();
         let (way, state) = watch::channel(Way { is_open: true, silenced: 0 });
         let mut tasks = JoinSet::new();
-        tasks.spawn(serve(listener, target, state));
+        tasks.spawn(serve(listener, target, jitter, state));
         Self { port, way, _tasks: tasks }
     }
 
@@ -56,7 +63,7 @@ impl Gate {
     }
 }
 
-async fn serve(listener: TcpListener, target: u16, state: watch::Receiver<Way>) {
+async fn serve(listener: TcpListener, target: u16, jitter: Duration, state: watch::Receiver<Way>) {
     let mut through = JoinSet::new();
     loop {
         let Ok((mut caller, _)) = listener.accept().await else { continue };
@@ -67,7 +74,7 @@ async fn serve(listener: TcpListener, target: u16, state: watch::Receiver<Way>) 
             through.spawn(async move {
                 let Ok(mut target) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)).await else { return };
                 tokio::select! {
-                    _ = copy_bidirectional(&mut caller, &mut target) => return,
+                    _ = forward(&mut caller, &mut target, jitter) => return,
                     _ = state.wait_for(|now| !now.is_open || now.silenced != way.silenced) => {}
                 }
                 // Silenced, both ends stay open until the gate is shut, or gone.
@@ -75,4 +82,29 @@ async fn serve(listener: TcpListener, target: u16, state: watch::Receiver<Way>) 
             });
         }
     }
+}
+
+/// Copies in both directions until both have ended, or one fails.
+async fn forward(caller: &mut TcpStream, target: &mut TcpStream, jitter: Duration) -> std::io::Result<()> {
+    caller.set_nodelay(true)?;
+    target.set_nodelay(true)?;
+    let ((mut from_caller, mut to_caller), (mut from_target, mut to_target)) = (caller.split(), target.split());
+    let requests = async {
+        copy(&mut from_caller, &mut to_target).await?;
+        to_target.shutdown().await
+    };
+    let replies = async {
+        let mut buffer = vec![0; 256 * 1024];
+        loop {
+            let len = from_target.read(&mut buffer).await?;
+            if len == 0 {
+                return to_caller.shutdown().await;
+            }
+            if !jitter.is_zero() && fastrand::u8(..8) == 0 {
+                tokio::time::sleep(jitter.mul_f64(fastrand::f64())).await;
+            }
+            to_caller.write_all(&buffer[..len]).await?;
+        }
+    };
+    tokio::try_join!(requests, replies).map(drop)
 }

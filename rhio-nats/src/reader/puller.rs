@@ -35,6 +35,8 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(12);
 pub(crate) struct Delivery {
     /// Its number among the consumer's deliveries, from 1.
     pub number: u64,
+    /// The message has not been delivered before.
+    pub is_first: bool,
     /// How many messages wait behind it.
     pub pending: u64,
     /// Where it is acknowledged.
@@ -210,7 +212,12 @@ impl Puller {
             Pulled::Delivered(delivery) => {
                 let scanned = Scanned::delivered(message, &delivery);
                 let ack = message.shared_reply();
-                let delivery = Delivery { number: delivery.consumer_seq, pending: delivery.pending, ack };
+                let delivery = Delivery {
+                    number: delivery.consumer_seq,
+                    is_first: delivery.times == 1,
+                    pending: delivery.pending,
+                    ack,
+                };
                 self.count(message.wire_len());
                 Ok(Some((scanned, delivery)))
             }

@@ -70,7 +70,7 @@ impl SourceStream {
         let is_exclusive = matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue);
         if is_exclusive {
             self.dismiss(node, former.iter().filter(|former| former.overlaps(filter))).await?;
-            if !self.is_as_made(name, filter).await? {
+            if self.deliveries(name, filter).await?.is_none() {
                 // What it has passed over it never delivers. A new one gets everything that is there, in order.
                 self.dismiss_worker(name).await?;
             }
@@ -124,17 +124,17 @@ impl SourceStream {
         SourceError::Consumer { stream, filter, fault: ServerFault::of(&error), reason }
     }
 
-    /// Whether a queue's consumer gives what it is there for; also when there is none.
-    pub(super) async fn is_as_made(&self, name: &str, filter: &Filter) -> Result<bool, SourceError> {
+    /// How many deliveries a queue's consumer has made, 0 when there is none; `None` when it was edited or paused.
+    async fn deliveries(&self, name: &str, filter: &Filter) -> Result<Option<u64>, SourceError> {
         let info = match self.stream.consumer_info(name).await {
             Ok(info) => info,
-            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => return Ok(true),
+            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => return Ok(Some(0)),
             Err(error) => return Err(self.failed(error)),
         };
         let config = &info.config;
         let is_whole = config.filter_subject.is_empty() && config.filter_subjects.is_empty();
         let is_filtered = config.filter_subject == filter.as_str() || filter.as_str() == ">" && is_whole;
-        Ok(is_filtered && !config.headers_only && !info.paused)
+        Ok((is_filtered && !config.headers_only && !info.paused).then_some(info.delivered.consumer_sequence))
     }
 
     /// Has a queue's consumer deliver again now what nobody has acknowledged. Whoever got it is gone; until the consumer's wait is
@@ -196,12 +196,20 @@ impl Worker {
         usize::try_from(self.limit).unwrap_or(usize::MAX)
     }
 
-    /// Whether the consumer still is what rhio has made. An operator may have changed it.
+    /// How many deliveries the consumer has made; `None` when an operator has edited or paused it.
     ///
     /// # Errors
-    /// When NATS does not answer.
-    pub async fn is_as_made(&self) -> Result<bool, SourceError> {
-        self.source.is_as_made(&self.name, &self.filter).await
+    /// When NATS does not reply.
+    pub async fn deliveries(&self) -> Result<Option<u64>, SourceError> {
+        self.source.deliveries(&self.name, &self.filter).await
+    }
+
+    /// Has the consumer redeliver all unacknowledged messages now.
+    ///
+    /// # Errors
+    /// When NATS does not reply. The next follower restores the consumer's settings.
+    pub async fn redeliver(&self) -> Result<(), SourceError> {
+        self.source.deliver_again(&self.filter, &self.name, self.limit).await
     }
 
     /// Has the consumer forget deliveries that nobody will ever acknowledge, so that they take no room from others. The

@@ -50,7 +50,8 @@ impl StateStore {
     async fn range(&self, subject: &LogSubject) -> Result<Option<(OpSeq, OpSeq)>, StateError> {
         let Some(last) = self.last(subject).await? else { return Ok(None) };
         let Some(first) = self.first(subject, 1).await? else { return Ok(None) };
-        Ok(Some((self.op_seq(&first, first.commit.operations.first())?, self.last_op(&last)?)))
+        let first = self.operation(first.seq, first.commit.operations.first().cloned().unwrap_or_default())?;
+        Ok(Some((first.seq(), self.last_op(&last)?.seq())))
     }
 
     /// Whether a log, or a copy of one, tells of many times more records than its stream has messages. `told`: how many the log

@@ -3,7 +3,7 @@
 
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::seal::{Held, SeenCheckpoint, Unseen};
-use rhio_nats::source::{Bounds, Follower, SourceStream, most_within};
+use rhio_nats::source::{Bounds, SourceStream, most_within};
 
 use crate::node::{Node, now_micros};
 
@@ -39,7 +39,7 @@ impl Doubts {
         node: &Node,
         publication: &Publication,
         (log, after): (LogId, SourceSeq),
-        (source, follower): (&SourceStream, &Follower),
+        (source, is_counted): (&SourceStream, bool),
     ) -> Result<Self, SealError> {
         let seen = match publication.seen(log) {
             Some(seen) => seen,
@@ -49,8 +49,7 @@ impl Doubts {
         let unsaid = if after < seen.next { seen.unsaid } else { 0 };
         let next = after.next().max(source.first_ever());
         let unseen = if seen == SeenCheckpoint::default() { Unseen::new(next) } else { Unseen::resume(seen, next) };
-        let (is_counted, is_first) =
-            (follower.counts_losses(), after == SourceSeq(0) && seen == SeenCheckpoint::default());
+        let is_first = after == SourceSeq(0) && seen == SeenCheckpoint::default();
         let looked = source.created() / 1000;
         Ok(Self { log, unseen, is_counted, is_first, is_over: false, looked, unsaid, unkept: None, kept: None })
     }

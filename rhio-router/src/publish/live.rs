@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use rhio_core::budget::Allotment;
-use rhio_core::id::{LogId, OpSeq, SourceSeq};
+use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::record::SourceRecord;
@@ -16,6 +16,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
 
 use rhio_nats::source::SourceStream;
+
+use super::queue::ledger::{Committed, LogOffset};
 
 /// Bytes that a ring holds, at most; a single larger batch is held too.
 const RING_BYTES: usize = 6 * 1024 * 1024;
@@ -130,19 +132,13 @@ pub struct LiveLog {
     ring: Mutex<Ring>,
     pace: Mutex<Option<Pace>>,
     paced: Notify,
-    applied: watch::Sender<Applied>,
+    committed: watch::Sender<Committed>,
     /// A subscriber holds what this node does not: the log must be recovered. It is another object then, so that several who
     /// say so have it recovered once.
     pub behind: Notify,
     /// A subscriber holds something else than this node: the log must be closed.
     pub diverged: Notify,
 }
-
-/// How far subscribers have it durably, by the filter that each one asked with.
-pub type Applied = Vec<(Filter, SourceSeq)>;
-
-/// Filters that are remembered; a queue has few subscribers.
-const MAX_APPLIED: usize = 64;
 
 impl LiveLog {
     /// A log that ends at `tail`, with nothing in its ring, for which it has this `memory`.
@@ -155,7 +151,7 @@ impl LiveLog {
             ring: Mutex::new(Ring { batches: VecDeque::new(), bytes: 0, memory }),
             pace: Mutex::default(),
             paced: Notify::new(),
-            applied: watch::Sender::default(),
+            committed: watch::Sender::default(),
             behind: Notify::new(),
             diverged: Notify::new(),
         }
@@ -243,29 +239,13 @@ impl LiveLog {
         ring.batches.get(index).cloned()
     }
 
-    /// Some subscriber has everything under `filter` up to this record durably.
-    pub fn note_applied(&self, filter: &Filter, through: SourceSeq) {
-        self.applied.send_if_modified(|applied| {
-            let known = applied.iter().position(|(known, _)| known == filter);
-            let room = applied.len() < MAX_APPLIED;
-            match known.and_then(|index| applied.get_mut(index)) {
-                Some((_, before)) if *before >= through => false,
-                Some((_, before)) => {
-                    *before = through;
-                    true
-                }
-                None => {
-                    if room {
-                        applied.push((filter.clone(), through));
-                    }
-                    room
-                }
-            }
-        });
+    /// Records that a subscriber with this filter has committed an operation of this log, or of a closed one before it.
+    pub(super) fn record_commit(&self, filter: &Filter, offset: LogOffset) {
+        self.committed.send_if_modified(|committed| committed.advance(filter, offset));
     }
 
-    /// How far subscribers have it durably.
-    pub fn applied(&self) -> watch::Receiver<Applied> {
-        self.applied.subscribe()
+    /// What subscribers have committed.
+    pub(super) fn committed(&self) -> watch::Receiver<Committed> {
+        self.committed.subscribe()
     }
 }

@@ -19,6 +19,6 @@ pub mod watching;
 mod doubts;
 mod forgotten;
 mod pruning;
-mod queued;
+mod queue;
 pub(crate) mod recovery;
 mod seal_error;

@@ -28,6 +28,7 @@ use crate::trouble::Trouble;
 
 use super::live::{LiveLog, LogProgress, Recent};
 use super::publication::{Logs, Publication};
+use super::queue::ledger::LogOffset;
 use super::readership::Readership;
 
 /// How long it is believed where the source's stream begins: there may be thousands of small operations in a second.
@@ -37,6 +38,7 @@ const CERTAIN: Duration = Duration::from_millis(100);
 pub struct Payloads {
     publication: Arc<Publication>,
     log: LogId,
+    epoch: u64,
     subject: LogSubject,
     /// What the log covers.
     filter: Filter,
@@ -75,6 +77,7 @@ impl Payloads {
                 filter: covered,
                 progress: live.progress(),
                 source: Some(live.source.clone()),
+                epoch: live.descriptor.epoch,
                 live: Some(live),
                 publication,
                 log,
@@ -95,8 +98,20 @@ impl Payloads {
         let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0) });
         let covered = about.filter.clone();
         let selection = Selection::new(filter, floors, &covered);
-        let (live, dropped) = (None, Mutex::default());
-        Ok(Self { publication, log, subject, filter: covered, selection, signer, live, progress, source, dropped })
+        let (live, dropped, epoch) = (None, Mutex::default(), closed.descriptor.epoch);
+        Ok(Self {
+            publication,
+            log,
+            epoch,
+            subject,
+            filter: covered,
+            selection,
+            signer,
+            live,
+            progress,
+            source,
+            dropped,
+        })
     }
 
     /// What is before this number the source has dropped, read or not.
@@ -247,22 +262,13 @@ impl ServedLog for Payloads {
         failpoint::hit("operation-sent");
     }
 
-    async fn applied(&self, node: &Node, head: Head) -> Result<(), SessionError> {
+    fn applied(&self, head: Head) {
         failpoint::hit("applied-heard");
-        let Some(live) = self.live.as_ref().filter(|live| live.source.is_queue()) else { return Ok(()) };
-        let through = match live.recent(head.seq) {
-            Some(recent) => Some(recent.operation.through().seq),
-            None => {
-                let stored = node.state.find(&self.subject, head.seq).await?;
-                let operations = stored.map(|stored| stored.operations(&node.state)).transpose()?;
-                let found = operations.into_iter().flatten().find(|operation| operation.hash() == head.hash);
-                found.map(|operation| operation.through().seq)
-            }
-        };
-        if let Some(through) = through {
-            live.note_applied(self.selection.filter(), through);
+        let logs = self.publication.logs();
+        let logs = logs.borrow();
+        if let Some(live) = logs.live.as_ref().filter(|live| live.source.is_queue() && self.is_served(&logs)) {
+            live.record_commit(self.selection.filter(), LogOffset { epoch: self.epoch, operation: head.seq });
         }
-        Ok(())
     }
 }
 

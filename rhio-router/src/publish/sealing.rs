@@ -20,7 +20,7 @@ use rhio_core::record::{Position, SourceRecord};
 use rhio_core::seal::Sealer;
 use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
-use rhio_nats::client::Ack;
+use rhio_core::wire::LogState;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -33,10 +33,11 @@ use rhio_nats::state::{LogSubject, StateError};
 
 use super::doubts::Doubts;
 use super::forgotten;
-use super::live::{Applied, LiveLog};
+use super::live::LiveLog;
 use super::pruning::{self, prune_log};
 use super::publication::{Logs, Publication};
-use super::queued::Queued;
+use super::queue::Queue;
+use super::queue::lookup::{self, LogRange, Outcome};
 use super::recovery::{Recovered, find_log};
 use super::seal_error::{Doubt, SealError};
 
@@ -101,6 +102,13 @@ impl Duty for Sealing {
 
 type Pending<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 
+/// The result of the periodic poll.
+struct Polled {
+    bounds: Bounds,
+    /// How many deliveries a queue's consumer has made.
+    deliveries: u64,
+}
+
 /// What the loop holds besides the sealer.
 struct SealRun<'a> {
     node: &'a Node,
@@ -116,7 +124,13 @@ struct SealRun<'a> {
     /// Memory for records that wait to be sealed.
     unsealed: Allotment,
     /// Messages of a queue that nobody has acknowledged.
-    queued: Queued,
+    queue: Queue,
+    /// The publication's earlier logs, in which a redelivered message may be.
+    closed: Vec<LogRange>,
+    /// The sequence number after which this log started or resumed.
+    resumed_after: SourceSeq,
+    /// Deliveries went elsewhere; the next upkeep has the consumer redeliver them.
+    needs_redelivery: bool,
     /// What is asked of apps' signatures.
     signatures: Signatures,
     /// As long as what is added to a record's headers where it arrives.
@@ -146,8 +160,12 @@ async fn seal(node: &Node, publication: &Publication, doubt: Doubt) -> Result<In
     if node.server_id() != server {
         return Err(restarted());
     }
-    let doubts = Doubts::recall(node, publication, (live.log, after.seq), (&live.source, &follower)).await?;
+    let counts_losses = follower.counts_losses();
+    let doubts = Doubts::recall(node, publication, (live.log, after.seq), (&live.source, counts_losses)).await?;
     live.set_pending(Some(follower.pending));
+    let range =
+        |log: &LogState| LogRange { log: log.descriptor.id(), epoch: log.descriptor.epoch, through: log.through };
+    let earlier = closed.iter().map(range).collect();
     publication.set_logs(Logs { closed, live: Some(Arc::clone(&live)) });
     publication.status.active();
     if let Some(trouble) = Trouble::foreseen(&live.source.info()) {
@@ -164,7 +182,10 @@ async fn seal(node: &Node, publication: &Publication, doubt: Doubt) -> Result<In
         state_seq,
         signed: Instant::now(),
         unsealed: node.budgets.unsealed.join(),
-        queued: Queued::new(follower.worker().cloned()),
+        queue: Queue::new(follower.worker().cloned()),
+        closed: earlier,
+        resumed_after: after.seq,
+        needs_redelivery: false,
         signatures: publication.signatures(),
         stamp: Stamp::new(node.me, &descriptor.life(), OpHash::from_bytes([0; 32])),
         is_mixed: node.holdings.subscriptions().iter().any(|other| other.stream == publication.stream),
@@ -219,8 +240,9 @@ impl SealRun<'_> {
         sealer: &mut Sealer,
         append: &mut Pending<Result<u64, StateError>>,
     ) -> Result<Infallible, SealError> {
-        let mut upkeep: Pending<Result<Bounds, SealError>> = None;
-        let mut applied = self.live.applied();
+        let mut upkeep: Pending<Result<Polled, SealError>> = None;
+        let mut lookup = None;
+        let mut committed = self.live.committed();
         let mut check = tokio::time::interval(CHECK);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut pruned = Instant::now();
@@ -235,7 +257,10 @@ impl SealRun<'_> {
                 self.signed = Instant::now();
             }
             self.unsealed.hold(sealer.held());
-            if upkeep.is_none() && self.queued.is_crowded() {
+            if lookup.is_none() {
+                lookup = self.look_up(sealer);
+            }
+            if upkeep.is_none() && self.queue.is_crowded() {
                 check.reset_immediately();
             }
             tokio::select! {
@@ -244,9 +269,13 @@ impl SealRun<'_> {
                     *append = None;
                     self.stored(stored, sealer)?;
                 }
-                _ = applied.changed() => {
-                    let applied = applied.borrow_and_update().clone();
-                    self.acknowledge(&applied).await?;
+                _ = committed.changed() => self.acknowledge().await?,
+                Some(outcomes) = OptionFuture::from(lookup.as_mut()) => {
+                    lookup = None;
+                    for seq in self.queue.resolve(outcomes?) {
+                        self.leave_out(seq, "the log has passed it; it stays in the queue, so publish it again");
+                    }
+                    self.acknowledge().await?;
                 }
                 () = self.live.behind.notified() => {
                     return Err(SealError::Recover("a subscriber holds more of the log", Doubt::Behind));
@@ -256,8 +285,11 @@ impl SealRun<'_> {
                 }
                 Some(result) = OptionFuture::from(upkeep.as_mut()) => {
                     upkeep = None;
-                    self.look_for_losses(sealer, &mut follower, result?);
-                    match self.queued.standstill() {
+                    let Polled { bounds, deliveries } = result?;
+                    self.look_for_losses(sealer, &mut follower, bounds);
+                    self.queue.truncate(bounds.first);
+                    self.needs_redelivery = follower.poll_missed(deliveries, sealer.is_idle());
+                    match self.queue.standstill() {
                         Some(Some(trouble)) => self.entry.waiting(trouble),
                         Some(None) => self.entry.active(),
                         None => {}
@@ -302,6 +334,7 @@ impl SealRun<'_> {
             self.entry.sealed_operation();
             self.node.metrics.seal_seconds.observe(self.signed.elapsed().as_secs_f64());
             self.node.telemetry.sealed(&self.live.descriptor, &sealed, self.signed);
+            self.queue.signed(self.live.descriptor.epoch, &sealed.operation);
             self.live.release(sealed);
             failpoint::hit("operation-released");
         }
@@ -358,10 +391,7 @@ impl SealRun<'_> {
         match admitted {
             Ok(Some(record)) => {
                 if let Some(ack) = delivered.ack {
-                    let applied = self.live.applied().borrow().clone();
-                    if let Some(ack) = self.queued.deliver(position.seq, record.subject(), ack, &applied) {
-                        self.send_ack(ack).await?;
-                    }
+                    self.queue.deliver(position, record.subject(), ack);
                 }
                 sealer.deliver(SourceRecord { position, record });
             }
@@ -369,14 +399,14 @@ impl SealRun<'_> {
             Ok(None) => {
                 self.is_mixed = true;
                 sealer.pass(position, false);
-                self.queued.pass(position.seq, delivered.ack);
+                self.queue.pass(position.seq, delivered.ack);
             }
             Err(reason) => {
                 // After a break it is taken again.
                 if sealer.pass(position, true) && is_new {
                     self.leave_out(position.seq, &reason);
                 }
-                self.queued.pass(position.seq, delivered.ack);
+                self.queue.pass(position.seq, delivered.ack);
             }
         }
         Ok(())
@@ -433,46 +463,62 @@ impl SealRun<'_> {
         self.entry.unreplicable(&format!("message {sequence} can't be replicated: {reason}"));
     }
 
-    /// Subscribers have more of it durably: a queue may drop that now.
-    async fn acknowledge(&mut self, applied: &Applied) -> Result<(), SealError> {
-        for ack in self.queued.take(applied) {
-            self.send_ack(ack).await?;
+    /// Acknowledges the queue's messages that a subscriber has stored.
+    async fn acknowledge(&mut self) -> Result<(), SealError> {
+        let acks = self.queue.release(&self.live.committed().borrow());
+        for ack in acks {
+            // One that gets lost is delivered again after the consumer's wait, and acknowledged then.
+            tokio::time::timeout(SEND, self.node.client.acknowledge(ack)).await.map_err(|_| SealError::Stuck)?;
             failpoint::hit("queue-acknowledged");
         }
         Ok(())
     }
 
-    async fn send_ack(&self, ack: Ack) -> Result<(), SealError> {
-        // One that gets lost is delivered again after the consumer's wait, and acknowledged then.
-        let sent = tokio::time::timeout(SEND, self.node.client.acknowledge(ack)).await;
-        sent.map_err(|_| SealError::Stuck)
+    /// Starts a lookup of the queue's messages that were delivered after the log had reached them, if there are any.
+    fn look_up(&self, sealer: &Sealer) -> Pending<Result<Vec<(Position, Outcome)>, SealError>> {
+        let tail = sealer.durable();
+        let messages = self.queue.unresolved(tail.through.seq.max(self.resumed_after));
+        if messages.is_empty() {
+            return None;
+        }
+        let live = tail.head.map(|_| LogRange {
+            log: self.live.log,
+            epoch: self.live.descriptor.epoch,
+            through: tail.through,
+        });
+        let logs = self.closed.iter().copied().chain(live).collect();
+        Some(Box::pin(lookup::find(Arc::clone(&self.node.state), self.live.source.clone(), logs, messages)))
     }
 
-    /// Has the consumer forget what it is to forget, and looks at the stream.
-    fn upkeep(&mut self, prune: bool) -> Pin<Box<dyn Future<Output = Result<Bounds, SealError>> + Send>> {
+    /// Has the consumer forget or redeliver what it has to, and polls the stream.
+    fn upkeep(&mut self, prune: bool) -> Pin<Box<dyn Future<Output = Result<Polled, SealError>> + Send>> {
         let (live, state, subject) = (Arc::clone(&self.live), Arc::clone(&self.node.state), self.subject.clone());
         live.make_room();
-        let (looked_at, forget) = (self.queued.worker().cloned(), self.queued.take_passed());
+        let (worker, forget) = (self.queue.worker().cloned(), self.queue.take_passed());
+        let redeliver = worker.clone().filter(|_| self.needs_redelivery);
         let seen = if prune { self.doubts.take_unkept() } else { None };
         Box::pin(async move {
             if let Some((worker, passed)) = forget {
                 worker.forget(passed).await?;
             }
+            if let Some(worker) = redeliver {
+                worker.redeliver().await?;
+            }
+            // Before the bounds: the log grows while they are in flight, and would seem to be ahead of the stream.
+            let tail = live.progress().borrow().tail;
             let bounds = live.source.bounds().await?;
             let Bounds { created, first, last, messages, read_alike, .. } = bounds;
-            if let Some(worker) = looked_at
-                && !worker.is_as_made().await?
-            {
-                let words = "the consumer that rhio has at the queue was changed, or is paused";
-                return Err(SealError::Recover(words, Doubt::None));
-            }
+            let changed = "the consumer that rhio has at the queue was changed, or is paused";
+            let deliveries = match worker {
+                Some(worker) => worker.deliveries().await?.ok_or(SealError::Recover(changed, Doubt::None))?,
+                None => 0,
+            };
             if !read_alike {
                 return Err(SealError::Recover("the stream's retention was changed", Doubt::None));
             }
             if created != live.source.created() {
                 return Err(SealError::Recover("the stream was deleted and created again", Doubt::None));
             }
-            let tail = live.progress().borrow().tail;
             if tail.head.is_some() && last < tail.through.seq {
                 return Err(SealError::Recover("the stream lost messages that were sealed", Doubt::None));
             }
@@ -492,7 +538,7 @@ impl SealRun<'_> {
             {
                 debug!("how far the stream was looked at is not noted: {error}");
             }
-            Ok(bounds)
+            Ok(Polled { bounds, deliveries })
         })
     }
 }

@@ -12,6 +12,7 @@ mod bounded;
 mod buckets;
 mod points;
 mod power_cut;
+mod queues;
 mod random;
 mod streams;
 mod support;
