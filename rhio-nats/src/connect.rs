@@ -24,9 +24,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 /// A connection that lasted shorter than this does not count as success: the next attempt waits.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
-/// How often the server is asked whether it is still there. After two unanswered pings the connection counts as lost,
-/// so a server that vanished without a word is noticed within half a minute. (The library's default is a minute.)
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// Idle time before each PING. The third interval without a reply ends the connection, so a silent server is detected after
+/// 9 s, about when the raw connections detect it. Recovery needs both kinds.
+const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// How long connecting to one server may take, the handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
