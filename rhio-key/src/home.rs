@@ -2,15 +2,18 @@
 
 use std::path::{Component, Path, PathBuf};
 
-/// The path with the process's `HOME` in place of a `~` at its beginning.
+use crate::redact::check_path;
+
+/// A path from the command line, with the process's `HOME` in place of a `~` at its beginning.
 ///
 /// # Errors
-/// Why there is no such folder.
+/// Why there is no such folder, or that it is a key and not a path.
 pub fn expand(path: PathBuf) -> Result<PathBuf, &'static str> {
+    check_path(&path)?;
     expand_with(path, std::env::var_os("HOME").map(PathBuf::from).as_deref())
 }
 
-/// The same with a given home.
+/// The path with a given home in place of a `~` at its beginning.
 ///
 /// # Errors
 /// Why there is no such folder.

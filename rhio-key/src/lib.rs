@@ -4,6 +4,7 @@
 
 pub mod home;
 pub mod memory;
+pub mod redact;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -86,6 +87,7 @@ impl std::fmt::Debug for Identity {
 /// # Errors
 /// When it is missing, cannot be read or holds no key.
 pub fn load(path: &Path) -> Result<Identity, IdentityError> {
+    check_path(path).map_err(|source| IdentityError::Read { path: redact::REDACTED.into(), source })?;
     let read = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => IdentityError::Missing(path.into()),
         _ => IdentityError::Read { path: path.into(), source },
@@ -119,12 +121,17 @@ pub fn load_or_generate(path: &Path) -> Result<Identity, IdentityError> {
 /// # Errors
 /// When something is there already, or it cannot be written.
 pub fn generate(path: &Path) -> Result<Identity, IdentityError> {
+    check_path(path).map_err(|source| IdentityError::Write { path: redact::REDACTED.into(), source })?;
     let key = SigningKey::generate();
     write_new(path, format!("{}\n", key.to_hex()).as_bytes()).map_err(|source| match source.kind() {
         io::ErrorKind::AlreadyExists => IdentityError::Exists(path.into()),
         _ => IdentityError::Write { path: path.into(), source },
     })?;
     Ok(Identity { key, path: path.into(), generated: true, warning: None })
+}
+
+fn check_path(path: &Path) -> io::Result<()> {
+    redact::check_path(path).map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, format!("its path {why}")))
 }
 
 fn parse(bytes: &[u8]) -> Result<SigningKey, String> {
@@ -270,6 +277,16 @@ mod tests {
         }
         assert_eq!(load(&path).unwrap().warning, None);
         assert_eq!(load(&path).unwrap().signing_key().as_bytes(), &[0x1f; 32]);
+    }
+
+    #[test]
+    fn a_key_in_place_of_a_path_is_refused_without_showing_it() {
+        let key = "1f".repeat(32);
+        for open in [load, generate, load_or_generate] {
+            let error = open(Path::new(&key)).unwrap_err();
+            assert!(error.to_string().contains("looks like a key") && !format!("{error:?}").contains(&key), "{error}");
+        }
+        assert!(!Path::new(&key).exists());
     }
 
     #[test]
