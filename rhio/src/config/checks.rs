@@ -2,16 +2,53 @@
 
 #![expect(clippy::indexing_slicing, reason = "an index of the same list")]
 
+use std::collections::hash_map::{Entry, HashMap};
+
 use super::decode::Located;
 use super::reader::{At, Notes};
 use super::{Node, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject};
 
-/// Calls `clash` for every entry and each one before it; what it returns is what is wrong with the later one.
-fn each_pair<T>(notes: &Notes, entries: &Located<T>, clash: impl Fn(&T, &T, &At) -> Option<String>) {
-    for (i, (at, entry)) in entries.iter().enumerate() {
-        let problem = entries[..i].iter().find_map(|(before, other)| clash(entry, other, before));
-        if let Some(message) = problem {
-            notes.problem(&at.origin, &at.key, message);
+/// Bytes of names that are compared in one list. It is enough for about 2,000 subjects of one stream that are equal up to
+/// their first wildcard; other names are hardly compared at all.
+const MAX_COMPARED: usize = 1 << 27;
+/// What one comparison costs besides its bytes.
+const COMPARISON: usize = 32;
+
+/// Calls `clash` for every entry and those before it that it can clash with; what it returns is what is wrong with the
+/// later one. `scope` gives an entry's group and name. Entries can clash when they are in one group, and the name of one up
+/// to its first wildcard begins the name of the other.
+fn each_pair<T>(
+    notes: &Notes,
+    entries: &Located<T>,
+    scope: impl Fn(&T) -> (String, &str),
+    clash: impl Fn(&T, &T, &At) -> Option<String>,
+) {
+    let prefix = |(i, (_, entry)): (usize, &(At, T))| {
+        let (group, name) = scope(entry);
+        let literal = name.split_once(['*', '>']).map_or_else(|| format!("{name} "), |(start, _)| start.to_owned());
+        (format!("{group} {literal}"), i, name.len())
+    };
+    let mut sorted: Vec<_> = entries.iter().enumerate().map(prefix).collect();
+    sorted.sort_unstable();
+    let (mut compared, mut reported) = (0, vec![false; entries.len()]);
+    for (place, (prefix, a, len)) in sorted.iter().enumerate() {
+        for (_, b, other_len) in sorted[place + 1..].iter().take_while(|(other, ..)| other.starts_with(prefix)) {
+            let (earlier, later) = (*a.min(b), *a.max(b));
+            let ((before, other), (at, entry)) = (&entries[earlier], &entries[later]);
+            compared += COMPARISON + len.min(other_len);
+            if compared > MAX_COMPARED {
+                let message = "too many entries are alike to check them for overlaps, expected fewer and wider ones";
+                return notes.problem(&at.origin, &at.key, message.into());
+            }
+            if !reported[later]
+                && let Some(message) = clash(entry, other, before)
+            {
+                reported[later] = true;
+                notes.problem(&at.origin, &at.key, message);
+            }
+            if notes.problems.borrow().is_full() {
+                return;
+            }
         }
     }
 }
@@ -23,10 +60,15 @@ fn values<T>(entries: Located<T>) -> Vec<T> {
 /// A node that is listed twice is one node with all the addresses.
 pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
+    let mut places = HashMap::new();
     for (at, node) in entries {
-        match nodes.iter_mut().find(|known| known.public_key == node.public_key) {
-            None => nodes.push(node),
-            Some(known) => {
+        match places.entry(node.public_key) {
+            Entry::Vacant(place) => {
+                place.insert(nodes.len());
+                nodes.push(node);
+            }
+            Entry::Occupied(place) => {
+                let known = &mut nodes[*place.get()];
                 notes.warning(&at.origin, &at.key, format!("{} is listed before: addresses joined", node.public_key));
                 known.endpoints.extend(node.endpoints);
                 known.max_rate = known.max_rate.or(node.max_rate);
@@ -37,59 +79,83 @@ pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
 }
 
 pub(super) fn published_buckets(notes: &Notes, entries: Located<PublishBucket>) -> Vec<PublishBucket> {
-    each_pair(notes, &entries, |entry, other, before| {
-        let same = entry.bucket == other.bucket;
-        same.then(|| format!("\"{}\" is published already by {}, expected it once", entry.bucket, before.describe()))
-    });
+    each_pair(
+        notes,
+        &entries,
+        |entry| (String::new(), entry.bucket.as_str()),
+        |entry, other, before| {
+            let same = entry.bucket == other.bucket;
+            same.then(|| {
+                format!("\"{}\" is published already by {}, expected it once", entry.bucket, before.describe())
+            })
+        },
+    );
     values(entries)
 }
 
 /// One filter inside of another is fine: two logs, each complete. With two that overlap in part nobody could tell which
 /// one a message belongs to.
 pub(super) fn published_subjects(notes: &Notes, entries: Located<PublishSubject>) -> Vec<PublishSubject> {
-    each_pair(notes, &entries, |entry, other, before| {
-        let (a, b) = (&entry.subject, &other.subject);
-        if entry.stream != other.stream || !a.overlaps(b) {
-            return None;
-        }
-        let (stream, before) = (&entry.stream, before.describe());
-        if a == b {
-            return Some(format!("\"{a}\" of stream \"{stream}\" is published already by {before}, expected it once"));
-        }
-        (!a.covers(b) && !b.covers(a)).then(|| {
-            format!(
-                "\"{a}\" overlaps in part with \"{b}\" of the same stream \"{stream}\" ({before}), \
+    each_pair(
+        notes,
+        &entries,
+        |entry| (entry.stream.clone(), entry.subject.as_str()),
+        |entry, other, before| {
+            let (a, b) = (&entry.subject, &other.subject);
+            if entry.stream != other.stream || !a.overlaps(b) {
+                return None;
+            }
+            let (stream, before) = (&entry.stream, before.describe());
+            if a == b {
+                return Some(format!(
+                    "\"{a}\" of stream \"{stream}\" is published already by {before}, expected it once"
+                ));
+            }
+            (!a.covers(b) && !b.covers(a)).then(|| {
+                format!(
+                    "\"{a}\" overlaps in part with \"{b}\" of the same stream \"{stream}\" ({before}), \
                  expected subjects that are apart, or one inside of the other"
-            )
-        })
-    });
+                )
+            })
+        },
+    );
     values(entries)
 }
 
 pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket>) -> Vec<SubscribeBucket> {
-    each_pair(notes, &entries, |entry, other, before| {
-        let same = entry.local_bucket == other.local_bucket;
-        same.then(|| {
-            let (bucket, before) = (&entry.local_bucket, before.describe());
-            format!("two subscriptions into the bucket \"{bucket}\" ({before}), expected a bucket for each")
-        })
-    });
+    each_pair(
+        notes,
+        &entries,
+        |entry| (String::new(), entry.local_bucket.as_str()),
+        |entry, other, before| {
+            let same = entry.local_bucket == other.local_bucket;
+            same.then(|| {
+                let (bucket, before) = (&entry.local_bucket, before.describe());
+                format!("two subscriptions into the bucket \"{bucket}\" ({before}), expected a bucket for each")
+            })
+        },
+    );
     values(entries)
 }
 
 pub(super) fn subscribed_subjects(notes: &Notes, entries: Located<SubscribeSubject>) -> Vec<SubscribeSubject> {
-    each_pair(notes, &entries, |entry, other, before| {
-        let same = entry.public_key == other.public_key && entry.stream == other.stream;
-        (same && entry.subject.overlaps(&other.subject)).then(|| {
-            format!(
-                "\"{}\" overlaps with \"{}\" from the same author into the same stream \"{}\" ({}), \
+    each_pair(
+        notes,
+        &entries,
+        |entry| (format!("{} {}", entry.public_key, entry.stream), entry.subject.as_str()),
+        |entry, other, before| {
+            let same = entry.public_key == other.public_key && entry.stream == other.stream;
+            (same && entry.subject.overlaps(&other.subject)).then(|| {
+                format!(
+                    "\"{}\" overlaps with \"{}\" from the same author into the same stream \"{}\" ({}), \
                  expected subjects that are apart, else messages would arrive twice",
-                entry.subject,
-                other.subject,
-                entry.stream,
-                before.describe()
-            )
-        })
-    });
+                    entry.subject,
+                    other.subject,
+                    entry.stream,
+                    before.describe()
+                )
+            })
+        },
+    );
     values(entries)
 }

@@ -7,6 +7,7 @@ use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
+use rhio_key::redact;
 use rhio_nats::address;
 
 use crate::otlp;
@@ -113,7 +114,6 @@ fn section<'a>(table: &Table<'a>, key: &'static str, keys: &str) -> Option<Table
 
 fn network(table: Table) -> Network {
     let relays = table.get("relays").map(|item| item.list("a list of relays' addresses")).unwrap_or_default();
-    let expected = "the address of a relay, such as \"https://relay.example.org\"";
     let addresses = table.get("addresses").map(|item| item.list("a list of addresses")).unwrap_or_default();
     let default = Network::default();
     let compressions = [("auto", Compression::Auto), ("always", Compression::Always), ("never", Compression::Never)];
@@ -122,7 +122,7 @@ fn network(table: Table) -> Network {
         discovery: table.get("discovery").and_then(|item| switch(&item)).unwrap_or(default.discovery),
         mdns: table.get("mdns").and_then(|item| switch(&item)).unwrap_or(default.mdns),
         addresses: addresses.iter().filter_map(|item| item.parse(NODE_ADDRESS, parse_node_endpoint)).collect(),
-        relays: relays.iter().filter_map(|item| item.parse(expected, relay_url)).collect(),
+        relays: relays.iter().filter_map(relay_url).collect(),
         relay_ca: table.get("relay_ca").and_then(path),
         compression: table.get("compression").and_then(|item| choice(&item, &compressions)).unwrap_or_default(),
         max_rate: table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate)),
@@ -153,12 +153,22 @@ fn relay(table: Table) -> Relay {
     relay
 }
 
-fn relay_url(text: &str) -> Result<String, &'static str> {
-    let url = Url::parse(text).map_err(|_| "is no URL")?;
-    if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
-        return Err("is no https:// address");
-    }
-    Ok(text.to_owned())
+/// A relay's address is logged and shown in the status, so it keeps no credentials. A relay admits nodes by their keys.
+fn relay_url(item: &Item) -> Option<String> {
+    item.parse("the address of a relay, such as \"https://relay.example.org\"", |text| {
+        let mut url = Url::parse(text).map_err(|_| "is no URL")?;
+        if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
+            return Err("is no https:// address");
+        }
+        if !text.contains('@') {
+            return Ok(text.to_owned());
+        }
+        if url.set_username("").and(url.set_password(None)).is_err() || url.as_str().contains('@') {
+            return Err("has credentials in it, which a relay does not use");
+        }
+        item.warning("the credentials in the address are ignored: a relay does not use any");
+        Ok(url.into())
+    })
 }
 
 fn nats(table: Table) -> Nats {
@@ -166,7 +176,8 @@ fn nats(table: Table) -> Nats {
     let mut in_address = None;
     if let Some(item) = table.get_secret("endpoint") {
         let expected = "host:port, nats://host:port or tls://host:port, several separated by commas";
-        let read = |text: &str| text.split(',').map(|part| address::parse(part.trim())).collect::<Result<Vec<_>, _>>();
+        let one = |part: &str| address::parse(part.trim()).map_err(|why| redact::address_error(&why));
+        let read = |text: &str| text.split(',').map(one).collect::<Result<Vec<_>, _>>();
         let mut first_tls = None;
         for (endpoint, user) in item.parse(expected, read).unwrap_or_default() {
             if first_tls.is_none() {

@@ -2,7 +2,10 @@
 
 #![expect(clippy::indexing_slicing, reason = "an index that was just found, or made")]
 
+use rhio_key::redact::REDACTED;
+
 use super::given::{Environment, Overrides};
+use super::names;
 use super::reader::{Notes, nearest};
 use super::tree::{self, Key, Node, Origin, Value};
 
@@ -167,6 +170,16 @@ fn is_foreign(rest: &str, text: &str) -> bool {
 /// A name with `__` in it can only be meant for us, and one that nearly is a key is a typing mistake: both are errors.
 /// Anything else may belong to somebody else's script: a warning.
 fn unknown(notes: &Notes, name: &str, key: &str) {
+    // A mistyped assignment can leave the value in the name.
+    if names::shown(name, names::Context::default()) == REDACTED {
+        let origin = Origin::Env(format!("{PREFIX}{REDACTED}"));
+        let message = "sets no key of rhio, and its name may hold a secret".to_owned();
+        return if key.contains('.') {
+            notes.problem(&origin, "", message)
+        } else {
+            notes.warning(&origin, "", message)
+        };
+    }
     let origin = Origin::Env(name.to_owned());
     let known: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
     let variable = |key: &str| format!("{PREFIX}{}", key.to_ascii_uppercase().replace('.', "__"));
@@ -248,7 +261,7 @@ mod tests {
             let origin = Origin::Env("X".into());
             insert(&mut root, key, Node { origin: origin.clone(), value: Value::List(Vec::new()) }, &origin);
             super::super::decode::config(&notes, &root);
-            let problems = notes.problems.borrow();
+            let problems = notes.problems.into_inner().into_vec();
             let unknown = problems.iter().find(|problem| problem.to_string().contains("is not a key"));
             assert!(unknown.is_none(), "{unknown:?}");
         }

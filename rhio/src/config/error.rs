@@ -5,6 +5,9 @@ use std::path::PathBuf;
 
 use super::tree::Origin;
 
+/// Most errors that are reported, and most warnings. An alias can repeat one mistake many thousand times.
+const MAX_PROBLEMS: usize = 50;
+
 /// One thing that is wrong, in one line: place, key, what was found and what was expected. Never shows a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -53,6 +56,33 @@ impl fmt::Display for Problem {
     }
 }
 
+/// The first problems that are found, and a count of the others.
+#[derive(Default)]
+pub(super) struct Problems {
+    first: Vec<Problem>,
+    omitted: usize,
+}
+
+impl Problems {
+    pub fn push(&mut self, problem: Problem) {
+        if self.is_full() { self.omitted += 1 } else { self.first.push(problem) }
+    }
+
+    /// Whether further ones are only counted.
+    pub fn is_full(&self) -> bool {
+        self.first.len() >= MAX_PROBLEMS
+    }
+
+    /// Those that are kept, and a last one that counts the others.
+    pub fn into_vec(mut self) -> Vec<Problem> {
+        if self.omitted > 0 {
+            let message = format!("at least {} more problems are not shown", self.omitted);
+            self.first.push(Problem { place: "configuration".into(), line: usize::MAX, key: String::new(), message });
+        }
+        self.first
+    }
+}
+
 /// A configuration that cannot be used. Displays one line per problem; the process ends with status 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
@@ -65,7 +95,7 @@ impl ConfigError {
         Self { problems }
     }
 
-    /// All problems that were found, those of the file first and by line.
+    /// The problems that were found, up to a limit: those of the file first and by line.
     pub fn problems(&self) -> &[Problem] {
         &self.problems
     }

@@ -8,6 +8,7 @@ mod decode;
 mod env;
 mod error;
 mod given;
+mod names;
 mod network;
 mod reader;
 mod source;
@@ -32,7 +33,7 @@ pub use rhio_net::settings::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 pub use rhio_router::settings::{
     DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, S3, S3Credentials, S3Endpoint,
 };
-pub use source::{Loaded, load, load_from};
+pub use source::{Loaded, load, load_from, read_file};
 pub use units::parse_rate;
 
 /// HTTP port, unless set.

@@ -3,13 +3,19 @@
 #![expect(clippy::indexing_slicing, reason = "a table with a row and a column more than the texts have letters")]
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::fmt::Display;
 use std::path::PathBuf;
 
 use rhio_key::home::expand_with;
+use rhio_key::redact;
 
-use super::error::Problem;
+use super::error::{Problem, Problems};
+use super::names;
 use super::tree::{Key, Node, Origin, Value};
+
+/// Longest value that is parsed, in bytes.
+const MAX_PARSED: usize = 64 << 10;
 
 /// What reading leaves behind besides values.
 #[derive(Default)]
@@ -17,8 +23,8 @@ pub(super) struct Notes {
     pub file: Option<PathBuf>,
     /// What a path's `~` stands for.
     pub home: Option<PathBuf>,
-    pub problems: RefCell<Vec<Problem>>,
-    pub warnings: RefCell<Vec<String>>,
+    pub problems: RefCell<Problems>,
+    pub warnings: RefCell<Problems>,
 }
 
 impl Notes {
@@ -27,8 +33,7 @@ impl Notes {
     }
 
     pub fn warning(&self, origin: &Origin, key: &str, message: String) {
-        let warning = Problem::new(self.file.as_ref(), origin, key, message).to_string();
-        self.warnings.borrow_mut().push(warning);
+        self.warnings.borrow_mut().push(Problem::new(self.file.as_ref(), origin, key, message));
     }
 }
 
@@ -102,8 +107,9 @@ impl<'a> Table<'a> {
 
     /// Every key, whatever it is called, with its value, which must never be shown.
     pub fn all_secret(&self) -> Vec<(&'a str, Item<'a>)> {
+        self.report_duplicates(|_| true);
         let item = |(key, node): &'a (Key, Node)| {
-            let at = At { origin: node.origin.clone(), key: self.path(&key.name) };
+            let at = At { origin: node.origin.clone(), key: self.path(self.name(key, node, false)) };
             (key.name.as_str(), Item { notes: self.notes, at, node, secret: true })
         };
         self.entries.iter().map(item).collect()
@@ -134,19 +140,46 @@ impl<'a> Table<'a> {
         self.notes.warning(&self.at.origin, &self.at.key, message.to_owned());
     }
 
-    /// Reports every key that was not asked for. `hidden` keys are accepted but not advertised.
+    /// Reports every key that was not asked for, or is repeated. `hidden` keys are accepted but not advertised.
     pub fn done(self, hidden: &[&str]) {
         let asked = self.asked.borrow();
-        for (key, _) in self.entries {
-            if asked.contains(&key.name.as_str()) {
-                continue;
-            }
-            let shown: Vec<&str> = asked.iter().copied().filter(|key| !hidden.contains(key)).collect();
-            let guess = nearest(&key.name, &shown).map(|guess| format!(" (did you mean \"{guess}\"?)"));
-            let message =
-                format!("is not a key of rhio{}, expected one of {}", guess.unwrap_or_default(), shown.join(", "));
-            self.notes.problem(&key.origin, &self.path(&key.name), message);
+        self.report_duplicates(|name| asked.contains(&name));
+        let known: Vec<&str> = asked.iter().copied().filter(|key| !hidden.contains(key)).collect();
+        for (key, node) in self.entries.iter().filter(|(key, _)| !asked.contains(&key.name.as_str())) {
+            // Guessing is slow, and of no use for a problem that is only counted.
+            let guess = if self.notes.problems.borrow().is_full() { None } else { nearest(&key.name, &known) };
+            let hint = match (names::run_together(&key.name, &known), guess) {
+                (Some(start), _) => format!(" (write \"{start}: …\", with a colon and a space)"),
+                (None, Some(guess)) => format!(" (did you mean \"{guess}\"?)"),
+                (None, None) => String::new(),
+            };
+            let message = format!("is not a key of rhio{hint}, expected one of {}", known.join(", "));
+            self.notes.problem(&key.origin, &self.path(self.name(key, node, guess.is_some())), message);
         }
+    }
+
+    fn report_duplicates(&self, is_known: impl Fn(&str) -> bool) {
+        let mut seen = HashMap::new();
+        for (key, node) in self.entries.iter().filter(|(key, _)| is_known(&key.name)) {
+            let before = match seen.insert(&key.name, &key.origin) {
+                None => continue,
+                Some(Origin::File(line)) => format!(" (before in line {line})"),
+                Some(_) => String::new(),
+            };
+            let is_ours = self.asked.borrow().contains(&key.name.as_str());
+            let name = if is_ours { &key.name } else { self.name(key, node, false) };
+            self.notes.problem(
+                &key.origin,
+                &self.path(name),
+                format!("is here a second time{before}, expected it once"),
+            );
+        }
+    }
+
+    /// How a message names a key that was not asked for.
+    fn name<'k>(&self, key: &'k Key, node: &Node, is_near_miss: bool) -> &'k str {
+        let (is_bare, in_credentials) = (matches!(node.value, Value::Null), self.at.key.ends_with(".credentials"));
+        names::shown(&key.name, names::Context { is_bare, in_credentials, is_near_miss })
     }
 
     fn path(&self, key: &str) -> String {
@@ -161,6 +194,10 @@ impl<'a> Item<'a> {
 
     pub fn problem(&self, message: String) {
         self.notes.problem(&self.at.origin, &self.at.key, message);
+    }
+
+    pub fn warning(&self, message: &str) {
+        self.notes.warning(&self.at.origin, &self.at.key, message.to_owned());
     }
 
     /// The same, but never shown in a message: it may hold a secret.
@@ -188,8 +225,14 @@ impl<'a> Item<'a> {
         nodes.iter().enumerate().map(item).collect()
     }
 
-    /// A path, which may begin with `~/`.
+    /// A path, which may begin with `~/` and is not a key.
     pub fn path(&self, expected: &str) -> Option<PathBuf> {
+        if let Value::Text { text, .. } = &self.node.value
+            && let Err(why) = redact::check_path(text.as_ref())
+        {
+            self.problem(format!("the value {why}, expected {expected}"));
+            return None;
+        }
         self.parse(expected, |text| match text.trim().is_empty() {
             true => Err("is empty"),
             false => expand_with(text.into(), self.notes.home.as_deref()),
@@ -210,6 +253,10 @@ impl<'a> Item<'a> {
     /// Text that a function turns into a value or says why not.
     pub fn parse<T, E: Display>(&self, expected: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
         let text = self.text(expected)?;
+        if text.len() > MAX_PARSED {
+            self.problem(format!("is longer than {MAX_PARSED} bytes, expected {expected}"));
+            return None;
+        }
         match parse(text) {
             Ok(value) => Some(value),
             Err(why) => {
@@ -236,24 +283,15 @@ impl<'a> Item<'a> {
         number
     }
 
+    /// Never quotes the value: what stands in place of a list or a section may be a secret.
     fn unexpected<T>(&self, expected: &str) -> Option<T> {
-        let found = match &self.node.value {
-            Value::Text { text, .. } => self.shown(text),
-            other => other.kind().to_owned(),
-        };
-        self.problem(format!("found {found}, expected {expected}"));
+        self.problem(format!("found {}, expected {expected}", self.node.value.kind()));
         None
     }
 
     fn shown(&self, text: &str) -> String {
-        if self.secret {
-            return "the value".into();
-        }
-        let mut short: String = text.chars().take(80).collect();
-        if short.len() < text.len() {
-            short.push('…');
-        }
-        format!("{short:?}")
+        let quoted = if self.secret { None } else { redact::quotable(text) };
+        quoted.map_or_else(|| "the value".into(), |text| format!("{text:?}"))
     }
 }
 

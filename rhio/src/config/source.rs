@@ -1,6 +1,6 @@
 //! Where a configuration comes from.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::env::{overlay_environment, overlay_options};
@@ -58,9 +58,10 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
     overlay_environment(&notes, &mut root, environment);
     overlay_options(&mut root, overrides);
     let config = decode::config(&notes, &root);
-    let problems = notes.problems.into_inner();
+    let problems = notes.problems.into_inner().into_vec();
     if problems.is_empty() {
-        Ok(Loaded { config, file, digest, warnings: notes.warnings.into_inner() })
+        let warnings = notes.warnings.into_inner().into_vec().iter().map(ToString::to_string).collect();
+        Ok(Loaded { config, file, digest, warnings })
     } else {
         Err(ConfigError::new(problems))
     }
@@ -74,15 +75,24 @@ fn find(environment: &Environment, folder: &Path) -> Option<PathBuf> {
     places.into_iter().flatten().find(|path| path.exists())
 }
 
+/// The content of a configuration file; of one that is too large, only enough to tell that it is.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 /// What the file says, and the hash of its text.
 fn read(path: &Path) -> Result<(Node, blake3::Hash), Problem> {
-    let failed = |error: std::io::Error| Problem::about_file(path, format!("cannot be read: {error}"));
-    let mut text = String::new();
-    let size =
-        std::fs::File::open(path).map_err(failed)?.take(MAX_FILE + 1).read_to_string(&mut text).map_err(failed)?;
-    if size as u64 > MAX_FILE {
+    let failed = |error: &dyn std::error::Error| Problem::about_file(path, format!("cannot be read: {error}"));
+    let bytes = read_file(path).map_err(|error| failed(&error))?;
+    if bytes.len() as u64 > MAX_FILE {
         return Err(Problem::about_file(path, format!("is larger than {MAX_FILE} bytes, expected a configuration")));
     }
+    let text = String::from_utf8(bytes).map_err(|error| failed(&error))?;
     let root = tree::parse(&text, Origin::File)
         .map_err(|error| Problem::new(Some(&path.to_path_buf()), &Origin::File(error.line), "", error.message))?;
     Ok((root, blake3::hash(text.as_bytes())))

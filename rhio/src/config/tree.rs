@@ -4,14 +4,20 @@
 //! is at fault. So this keeps the parser's positions and the scalars' exact text, which deserialising straight into
 //! structs would lose, and leaves types to whoever reads the tree.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use granit_parser::{Event, Parser, ScalarStyle, Span};
 
-/// Most nodes in one text, aliases counted as often as they are used. Far beyond any real configuration; it bounds what
-/// a few lines of nested aliases can grow into.
+// Limits on a text with its aliases expanded, far beyond any real configuration. Every copy counts: one for an anchor,
+// and one for each alias.
+
+/// Most keys and values.
 const MAX_NODES: usize = 200_000;
+/// Most bytes in keys and values.
+const MAX_BYTES: usize = 16 << 20;
+/// Most levels of lists and mappings. It bounds every recursion over a tree.
+const MAX_DEPTH: usize = 32;
 
 /// Where a value was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +54,7 @@ pub(super) enum Value {
         plain: bool,
     },
     List(Vec<Node>),
+    /// A key may be repeated: only the reader knows whether a message may name it.
     Map(Vec<(Key, Node)>),
 }
 
@@ -81,7 +88,7 @@ impl fmt::Display for SyntaxError {
 pub(super) fn parse(text: &str, origin: impl Fn(usize) -> Origin) -> Result<Node, SyntaxError> {
     let options = granit_parser::options! { emit_comments: false };
     let parser = Parser::new_from_str_with_options(text, options);
-    let mut builder = Builder { parser, origin, anchors: HashMap::new(), nodes: 0 };
+    let mut builder = Builder { parser, origin, anchors: HashMap::new(), used: Size::default() };
     let mut root = None;
     while let Some((event, span)) = builder.next()? {
         match event {
@@ -89,7 +96,7 @@ pub(super) fn parse(text: &str, origin: impl Fn(usize) -> Origin) -> Result<Node
                 return Err(at(&span, "a second YAML document begins here, expected only one"));
             }
             Event::StreamStart | Event::StreamEnd | Event::DocumentStart(..) | Event::DocumentEnd => {}
-            event => root = Some(builder.node(event, &span)?),
+            event => root = Some(builder.node(event, &span, 0)?),
         }
     }
     Ok(root.unwrap_or_else(|| Node { origin: (builder.origin)(1), value: Value::Null }))
@@ -102,8 +109,40 @@ fn at(span: &Span, message: impl Into<String>) -> SyntaxError {
 struct Builder<'a, F> {
     parser: Parser<'a, granit_parser::StrInput<'a>>,
     origin: F,
-    anchors: HashMap<usize, Node>,
+    anchors: HashMap<usize, (Node, Size)>,
+    used: Size,
+}
+
+/// What a tree counts towards the limits.
+#[derive(Clone, Copy, Default)]
+struct Size {
     nodes: usize,
+    bytes: usize,
+    depth: usize,
+}
+
+impl Size {
+    fn of(node: &Node) -> Self {
+        let parent = |children: Self| Self { nodes: children.nodes + 1, depth: children.depth + 1, ..children };
+        match &node.value {
+            Value::Null => Self::of_text(""),
+            Value::Text { text, .. } => Self::of_text(text),
+            Value::List(items) => parent(items.iter().map(Self::of).fold(Self::default(), Self::and)),
+            Value::Map(entries) => {
+                let sizes = entries.iter().map(|(key, node)| Self::of_text(&key.name).and(Self::of(node)));
+                parent(sizes.fold(Self::default(), Self::and))
+            }
+        }
+    }
+
+    fn of_text(text: &str) -> Self {
+        Self { nodes: 1, bytes: text.len(), depth: 0 }
+    }
+
+    /// Two trees side by side.
+    fn and(self, other: Self) -> Self {
+        Self { nodes: self.nodes + other.nodes, bytes: self.bytes + other.bytes, depth: self.depth.max(other.depth) }
+    }
 }
 
 impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
@@ -119,60 +158,70 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
         self.next()?.ok_or_else(|| at(start, "is not valid YAML: it ends too early"))
     }
 
-    fn count(&mut self, nodes: usize, span: &Span) -> Result<(), SyntaxError> {
-        self.nodes = self.nodes.saturating_add(nodes);
-        if self.nodes > MAX_NODES {
-            return Err(at(span, format!("has more than {MAX_NODES} values")));
-        }
-        Ok(())
+    /// Counts a tree that is about to be built or copied below `depth` levels.
+    fn count(&mut self, size: Size, depth: usize, span: &Span) -> Result<(), SyntaxError> {
+        self.used = self.used.and(Size { depth: depth + size.depth, ..size });
+        let excess = match self.used {
+            Size { nodes, .. } if nodes > MAX_NODES => format!("{MAX_NODES} values"),
+            Size { bytes, .. } if bytes > MAX_BYTES => format!("{} MiB of text", MAX_BYTES >> 20),
+            Size { depth, .. } if depth > MAX_DEPTH => format!("{MAX_DEPTH} levels of nesting"),
+            _ => return Ok(()),
+        };
+        Err(at(span, format!("is too large: it has more than {excess}, with its aliases expanded")))
     }
 
-    // The parser refuses nesting beyond 255 levels, so recursion is bounded.
-    fn node(&mut self, event: Event<'a>, span: &Span) -> Result<Node, SyntaxError> {
-        self.count(1, span)?;
+    fn node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<Node, SyntaxError> {
+        let collection = Size { nodes: 1, bytes: 0, depth: 1 };
         let (value, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
+                self.count(Size::of_text(&text), depth, span)?;
                 let plain = style == ScalarStyle::Plain && tag.is_none();
                 let null = plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 (if null { Value::Null } else { Value::Text { text: text.into_owned(), plain } }, anchor)
             }
-            Event::SequenceStart(_, anchor, _) => (self.list(span)?, anchor),
-            Event::MappingStart(_, anchor, _) => (self.map(span)?, anchor),
+            Event::SequenceStart(_, anchor, _) => {
+                self.count(collection, depth, span)?;
+                (self.list(span, depth + 1)?, anchor)
+            }
+            Event::MappingStart(_, anchor, _) => {
+                self.count(collection, depth, span)?;
+                (self.map(span, depth + 1)?, anchor)
+            }
             Event::Alias(anchor) => {
-                let Some(target) = self.anchors.get(&anchor).cloned() else {
-                    return Err(at(span, "refers to something that is not complete yet"));
-                };
-                self.count(size(&target), span)?;
-                return Ok(target);
+                let incomplete = || at(span, "refers to something that is not complete yet");
+                self.count(self.anchors.get(&anchor).ok_or_else(incomplete)?.1, depth, span)?;
+                return self.anchors.get(&anchor).map(|(node, _)| node.clone()).ok_or_else(incomplete);
             }
             _ => return Err(at(span, "is not valid YAML: expected a value")),
         };
         let node = Node { origin: (self.origin)(span.start.line()), value };
         if anchor != 0 {
-            self.anchors.insert(anchor, node.clone());
+            let size = Size::of(&node);
+            self.count(size, depth, span)?;
+            self.anchors.insert(anchor, (node.clone(), size));
         }
         Ok(node)
     }
 
-    fn list(&mut self, start: &Span) -> Result<Value, SyntaxError> {
+    fn list(&mut self, start: &Span, depth: usize) -> Result<Value, SyntaxError> {
         let mut items = Vec::new();
         loop {
             match self.inside(start)? {
                 (Event::SequenceEnd, _) => return Ok(Value::List(items)),
-                (event, span) => items.push(self.node(event, &span)?),
+                (event, span) => items.push(self.node(event, &span, depth)?),
             }
         }
     }
 
-    fn map(&mut self, start: &Span) -> Result<Value, SyntaxError> {
+    fn map(&mut self, start: &Span, depth: usize) -> Result<Value, SyntaxError> {
         let mut entries: Vec<(Key, Node)> = Vec::new();
-        let mut merged: Vec<(Key, Node)> = Vec::new();
+        let mut merged: Vec<Vec<(Key, Node)>> = Vec::new();
         loop {
             let (name, span) = match self.inside(start)? {
                 (Event::MappingEnd, _) => break,
                 (Event::Scalar(name, ScalarStyle::Plain, ..), span) if name == "<<" => {
                     let (event, _) = self.inside(start)?;
-                    merged.extend(merge(self.node(event, &span)?).ok_or_else(|| {
+                    merged.extend(merge(self.node(event, &span, depth)?).ok_or_else(|| {
                         at(
                             &span,
                             "\"<<\" takes over the keys of a section: expected a name such as *base, or a list of them",
@@ -184,46 +233,30 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
                 (_, span) => return Err(at(&span, "a key must be plain text")),
             };
             let origin = (self.origin)(span.start.line());
-            if let Some((first, _)) = entries.iter().find(|(key, _)| key.name == name) {
-                let place = match &first.origin {
-                    Origin::File(line) => format!(" (before in line {line})"),
-                    _ => String::new(),
-                };
-                return Err(at(&span, format!("the key \"{name}\" is here a second time{place}, expected it once")));
-            }
-            self.count(1, &span)?;
+            self.count(Size::of_text(&name), depth, &span)?;
             let (event, span) = self.inside(start)?;
-            let node = self.node(event, &span)?;
+            let node = self.node(event, &span, depth)?;
             entries.push((Key { name, origin }, node));
         }
         // What is written here goes before what is taken over, and that in its order.
-        for (key, node) in merged {
-            if !entries.iter().any(|(known, _)| known.name == key.name) {
-                entries.push((key, node));
-            }
+        let (mut taken, mut counted) = (HashSet::new(), 0);
+        for section in merged {
+            taken.extend(entries.iter().skip(counted).map(|(key, _)| key.name.clone()));
+            counted = entries.len();
+            entries.extend(section.into_iter().filter(|(key, _)| !taken.contains(&key.name)));
         }
         Ok(Value::Map(entries))
     }
 }
 
-/// The keys that a merge key brings: those of a section, or of several.
-fn merge(node: Node) -> Option<Vec<(Key, Node)>> {
+/// The sections that a merge key brings: one, or several.
+fn merge(node: Node) -> Option<Vec<Vec<(Key, Node)>>> {
     match node.value {
-        Value::Map(entries) => Some(entries),
+        Value::Map(entries) => Some(vec![entries]),
         Value::List(items) => {
-            let sections =
-                items.into_iter().map(|item| if let Value::Map(all) = item.value { Some(all) } else { None });
-            Some(sections.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
+            items.into_iter().map(|item| if let Value::Map(all) = item.value { Some(all) } else { None }).collect()
         }
         Value::Null | Value::Text { .. } => None,
-    }
-}
-
-fn size(node: &Node) -> usize {
-    match &node.value {
-        Value::Null | Value::Text { .. } => 1,
-        Value::List(items) => 1 + items.iter().map(size).sum::<usize>(),
-        Value::Map(entries) => 1 + entries.iter().map(|(_, node)| 1 + size(node)).sum::<usize>(),
     }
 }
 
@@ -290,10 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicates_broken_text_and_several_documents_are_errors_with_a_line() {
-        let error = read("a: 1\nb: 2\na: 3\n").unwrap_err();
-        assert_eq!(error.line, 3);
-        assert!(error.message.contains("\"a\"") && error.message.contains("line 1"), "{error}");
+    fn broken_text_and_several_documents_are_errors_with_a_line() {
         assert_eq!(read("a: 1\nb: [1, 2\nc: 3\n").unwrap_err().line, 3);
         assert_eq!(read("a: 1\n---\nb: 1\n").unwrap_err().line, 2);
         assert_eq!(read("a: 1\n[b]: 1\n").unwrap_err().line, 2);

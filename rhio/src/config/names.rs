@@ -1,0 +1,39 @@
+//! How a message names a key that rhio does not know. A typing error easily turns a secret into a key.
+
+use rhio_key::redact::{self, REDACTED};
+
+/// What names of credentials are made of, here and in other programs.
+const CREDENTIAL_WORDS: &[&str] = &[
+    "access", "auth", "aws", "creds", "file", "id", "jwt", "key", "name", "nkey", "pass", "passwd", "password",
+    "secret", "seed", "session", "token", "user", "username",
+];
+
+/// What is known about an unknown key besides its name.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Context {
+    /// It has no value, like the second half of `{password: open,sesame}`.
+    pub is_bare: bool,
+    /// It stands among credentials.
+    pub in_credentials: bool,
+    /// It is nearly the name of a known key.
+    pub is_near_miss: bool,
+}
+
+/// The name of a key, unless it may be a secret.
+pub(super) fn shown(name: &str, context: Context) -> &str {
+    let is_identifier = name.len() <= 64
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
+        && redact::quotable(name).is_some();
+    let is_credential = || name.split(['_', '-']).all(|word| CREDENTIAL_WORDS.contains(&word));
+    let is_safe = is_identifier
+        && match context {
+            Context { in_credentials: true, is_bare, is_near_miss } => !is_bare && (is_near_miss || is_credential()),
+            Context { is_bare, is_near_miss, .. } => !is_bare || is_near_miss,
+        };
+    if is_safe { name } else { REDACTED }
+}
+
+/// The known key that an unknown one begins with, when it looks like a key and its value run together.
+pub(super) fn run_together<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
+    known.iter().copied().find(|key| name.strip_prefix(key).is_some_and(|rest| rest.starts_with([':', '=', ' '])))
+}
