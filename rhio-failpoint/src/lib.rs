@@ -1,7 +1,7 @@
 //! Places where tests kill the process. Release builds have none.
 //!
 //! `RHIO_FAILPOINTS=name:3,other:1` kills the process, as `kill -9` would, when it passes `name` for the third time or
-//! `other` for the first.
+//! `other` for the first. `name:3:panic` panics there instead.
 
 #![forbid(unsafe_code)]
 
@@ -23,16 +23,20 @@ pub fn hit(name: &str) {
     use std::collections::HashMap;
     use std::sync::{Mutex, OnceLock, PoisonError};
 
-    static LEFT: OnceLock<Mutex<HashMap<String, u64>>> = OnceLock::new();
-    let left = LEFT.get_or_init(|| {
-        let text = std::env::var("RHIO_FAILPOINTS").unwrap_or_default();
-        let pairs = text.split(',').filter_map(|pair| pair.split_once(':'));
-        Mutex::new(pairs.filter_map(|(name, n)| Some((name.to_owned(), n.parse().ok()?))).collect())
+    /// Passes that are left, and whether the last one panics.
+    static POINTS: OnceLock<Mutex<HashMap<String, (u64, bool)>>> = OnceLock::new();
+    let points = POINTS.get_or_init(|| {
+        let point = |text: &str| {
+            let (name, count) = text.strip_suffix(":panic").unwrap_or(text).split_once(':')?;
+            Some((name.to_owned(), (count.parse().ok()?, text.ends_with(":panic"))))
+        };
+        Mutex::new(std::env::var("RHIO_FAILPOINTS").unwrap_or_default().split(',').filter_map(point).collect())
     });
-    let mut left = left.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(count) = left.get_mut(name) else { return };
-    *count = count.saturating_sub(1);
-    if *count == 0 {
+    let mut points = points.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some((left, panics)) = points.get_mut(name) else { return };
+    *left = left.saturating_sub(1);
+    if *left == 0 {
+        assert!(!*panics, "fail point {name}");
         // No unwinding, no destructors, no flushing.
         std::process::abort();
     }

@@ -5,6 +5,7 @@ use async_nats::service::ServiceExt;
 use async_nats::service::endpoint::Endpoint;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use rhio_core::text::visible;
 
 use super::client::{Client, ClientError};
 
@@ -72,9 +73,9 @@ impl Request {
     /// When the connection is closed for good.
     pub async fn refuse(&self, code: u16, reason: String) -> Result<(), ClientError> {
         let mut headers = HeaderMap::new();
-        // A header is one line.
-        let line = reason.replace(|c: char| c.is_control(), " ");
-        headers.insert("Nats-Service-Error", line.as_str());
+        // The reason may quote the request. A header is one line, and clients print the payload to a terminal.
+        let reason = visible(reason.as_bytes());
+        headers.insert("Nats-Service-Error", reason.as_str());
         headers.insert("Nats-Service-Error-Code", code.to_string().as_str());
         self.respond(headers, "text/plain", Bytes::from(reason)).await
     }

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
+use rhio_key::redact;
 
 use crate::config::Overrides;
 use crate::control::show::ShowOptions;
@@ -37,8 +39,8 @@ Examples:
 
 Exit status:
   0 ended as asked; 1 failed; 2 the command line or the configuration is wrong, and nothing was
-  started. `rhio check`: 1 when anything fails. `rhio status`: 1 when the node is not ready, or does
-  not answer";
+  started; 101 a bug (panic). `rhio check`: 1 when anything fails. `rhio status`: 1 when the node is
+  not ready, or does not answer";
 
 const CHECK_HELP: &str = "\
 Each line says ok, warn or FAIL, what was looked at, what was found, and behind an arrow the next
@@ -205,7 +207,27 @@ impl StatusArgs {
     }
 }
 
-/// A path, which may begin with `~/`.
+/// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
+pub fn parse() -> Cli {
+    Cli::try_parse().unwrap_or_else(|mut error| {
+        // In other errors, `InvalidArg` is the name of one of our own options.
+        let typed = match error.kind() {
+            ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+            ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
+            _ => ContextKind::InvalidValue,
+        };
+        if let Some(ContextValue::String(text)) = error.get(typed)
+            && redact::argument(text) != *text
+        {
+            error.insert(typed, ContextValue::String(redact::argument(text)));
+            // Tips repeat the argument.
+            error.remove(ContextKind::Suggested);
+        }
+        error.exit()
+    })
+}
+
+/// A path, which may begin with `~/` and is not a key.
 fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(rhio_key::home::expand)
 }

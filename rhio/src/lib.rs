@@ -14,3 +14,4 @@ pub mod otlp;
 pub mod relay;
 pub mod relaying;
 pub mod shutdown;
+pub mod terminal;

@@ -1,5 +1,7 @@
 //! Logs: one line per event to standard error, as text or JSON.
 
+mod escape;
+mod panic;
 mod sparing;
 
 use std::fmt;
@@ -10,6 +12,8 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
+use escape::{JsonEvents, TextFields};
+pub use panic::exit_on_panic;
 use sparing::Sparing;
 
 /// What is logged when nothing is set.
@@ -143,14 +147,16 @@ impl fmt::Display for LogFilter {
 /// When that was done before.
 pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     let sparing = Sparing::default();
-    let registry = tracing_subscriber::registry().with(EnvFilter::new(filter.to_string())).with(sparing.clone());
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let filter = EnvFilter::new(format!("{filter},{}=error", panic::TARGET));
+    let registry = tracing_subscriber::registry().with(filter).with(sparing.clone());
+    // Reporting a failed write on standard error would panic.
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
     match format {
-        LogFormat::Json => registry.with(lines.json().flatten_event(true)).try_init()?,
+        LogFormat::Json => registry.with(lines.json().flatten_event(true).map_event_format(JsonEvents)).try_init()?,
         LogFormat::Text => {
             // NO_COLOR by its own convention: any value but the empty one.
             let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
-            registry.with(lines.with_ansi(colours)).try_init()?;
+            registry.with(lines.with_ansi(colours).fmt_fields(TextFields)).try_init()?;
         }
     }
     // Without a thread for it, nothing is told of what is left out.

@@ -5,12 +5,11 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
-use rhio::cli::{Cli, Command};
+use rhio::cli::{self, Command};
 use rhio::config::{self, Loaded};
 use rhio::control::{resync, show};
 use rhio::logging::{self, LogFilter};
-use rhio::{app, check, relaying};
+use rhio::{app, check, relaying, terminal};
 use rhio_key::{Identity, IdentityError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -20,14 +19,14 @@ const WRONG_CONFIGURATION: u8 = 2;
 const MAX_WORKERS: usize = 8;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = cli::parse();
     if let Some(Command::Keygen { path: Some(path) }) = &cli.command {
         return show_key(rhio_key::generate(path));
     }
     let loaded = match config::load(&cli.options.overrides(), &config::environment()) {
         Ok(loaded) => loaded,
         Err(error) => {
-            error.problems().iter().for_each(|problem| eprintln!("error: {problem}"));
+            error.problems().iter().for_each(|problem| terminal::report("error", problem));
             return ExitCode::from(WRONG_CONFIGURATION);
         }
     };
@@ -58,7 +57,7 @@ fn show_key(identity: Result<Identity, IdentityError>) -> ExitCode {
     match identity {
         Ok(identity) => {
             if let Some(warning) = &identity.warning {
-                eprintln!("warning: {warning}");
+                terminal::report("warning", warning);
             }
             println!("{}", identity.public_key());
             ExitCode::SUCCESS
@@ -71,14 +70,16 @@ fn show_key(identity: Result<Identity, IdentityError>) -> ExitCode {
 }
 
 fn failed(error: &dyn std::fmt::Display) -> ExitCode {
-    eprintln!("error: {error}");
+    terminal::report("error", error);
     ExitCode::FAILURE
 }
 
-/// From now on there are log lines.
+/// From now on there are log lines, and a panic ends the process.
 fn begin_log(config: &config::Config) -> Result<(), ExitCode> {
     let filter = LogFilter::parse(&config.log_level).map_err(|error| failed(&error))?;
-    logging::init(&filter, config.log_format).map_err(|error| failed(&error))
+    logging::init(&filter, config.log_format).map_err(|error| failed(&error))?;
+    logging::exit_on_panic();
+    Ok(())
 }
 
 fn run_relay(loaded: Loaded, overrides: config::Overrides) -> ExitCode {

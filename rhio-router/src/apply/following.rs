@@ -178,13 +178,10 @@ async fn attend(
             list = next_logs(subscription, watch) => {
                 logs.send_replace(list?);
             }
-            Some(ended) = tasks.join_next() => match ended {
-                Ok(Ok(log)) => {
-                    done.insert(log);
-                }
-                Ok(Err(error)) => return Err(error),
-                Err(panic) => return Err(StreamError::Lost(format!("a task failed: {panic}")).into()),
-            },
+            // A panic ends the process, so a task fails to join only while the runtime shuts down.
+            Some(Ok(applied)) = tasks.join_next() => {
+                done.insert(applied?);
+            }
             () = &mut behind, if provider.spares_author() => return Err(ApplyError::Behind(provider.peer)),
             // An author that has just started has its logs in a moment.
             () = tokio::time::sleep(PATIENCE), if is_idle => {

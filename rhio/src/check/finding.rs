@@ -1,5 +1,6 @@
 //! What a look at one thing showed, and how it is printed.
 
+use rhio_key::redact;
 use serde::Serialize;
 
 use crate::control::render::text::{Tone, padded, paint, plain, width};
@@ -85,10 +86,12 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// What was seen of an item.
+    /// What was seen of an item, without the credentials of any URL in it.
     pub fn new(item: Item, seen: CheckResult) -> Self {
         let Item { check, name, label } = item;
-        Self { check, name, result: seen.outcome, detail: seen.detail, remedy: seen.remedy, label }
+        let redacted = |text: String| redact::urls(&text).into_owned();
+        let [name, label, detail] = [name, label, seen.detail].map(redacted);
+        Self { check, name, result: seen.outcome, detail, remedy: seen.remedy.map(redacted), label }
     }
 
     /// Whether it does not work.

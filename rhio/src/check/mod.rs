@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::config::Loaded;
 use crate::control::show;
+use crate::terminal;
 
 pub use finding::{CheckResult, Finding, Item, Outcome};
 use world::World;
@@ -82,7 +83,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     }
     let failures = findings.iter().filter(|finding| finding.is_failure()).count();
     let written = if json {
-        serde_json::to_string_pretty(&findings).map_err(io::Error::from).and_then(|text| print(&text))
+        serde_json::to_string_pretty(&findings).map_err(io::Error::from).and_then(|text| print(&terminal::json(&text)))
     } else if read {
         print(&summary(findings.len(), failures))
     } else {

@@ -106,8 +106,9 @@ async fn silent(world: &World) -> CheckResult {
     }
     CheckResult::fail(
         "does not answer",
-        "is JetStream enabled, and may this user publish to $JS.API.> and subscribe to _INBOX.>? (README: NATS \
-         permissions) For other inboxes set nats.inbox_prefix, for JetStream in another domain nats.domain",
+        "is JetStream enabled, and may this user publish to $JS.API.> and subscribe to _INBOX.>? \
+         (docs/reference/permissions.md) For other inboxes set nats.inbox_prefix, for JetStream in another domain \
+         nats.domain",
     )
 }
 

@@ -5,11 +5,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
+use rhio_key::redact::{self, REDACTED};
 use rhio_nats::client::Client;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::{self, Config};
 use crate::shutdown::Signals;
+use crate::terminal;
 use rhio_nats::connect::{ConnectSettings, connect};
 
 use super::ask::{Answer, AskError, Http, over_nats};
@@ -54,7 +56,7 @@ pub async fn run(config: Config, wish: ShowOptions) -> ExitCode {
     let mut source = match Source::new(&config, &wish) {
         Ok(source) => source,
         Err(error) => {
-            eprintln!("error: {error}; give --url as http://host:port");
+            terminal::report("error", format_args!("{error}; give --url as http://host:port"));
             return ExitCode::FAILURE;
         }
     };
@@ -77,7 +79,10 @@ pub async fn run(config: Config, wish: ShowOptions) -> ExitCode {
 impl Source {
     fn new(config: &Config, wish: &ShowOptions) -> Result<Self, AskError> {
         match &wish.url {
-            Some(url) => Ok(Self::Http(Http::new(url)?)),
+            Some(url) => Http::new(url).map(Self::Http).map_err(|error| match error {
+                AskError::Address(url) => AskError::Address(redact::quotable(&url).unwrap_or_else(|| REDACTED.into())),
+                error => error,
+            }),
             None if wish.nats || config.http_bind_port == 0 => {
                 Ok(Self::Nats { config: Box::new(config.nats.clone()), client: None })
             }
@@ -128,11 +133,11 @@ fn stranger(answer: &Answer, wanted: Option<PublicKey>) -> Option<String> {
 
 fn show(answer: &Answer, wanted: Option<PublicKey>, wish: &ShowOptions) -> io::Result<()> {
     if let Some(note) = stranger(answer, wanted) {
-        eprintln!("note: {note}");
+        terminal::report("note", note);
     }
     let mut out = io::stdout().lock();
     if wish.json {
-        return writeln!(out, "{}", answer.text.trim_end());
+        return writeln!(out, "{}", terminal::json(answer.text.trim_end()));
     }
     let (width, _) = size();
     out.write_all(render(&answer.status, &View { width, colour: colour(), before: None }).as_bytes())

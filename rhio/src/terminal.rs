@@ -1,0 +1,25 @@
+//! Output of commands, escaped so that text from elsewhere can neither control a terminal nor forge a line.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+
+use rhio_core::text::{visible, visible_json};
+use rhio_key::redact;
+
+/// One line, with control characters escaped and without the credentials of any URL in it.
+pub fn line(text: &str) -> String {
+    visible(redact::urls(text).as_bytes())
+}
+
+/// Valid JSON with the same values, in which only line ends between tokens remain unescaped.
+pub fn json(text: &str) -> String {
+    // Within a string these three are always escaped, so they are white space between tokens.
+    let lines = text.split('\n').map(|line| visible_json(&line.replace(['\r', '\t'], " ")));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Prints `label: message` to standard error, as one [`line`].
+pub fn report(label: &str, message: impl Display) {
+    // There is nowhere else to report that standard error is closed.
+    let _ = writeln!(io::stderr(), "{label}: {}", line(&message.to_string()));
+}
