@@ -69,7 +69,8 @@ pub fn key(path: impl AsRef<Path>) -> Result<Identity, IdentityError> {
 pub fn nats(addresses: &str) -> Result<Nats, String> {
     let mut settings = Nats { endpoint: Vec::new(), ..Nats::default() };
     for address in addresses.split(',') {
-        let (endpoint, credentials) = rhio_nats::address::parse(address.trim())?;
+        let (endpoint, credentials) =
+            rhio_nats::address::parse(address.trim()).map_err(|why| rhio_key::redact::address_error(&why))?;
         settings.endpoint.push(endpoint);
         settings.credentials = settings.credentials.or(credentials);
     }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
 
 mod library;
+mod output;
 mod program;
 mod terminal;
 mod trouble;

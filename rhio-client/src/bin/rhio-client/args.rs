@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use rhio_client::{ClientCert, Credentials, Nats, Tls};
 use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
+use rhio_key::redact;
 
 // No line is longer than a terminal is wide: clap would break it.
 const AFTER_HELP: &str = "\
@@ -205,7 +207,27 @@ impl Options {
     }
 }
 
-/// A path, which may begin with `~/`.
+/// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
+pub fn parse() -> Cli {
+    Cli::try_parse().unwrap_or_else(|mut error| {
+        // In other errors, `InvalidArg` is the name of one of our own options.
+        let typed = match error.kind() {
+            ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+            ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
+            _ => ContextKind::InvalidValue,
+        };
+        if let Some(ContextValue::String(text)) = error.get(typed)
+            && redact::argument(text) != *text
+        {
+            error.insert(typed, ContextValue::String(redact::argument(text)));
+            // Tips repeat the argument.
+            error.remove(ContextKind::Suggested);
+        }
+        error.exit()
+    })
+}
+
+/// A path, which may begin with `~/` and is not a key.
 fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(rhio_key::home::expand)
 }

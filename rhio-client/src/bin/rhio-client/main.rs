@@ -12,7 +12,7 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use rhio_client::{Event, Identity, IdentityError, Inspection, Message, Publisher, Subscription};
 use rhio_core::id::PublicKey;
 use rhio_core::text::visible;
@@ -34,7 +34,7 @@ impl<E: std::fmt::Display> From<E> for Failure {
 type Outcome = Result<ExitCode, Failure>;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = args::parse();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error.into()),
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
 }
 
 fn failed(Failure(reason, status): &Failure) -> ExitCode {
-    eprintln!("error: {}", visible(reason.as_bytes()));
+    show::note(&format!("error: {reason}"));
     ExitCode::from(*status)
 }
 
@@ -80,7 +80,8 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "rhio-client", &mut script);
-            done(String::from_utf8_lossy(&script).trim_end())
+            show::own_lines(String::from_utf8_lossy(&script).trim_end())?;
+            Ok(ExitCode::SUCCESS)
         }
     }
 }
@@ -100,7 +101,7 @@ fn subject(options: &Options) -> Result<&str, Failure> {
 
 fn warn(key: &Identity) {
     if let Some(warning) = &key.warning {
-        eprintln!("warning: {warning}");
+        show::note(&format!("warning: {warning}"));
     }
 }
 
@@ -109,15 +110,17 @@ async fn publisher(options: &Options) -> Result<Publisher, Failure> {
     let key = rhio_client::key(options.key_path())?;
     warn(&key);
     if key.generated {
-        eprintln!("made a new private key: {}", key.path.display());
+        show::note(&format!("made a new private key: {}", key.path.display()));
     }
     Ok(Publisher::connect(nats, &key, Some(options.state_path())).await?)
 }
 
 async fn publish_one(options: &Options, text: String, headers: Vec<String>) -> Outcome {
     let mut message = Message::new(subject(options)?, text);
-    for header in headers {
-        let (name, value) = header.split_once(':').ok_or_else(|| Failure(format!("'{header}' has no colon"), 2))?;
+    for (number, header) in (1..).zip(headers) {
+        // The header is not quoted: it may hold a token.
+        let (name, value) =
+            header.split_once(':').ok_or_else(|| Failure(format!("header {number} has no colon"), 2))?;
         message = message.header(name, value.trim());
     }
     let published = publisher(options).await?.publish(message).await?;
@@ -157,19 +160,16 @@ async fn talk(publisher: &Publisher, subject: &str, options: &Options) -> Outcom
         "publishes to {subject}, signed by {}; /help shows what else there is",
         publisher.public_key()
     ))?;
-    let mut typed = Typed::begin(format!("{subject}> "), options.state_path().join("history"));
+    let mut typed = Typed::begin(format!("{}> ", visible(subject.as_bytes())), options.state_path().join("history"));
     while let Some(line) = typed.next().await {
-        let answer = match lines::read_typed(subject, &line?) {
-            Said::Nothing => None,
+        match lines::read_typed(subject, &line?) {
+            Said::Nothing => true,
             Said::Quit => break,
-            Said::Help => Some(lines::HELP.to_owned()),
-            Said::Id => Some(publisher.public_key().to_string()),
-            Said::Wrong(reason) => Some(format!("not sent: {}", visible(reason.as_bytes()))),
-            Said::Message(message) => Some(show::published(&publisher.publish(message).await, options.json)),
+            Said::Help => show::own_lines(lines::HELP)?,
+            Said::Id => show::line(&publisher.public_key().to_string())?,
+            Said::Wrong(reason) => show::line(&format!("not sent: {reason}"))?,
+            Said::Message(message) => show::line(&show::published(&publisher.publish(message).await, options.json))?,
         };
-        if let Some(answer) = answer {
-            show::line(&answer)?;
-        }
         typed.done();
     }
     Ok(ExitCode::SUCCESS)
@@ -180,7 +180,7 @@ async fn listen(options: &Options) -> Outcome {
     let mut messages = Subscription::open(nats(options)?, subject).await?;
     // One for all turns of the loop: a signal may come between two of them.
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-    eprintln!("listens to {subject}");
+    show::note(&format!("listens to {subject}"));
     loop {
         let event = tokio::select! {
             biased;
@@ -194,7 +194,7 @@ async fn listen(options: &Options) -> Outcome {
                 }
             }
             Event::Interrupted(reason) => {
-                eprintln!("{}; connects again, and misses what is published meanwhile", visible(reason.as_bytes()));
+                show::note(&format!("{reason}; connects again, and misses what is published meanwhile"));
             }
         }
     }
@@ -212,7 +212,7 @@ async fn verify(options: &Options, stream: &str, wanted: Vec<PublicKey>) -> Outc
             return Ok(ExitCode::FAILURE);
         }
     }
-    show::line(&show::report(&inspection.report, &signers, options.json))?;
+    show::own_lines(&show::report(&inspection.report, &signers, options.json))?;
     let is_good = signers.are_content_with(&inspection.report);
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use data_encoding::BASE64;
 use rhio_client::{Place, PublishError, Receipt, Received, Report, Verdict};
 use rhio_core::text::{visible, visible_json};
+use rhio_key::redact;
 use serde_json::{Value, json};
 
 use crate::signers::Signers;
@@ -12,11 +13,26 @@ use crate::signers::Signers;
 /// Characters of a payload that are shown on one line; `--json` has all of it.
 const MAX_SHOWN: usize = 16 * 1024;
 
-/// Prints one line at once. Returns whether somebody still reads: `head` has gone when it has what it wanted.
+/// Prints one line at once, with control characters escaped. Returns whether somebody still reads: `head` has gone when it
+/// has what it wanted.
 ///
 /// # Errors
 /// When it can't be written for another reason.
 pub fn line(text: &str) -> io::Result<bool> {
+    own_lines(&visible(text.as_bytes()))
+}
+
+/// Prints one line to standard error, with control characters escaped and without the credentials of any URL in it.
+pub fn note(text: &str) {
+    // There is nowhere else to report that standard error is closed.
+    let _ = writeln!(io::stderr(), "{}", visible(redact::urls(text).as_bytes()));
+}
+
+/// Like [`line`] without escaping, for lines that contain no outside text.
+///
+/// # Errors
+/// As [`line`].
+pub fn own_lines(text: &str) -> io::Result<bool> {
     let mut out = io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
@@ -128,13 +144,15 @@ pub fn published(result: &Result<Receipt, PublishError>, as_json: bool) -> Strin
     match (result, as_json) {
         (Ok(receipt), true) => {
             let kept = receipt.kept.as_ref().map(|kept| json!({ "stream": kept.stream, "sequence": kept.seq }));
-            json!({ "number": receipt.number, "hash": receipt.hash.to_string(), "stored": kept }).to_string()
+            visible_json(
+                &json!({ "number": receipt.number, "hash": receipt.hash.to_string(), "stored": kept }).to_string(),
+            )
         }
         (Err(error), true) => visible_json(&json!({ "error": error.to_string() }).to_string()),
         (Ok(receipt), false) => {
             let place = receipt.kept.as_ref().map(|kept| format!(", stored in {} as {}", kept.stream, kept.seq));
             format!("sent as number {}{}", receipt.number, place.unwrap_or_default())
         }
-        (Err(error), false) => format!("error: {}", visible(error.to_string().as_bytes())),
+        (Err(error), false) => format!("error: {error}"),
     }
 }
