@@ -4,20 +4,22 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 /// Runs rhio in a folder, with an empty environment so that nothing of this machine's gets in.
-fn rhio(folder: &Path, arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_rhio"))
-        .args(arguments)
-        .current_dir(folder)
-        .env_clear()
-        .output()
-        .expect("rhio runs")
+pub fn rhio(folder: &Path, arguments: &[&str]) -> Output {
+    command(folder, arguments).output().expect("rhio runs")
 }
 
-fn out(output: &Output) -> String {
+/// The same, not started yet.
+pub fn command(folder: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
+    command.args(arguments).current_dir(folder).env_clear().env("AWS_EC2_METADATA_DISABLED", "true");
+    command
+}
+
+pub fn out(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap().trim_end().to_owned()
 }
 
-fn err(output: &Output) -> String {
+pub fn err(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 

@@ -11,10 +11,14 @@
 mod check;
 mod cli;
 mod config;
+mod config_limits;
 mod dashboard;
+mod escaping;
 mod http;
 mod lifecycle;
+mod panics;
 mod relay;
 mod reload;
+mod secrets;
 mod status;
 mod tracing;
