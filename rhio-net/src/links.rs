@@ -2,6 +2,7 @@
 
 mod dialling;
 mod guests;
+mod path_probe;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

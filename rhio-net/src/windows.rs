@@ -38,7 +38,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// A connection that is silent this long is gone. What this node says first after it has heard something counts anew, and that
 /// comes up to [`KEEP_ALIVE`] later: so both together are the 10 s after which a dead link is given up at the latest. It is
 /// also less than the 15 s after which the library gives up a single path.
-const IDLE: Duration = Duration::from_secs(8);
+pub(crate) const IDLE: Duration = Duration::from_secs(8);
 /// Bytes that a packet must be larger for another probe to be worth it: more than half of what is between the least, 1,200,
 /// and the most, 1,452.
 const WORTH_A_PROBE: u16 = 127;

@@ -6,7 +6,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::connection::{Connection, Ended};
 use crate::endpoint::NetworkError;
@@ -14,7 +14,7 @@ use crate::records::Unconnected;
 use crate::settings::NodeEndpoint;
 use crate::stream::close;
 
-use super::{Links, Purpose, REPEAT};
+use super::{Links, Purpose, REPEAT, path_probe};
 
 /// The first wait between attempts to dial. A connection that lasts for less does not count as success.
 const SOON: Duration = Duration::from_millis(200);
@@ -64,6 +64,11 @@ impl Links {
                         return;
                     }
                     ended = connection.closed() => ended,
+                    () = path_probe::until_unacknowledged(&connection) => {
+                        info!(peer = %peer, "no acknowledgement after a path change; reconnecting");
+                        close(&connection, CloseCode::Stalled);
+                        Ended::Silent
+                    }
                 };
                 if begun.elapsed() > LATER {
                     wait = SOON;

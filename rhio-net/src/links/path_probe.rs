@@ -1,0 +1,31 @@
+//! Detects a connection that only receives.
+//!
+//! When the accepting node's address changes, NAT traversal opens a path to the new address. iroh switches only to a path with a
+//! lower RTT, so it may close the new path and keep sending to the old address. The peer's packets still arrive and reset the
+//! idle timeout, so the connection would hang for over 20 s.
+
+use futures_util::StreamExt;
+use iroh::endpoint::PathEvent;
+
+use crate::connection::Connection;
+use crate::windows::IDLE;
+
+/// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
+pub(super) async fn until_unacknowledged(connection: &Connection) {
+    let mut events = connection.quic().path_events();
+    while let Some(event) = events.next().await {
+        if matches!(event, PathEvent::Closed { .. } | PathEvent::Lagged { .. }) && !probe(connection).await {
+            return;
+        }
+    }
+    // The connection has ended by itself.
+    std::future::pending().await
+}
+
+/// Sends an empty stream, which every node ignores. Returns `false` on timeout.
+async fn probe(connection: &Connection) -> bool {
+    let Ok((mut send, _receive)) = connection.open_bi().await else { return true };
+    // Ahead of bulk data on a slow link. Either call fails only when the connection has ended.
+    let _ = send.set_priority(i32::MAX).and_then(|()| send.finish());
+    tokio::time::timeout(IDLE, send.stopped()).await.is_ok()
+}
