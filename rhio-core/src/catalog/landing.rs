@@ -48,7 +48,7 @@ pub const LONGEST_QUIET_MS: u64 = 30_000;
 pub const FIRST_RETRY_MS: u64 = 1_000;
 /// The wait before something is tried again that only was not its turn.
 const SOON_MS: u64 = 2_000;
-/// Longest time until a task is handed out again after a failure, and the time after a conflict.
+/// Longest time until a task is handed out again after a failure or a conflict.
 pub const LAST_RETRY_MS: u64 = 300_000;
 /// The largest object that never waits for larger ones, of which each may take hours.
 pub const SMALL: u64 = 1 << 20;
@@ -133,8 +133,8 @@ impl Task {
 pub enum Outcome {
     /// The object is durably there, or nothing of ours is there any more.
     Done,
-    /// Somebody else's object is there and was left alone. A [`Task::Land`] stays a conflict and is tried again after
-    /// [`LAST_RETRY_MS`]; a [`Task::Remove`] has nothing more to do.
+    /// Somebody else's object is there and was left alone. A [`Task::Land`] stays a conflict and is retried with the
+    /// backoff of a failure; a [`Task::Remove`] has nothing more to do.
     Kept,
 }
 
@@ -336,7 +336,9 @@ impl Plan {
             (_, Outcome::Kept) | (None, Outcome::Done) => self.set_here(slot, None, Trust::Sure),
         }
         if outcome == Outcome::Kept && self.wish(slot).is_some_and(Wish::is_put) {
-            self.retry(slot, now_ms.saturating_add(LAST_RETRY_MS), |wish| wish.conflict = true);
+            let failures = self.wish(slot).map_or(0, |wish| wish.failures);
+            let due = now_ms.saturating_add(wait_after(failures));
+            self.retry(slot, due, |wish| (wish.conflict, wish.failures) = (true, failures.saturating_add(1)));
             self.conflicts.insert(slot);
         } else if self.is_put_again(slot) {
             self.retry(slot, 0, |_| ());

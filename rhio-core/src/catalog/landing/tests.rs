@@ -246,15 +246,21 @@ fn failures_wait_longer_each_time_and_behind_what_is_fresh() {
 }
 
 #[test]
-fn a_conflict_stays_visible_and_is_tried_again_slowly() {
+fn a_conflict_stays_visible_and_is_retried_with_backoff() {
     let mut landing = follow();
     say(&mut landing, &[put("a", 1)]);
     land(&mut landing, 0);
     landing.settle(&key("a"), 0, Outcome::Kept, 7);
     assert_eq!((landing.conflicts(), landing.conflicting().collect::<Vec<_>>()), (1, vec![&key("a")]));
     assert_eq!((landing.progress().count(), landing.lag().objects, landing.landed()), (0, 1, 0));
-    assert_eq!(landing.next_due(), Some(LAST_RETRY_MS + 7));
-    land(&mut landing, LAST_RETRY_MS + 7);
+    let mut now = 7;
+    for seconds in [1, 2, 4, 8, 16, 32, 64, 128, 256, 300] {
+        now += seconds * 1000;
+        assert_eq!(landing.next_due(), Some(now));
+        land(&mut landing, now);
+        landing.settle(&key("a"), 0, Outcome::Kept, now);
+    }
+    land(&mut landing, now + LAST_RETRY_MS);
     done(&mut landing, "a", 0);
     assert_eq!((landing.conflicts(), landing.progress().low()), (0, 1));
 
