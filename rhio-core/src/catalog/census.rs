@@ -426,7 +426,11 @@ impl Census {
                 }
             }
             LookResult::Foreign(etag) => {
-                inventory.exclude(&key, &etag);
+                let listed = match &look {
+                    Look::Read { seen, .. } if seen.etag == etag => Some(seen.modified),
+                    _ => None,
+                };
+                inventory.exclude_listed(&key, &etag, listed);
                 self.clear(&key);
                 self.say_gone(inventory, key);
             }
@@ -446,7 +450,10 @@ impl Census {
                     self.clear(&key);
                     self.say(CatalogEntry::Put(put));
                 }
-                None => self.conclude(inventory, look, LookResult::There(seen), now_ms),
+                None => {
+                    inventory.include(&key);
+                    self.conclude(inventory, look, LookResult::There(seen), now_ms);
+                }
             },
             LookResult::There(seen) => {
                 let observed = inventory.compare(&key, seen.size, seen.modified, &seen.etag);

@@ -61,6 +61,8 @@ struct Object {
 #[derive(Debug)]
 struct Mark {
     etag: Tag,
+    /// Its time in listings, once known. An app that writes the same content again changes the time but not the ETag.
+    modified: Option<u64>,
     seen: u32,
 }
 
@@ -143,7 +145,17 @@ impl Inventory {
 
     /// Notes that this version of an object was landed from elsewhere. It is not published as long as it is there.
     pub fn exclude(&mut self, key: &ObjectKey, etag: &str) {
-        self.foreign.insert(key.clone(), Mark { etag: Tag::new(etag), seen: self.generation });
+        self.exclude_listed(key, etag, None);
+    }
+
+    /// The same, with the time that a listing gave for this version.
+    pub(super) fn exclude_listed(&mut self, key: &ObjectKey, etag: &str, modified: Option<u64>) {
+        self.foreign.insert(key.clone(), Mark { etag: Tag::new(etag), modified, seen: self.generation });
+    }
+
+    /// The object under this key has no foreign mark any more.
+    pub(super) fn include(&mut self, key: &ObjectKey) {
+        self.foreign.remove(key);
     }
 
     /// A listing begins. One that had not ended counts as failed.
@@ -161,6 +173,11 @@ impl Inventory {
     /// goes to [`Inventory::is_current`], or an empty listing would not be known as one.
     pub fn observe(&mut self, key: &ObjectKey, size: u64, modified: u64, etag: &str) -> Observed {
         self.listed = self.listed.map(|count| count.saturating_add(1));
+        let mark = self.foreign.get_mut(key).filter(|mark| mark.etag.is(etag));
+        if mark.is_some_and(|mark| *mark.modified.get_or_insert(modified) != modified) {
+            // It was written again: its metadata decides anew whose it is.
+            self.include(key);
+        }
         self.compare(key, size, modified, etag)
     }
 

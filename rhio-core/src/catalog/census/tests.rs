@@ -522,3 +522,15 @@ fn what_was_read_wrongly_is_said_again_as_it_is() {
     author.census.doubt(&author.inventory, &there[1].key);
     assert_eq!(author.work(|look| panic!("nobody was told of it: {look:?}")), []);
 }
+
+#[test]
+fn a_foreign_object_that_an_app_writes_again_with_the_same_content_is_published() {
+    let mut author = Author::new(&[], 0);
+    let landed = seen("blob", 1);
+    let foreign = |_: &Look| LookResult::Foreign("e1".to_owned());
+    assert_eq!(author.list(std::slice::from_ref(&landed), foreign), [CatalogEntry::Complete]);
+    assert_eq!(author.list(std::slice::from_ref(&landed), |look| panic!("{look:?} of an unchanged object")), []);
+    let rewritten = Seen { modified: 2, ..landed };
+    let said = author.list(std::slice::from_ref(&rewritten), |_| LookResult::Put(put(&rewritten)));
+    assert_eq!(said, [CatalogEntry::Put(put(&rewritten))]);
+}

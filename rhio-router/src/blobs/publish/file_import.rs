@@ -1,5 +1,5 @@
-//! `rhio.import`: puts a file into a published bucket, and hashes it in the same pass. What comes from elsewhere to become
-//! an object of this node's own goes the same way.
+//! `rhio.import`: puts a file into a published bucket, and hashes it in the same pass. A blob that a message names is
+//! stored the same way, with an origin mark, and is not announced.
 
 use std::fs::File;
 use std::io::Read;
@@ -82,7 +82,7 @@ pub async fn import(node: &Node, config: &Import, wish: FileImport) -> Result<Pu
     Ok(put)
 }
 
-/// Where an object of this node's own goes.
+/// Where an imported file or a named blob goes.
 pub(crate) struct Place {
     /// The bucket.
     pub(crate) bucket: Arc<dyn Bucket>,
@@ -107,8 +107,8 @@ pub(crate) fn place(node: &Node, config: &Import, wanted: Option<&str>) -> Resul
     })
 }
 
-/// Writes content that becomes an object of this node's own. When this returns, the object is in the bucket, and the
-/// catalog tells of it if there is one.
+/// Writes content as an object. When this returns, the object is in the bucket. Unless the labels have an origin mark it is
+/// this node's own, and the catalog has it if there is one.
 pub(crate) async fn keep(
     node: &Node,
     place: &Place,
@@ -126,15 +126,26 @@ pub(crate) async fn keep(
     let (hash, draft) = store(node, bucket, key, content, (labels, condition), progress).await?;
     progress.done();
     let failed = |reason: String| Failure::new(503, reason);
-    if place.publication.is_some() {
+    let catalog = place.publication.as_ref().filter(|_| labels.origin.is_none());
+    if catalog.is_some() {
         draft.keep(hash, size).map_err(|error| failed(format!("'blobs_dir' can't be written: {error}")))?;
     }
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
     let object = object.filter(|object| object.size == size);
     let object = object.ok_or_else(|| Failure::new(409, "somebody else wrote or deleted the object meanwhile"))?;
+    if place.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
+        // Without its mark the next listing would publish it.
+        bucket.delete_version(key, &object.etag).await.map_err(|error| failed(error.to_string()))?;
+        let words = format!(
+            "published bucket '{}' does not keep the metadata that marks an object as foreign; set 'import.bucket' to a \
+             bucket that is not published",
+            bucket.name()
+        );
+        return Err(Failure::new(409, words));
+    }
     let put = importing::put(key, &object, hash);
     failpoint::hit("import-stored");
-    if let Some(publication) = &place.publication
+    if let Some(publication) = catalog
         && !publication.announce(put.clone()).await
     {
         return Err(failed(format!(

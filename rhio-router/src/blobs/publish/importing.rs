@@ -11,13 +11,14 @@ use rhio_blobs::memory::InMemory;
 use rhio_blobs::outboard::{Outboard, OutboardDraft};
 use rhio_core::catalog::Put;
 use rhio_core::catalog::census::Seen;
-use rhio_core::id::BlobHash;
+use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use super::ownership::Ownership;
 use super::publication::Location;
 use crate::blobs::store::{Blobs, LARGE};
 use crate::blobs::transfers::{Direction, TransferMeter};
@@ -66,12 +67,15 @@ pub enum Imported {
     Put(Put),
     /// Another version is there than the one that was to be read; nothing was read.
     Other(Object),
+    /// This version was fetched from another node, and is not to be published.
+    Foreign(Etag),
     /// Nothing is there.
     Gone,
 }
 
 /// Reads the object under a key, which is expected to have so many bytes, and says what the catalog is to say. `wanted`:
-/// only if it is this version.
+/// only if it is this version. `owner`: only if it is this node's own; the response that has the content decides that, so
+/// that an object which is replaced after a HEAD is not misjudged.
 ///
 /// # Errors
 /// When it can't be read, or changes meanwhile.
@@ -81,6 +85,7 @@ pub async fn import(
     key: &ObjectKey,
     size: u64,
     wanted: Option<&Seen>,
+    owner: Option<PublicKey>,
 ) -> Result<Imported, ImportError> {
     // A large one is read in several pieces at once, so nothing is begun before it is known which it is.
     let opened = match size {
@@ -88,6 +93,10 @@ pub async fn import(
         _ => bucket.open(key).await?.map(|(object, content)| (object, Some(content))),
     };
     let Some((object, content)) = opened else { return Ok(Imported::Gone) };
+    let ownership = owner.map_or(Ownership::Own, |me| Ownership::of(&object, me));
+    if ownership == Ownership::Foreign {
+        return Ok(Imported::Foreign(object.etag));
+    }
     let version = (object.size, object.modified, &object.etag.0);
     if wanted.is_some_and(|wanted| (wanted.size, wanted.modified, &wanted.etag) != version) {
         return Ok(Imported::Other(object));
@@ -116,6 +125,10 @@ pub async fn import(
     if !blobs.sums.believes((bucket.name(), &version), hashed.hash, fits, Instant::now()) {
         let words = "what the bucket gives is not what it calls this version by (its MD5)";
         return Err(BucketError::Body(words.to_owned()).into());
+    }
+    if ownership.is_foreign(&hashed.hash) {
+        progress.done();
+        return Ok(Imported::Foreign(object.etag));
     }
     hashed.sink.keep(hashed.hash, hashed.size)?;
     progress.done();
@@ -312,7 +325,7 @@ fn rebuild(blobs: &Arc<Blobs>, location: &Location, hash: BlobHash) -> watch::Re
     blobs.tasks.clone().spawn(async move {
         debug!(key = %location.key, "reads an object again: its outboard is missing");
         if let Ok(_permit) = blobs.may_import(location.size).await {
-            match import(&blobs, &*location.bucket, &location.key, location.size, None).await {
+            match import(&blobs, &*location.bucket, &location.key, location.size, None, None).await {
                 Ok(Imported::Put(put)) if put.hash == hash => {}
                 Ok(_) | Err(ImportError::Bucket(BucketError::Changed)) => {
                     debug!(key = %location.key, "the object has other content by now");

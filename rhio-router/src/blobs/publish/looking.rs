@@ -7,6 +7,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 
 use super::importing::{self, ImportError, Imported};
+use super::ownership::Ownership;
 use crate::blobs::store::Blobs;
 use crate::trouble::{Cause, Trouble};
 
@@ -36,10 +37,10 @@ pub(super) async fn take(
 ) -> Result<LookResult, ImportError> {
     let key = look.key();
     if let Look::Glance(_) = look {
-        return glance((blobs, me), bucket, key, tagged).await;
+        return glance(me, bucket, key, tagged).await;
     }
     let read = matches!(look, Look::Read { .. });
-    let mut doubted = None;
+    // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
     if blobs.is_destination(bucket.name()) || !read {
         let there = match bucket.head(key).await {
             // It may be this object alone that can't be looked at. That anything is listed tells as much of the bucket.
@@ -53,10 +54,8 @@ pub(super) async fn take(
             let link = if read { None } else { bucket.obstructs(key).await };
             return Ok(link.map_or(LookResult::Gone, LookResult::Hidden));
         };
-        match brought((blobs, me), bucket, &object) {
-            Brought::Here => return Ok(LookResult::Foreign(object.etag.0)),
-            Brought::Perhaps(hash) => doubted = Some(hash),
-            Brought::Not => {}
+        if Ownership::of(&object, me) == Ownership::Foreign {
+            return Ok(LookResult::Foreign(object.etag.0));
         }
         if !read {
             return Ok(LookResult::There(seen(key, object)));
@@ -66,10 +65,8 @@ pub(super) async fn take(
         Look::Read { seen, exact } => (seen.size, exact.then_some(seen)),
         Look::Find(_) | Look::Glance(_) | Look::Witness(_) => (0, None),
     };
-    match importing::import(blobs, bucket, key, size, wanted).await {
-        Ok(Imported::Put(put)) if doubted.is_some_and(|hash| hash == put.hash.to_string()) => {
-            Ok(LookResult::Foreign(put.etag))
-        }
+    match importing::import(blobs, bucket, key, size, wanted, Some(me)).await {
+        Ok(Imported::Foreign(etag)) => Ok(LookResult::Foreign(etag.0)),
         Ok(Imported::Put(put)) => {
             failpoint::hit("object-hashed");
             Ok(LookResult::Put(put))
@@ -81,37 +78,12 @@ pub(super) async fn take(
     }
 }
 
-/// Whether this node has brought an object here from another one.
-enum Brought {
-    Not,
-    /// It did, and the object is as it was then.
-    Here,
-    /// It did, with content of this hash; an app may have written over it since, and kept what was noted with it.
-    Perhaps(String),
-}
-
-/// What came from another node is not published again. What is noted with an object travels with every copy that an app makes:
-/// one under another key is the app's, and so is one of this node's own objects that came back.
-fn brought((blobs, me): (&Blobs, PublicKey), bucket: &dyn Bucket, object: &Object) -> Brought {
-    let origin = object.own_origin().filter(|origin| origin.author != me.to_string());
-    match origin.filter(|_| blobs.is_destination(bucket.name())) {
-        None => Brought::Not,
-        Some(origin) if object.is_as_written == Some(false) => Brought::Perhaps(origin.hash.clone()),
-        Some(_) => Brought::Here,
-    }
-}
-
 /// Looks at an object and what travels with it.
-async fn glance(
-    (blobs, me): (&Blobs, PublicKey),
-    bucket: &dyn Bucket,
-    key: &ObjectKey,
-    tagged: bool,
-) -> Result<LookResult, ImportError> {
+async fn glance(me: PublicKey, bucket: &dyn Bucket, key: &ObjectKey, tagged: bool) -> Result<LookResult, ImportError> {
     let (object, mut all) = importing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(LookResult::Gone) };
-    let brought = brought((blobs, me), bucket, &object);
-    if let Brought::Here = brought {
+    let ownership = Ownership::of(&object, me);
+    if ownership == Ownership::Foreign {
         return Ok(LookResult::Foreign(object.etag.0));
     }
     let mut attributes = object.attributes.clone();
@@ -123,7 +95,7 @@ async fn glance(
         }
     }
     let seen = seen(key, object);
-    Ok(if all && matches!(brought, Brought::Not) {
+    Ok(if all && ownership == Ownership::Own {
         LookResult::Described(seen, attributes)
     } else {
         LookResult::There(seen)

@@ -6,7 +6,8 @@
 //! what does not fit its name, [`unserved`] has what the bucket does not give any more. [`notifications`] hears what
 //! the S3 server itself tells of changes. [`bucket_watch`] tells subscribers of the catalog, [`entries`] gives it to
 //! them, and [`blob_session`] content. [`chartering`] says what others may do with both. [`file_import`] puts files
-//! into the bucket. [`review`] finds changes that no listing shows.
+//! into the bucket. [`review`] finds changes that no listing shows. [`ownership`] keeps what was fetched out of the
+//! catalog.
 
 pub mod blob_session;
 pub mod bucket_watch;
@@ -20,6 +21,7 @@ mod lanes;
 mod listings;
 mod looking;
 pub mod notifications;
+mod ownership;
 pub mod publication;
 pub mod publishing;
 mod review;

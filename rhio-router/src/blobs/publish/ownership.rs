@@ -1,0 +1,39 @@
+//! Decides whether an object in a published bucket is this node's own.
+//!
+//! The invariant: content that was fetched from another node is never published as this node's own. rhio writes an origin
+//! mark with everything that it fetches, and that mark alone decides. The configuration and the state stream do not: the
+//! subscription that fetched an object may have been removed since, and the state may be lost.
+
+use rhio_blobs::bucket::Object;
+use rhio_core::id::{BlobHash, PublicKey};
+
+/// Whose an object is, by its metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Ownership {
+    Own,
+    /// Fetched from another node, and unchanged since.
+    Foreign,
+    /// Fetched with this content hash. An app may have overwritten it and kept the metadata.
+    ForeignIf(String),
+}
+
+impl Ownership {
+    /// Metadata travels with every copy that an app makes: a copy under another key is the app's, and so is one of this
+    /// node's own objects that came back.
+    pub(super) fn of(object: &Object, me: PublicKey) -> Self {
+        match object.own_origin().filter(|origin| origin.author != me.to_string()) {
+            None => Self::Own,
+            Some(origin) if object.is_as_written == Some(false) => Self::ForeignIf(origin.hash.clone()),
+            Some(_) => Self::Foreign,
+        }
+    }
+
+    /// Whether the object is foreign, now that its content hash is known.
+    pub(super) fn is_foreign(&self, content: &BlobHash) -> bool {
+        match self {
+            Self::Own => false,
+            Self::Foreign => true,
+            Self::ForeignIf(hash) => *hash == content.to_string(),
+        }
+    }
+}
