@@ -9,8 +9,13 @@ use tracing::{debug, info, warn};
 
 use crate::trouble::{Cause, Tally, Trouble};
 
+mod conditions;
+mod losses;
 mod report;
 
+pub(crate) use conditions::{Recent, summarize};
+pub use losses::{Absence, AbsenceRule};
+use losses::{Losses, Unlogged, reasons};
 pub use report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
 
 /// A trouble that lasts is logged again this often.
@@ -20,6 +25,8 @@ const REPEAT: Duration = Duration::from_secs(60);
 const MAX_TROUBLES: u32 = 10;
 /// So often it is logged in that time that an entry begins to wait. One that does so all the time is told of once.
 const MAX_CHANGES: u32 = 5;
+/// How long an altered message degrades health after a subscriber last asked for it. Subscribers retry every few seconds.
+const ALTERED_WINDOW: Duration = Duration::from_secs(15);
 
 /// How one entry is doing. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -39,8 +46,7 @@ struct Inner {
     newest: Option<SystemTime>,
     /// When a line last said what it waits for.
     logged: Option<Instant>,
-    /// What was lost and not logged yet, what may have been lost beyond that, and when a line last told of losses.
-    losses: (Lost, Lost, Option<Instant>),
+    losses: Losses,
     /// When it was made.
     made: Instant,
     /// Since when troubles are counted, and how many there were.
@@ -69,6 +75,25 @@ impl Inner {
             Some(_) => age(),
         };
         Report { lag_age, ..self.report.clone() }
+    }
+
+    /// Whether it has progressed lately. The first listing of a large bucket lasts as long as its objects are read.
+    fn gets_on(&self) -> bool {
+        self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < REPEAT))
+    }
+
+    fn conditions(&self, now: Instant) -> Vec<Trouble> {
+        let mut conditions = self.losses.conditions(now);
+        let is_altered = |last: &&LastError| {
+            last.trouble.cause() == Cause::StreamAltered && last.at.elapsed().is_ok_and(|ago| ago < ALTERED_WINDOW)
+        };
+        conditions.extend(self.report.last_error.as_ref().filter(is_altered).map(|last| last.trouble.clone()));
+        if self.report.state == State::Starting && now.saturating_duration_since(self.made) >= REPEAT && !self.gets_on()
+        {
+            conditions
+                .push(Trouble::new(Cause::NotStarted, "it has not started, and has made no progress for a minute"));
+        }
+        conditions
     }
 
     fn count_refusal(&mut self, why: Rejection) {
@@ -101,23 +126,6 @@ impl Inner {
     }
 }
 
-/// What was lost, each with the reason.
-fn reasons(lost: Lost) -> impl Iterator<Item = (u64, &'static str)> {
-    let Lost { unsealed, unfetched, unreplicable } = lost;
-    let all = [
-        (
-            unsealed,
-            "the author's stream no longer held them when they were to be signed (expired, discarded or deleted there)",
-        ),
-        (
-            unfetched,
-            "the author's stream no longer held them when they were to be fetched (expired, discarded or deleted there)",
-        ),
-        (unreplicable, "they can't be replicated; the log says why, here or at the author"),
-    ];
-    all.into_iter().filter(|(messages, _)| *messages > 0)
-}
-
 impl EntryStatus {
     /// A new entry; `name` begins its log lines.
     pub fn new(name: String) -> Self {
@@ -145,7 +153,7 @@ impl EntryStatus {
             missing: None,
             newest: None,
             logged: None,
-            losses: Default::default(),
+            losses: Losses::default(),
             made,
             troubles: None,
             changes: None,
@@ -160,6 +168,11 @@ impl EntryStatus {
     /// What is known now.
     pub fn report(&self) -> Report {
         self.with(|inner| inner.report())
+    }
+
+    /// What degrades health besides the state [`State::Waiting`].
+    pub fn conditions(&self) -> Vec<Trouble> {
+        self.with(|inner| inner.conditions(Instant::now()))
     }
 
     /// The entry's name.
@@ -224,17 +237,13 @@ impl EntryStatus {
 
     /// Logs what was lost, unless that was done less than a minute ago.
     fn tell_losses(&self) {
-        let due = self.with(|inner| {
-            let (lost, unclear, told) = &mut inner.losses;
-            if lost.items() == 0 && unclear.items() == 0 || told.is_some_and(|at| at.elapsed() < REPEAT) {
-                return None;
-            }
-            *told = Some(Instant::now());
-            Some((std::mem::take(lost), std::mem::take(unclear)))
-        });
-        let Some((lost, unclear)) = due else { return };
+        let (lost, Unlogged { skipped, unclear }) = self.with(|inner| inner.losses.take_unlogged(Instant::now()));
         for (messages, why) in reasons(lost) {
-            info!(messages, "{}: messages are lost: {why}", self.name);
+            warn!(messages, "{}: messages are lost: {why}", self.name);
+        }
+        if skipped > 0 {
+            let why = "they had left the source stream before replication began, or it removes them by design";
+            info!(messages = skipped, "{}: messages are skipped: {why}", self.name);
         }
         for (at_most, why) in reasons(unclear) {
             info!(
@@ -247,12 +256,10 @@ impl EntryStatus {
     /// What is to be told again at this time.
     fn due(&self, now: Instant) -> Option<String> {
         self.with(|inner| {
-            let gets_on = inner.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < REPEAT));
             let words = match &inner.report.state {
                 State::Active => return None,
                 State::Waiting(trouble) => trouble.to_string(),
-                // The first listing of a large bucket lasts as long as its objects are read.
-                State::Starting if gets_on => return None,
+                State::Starting if inner.gets_on() => return None,
                 State::Starting => "it has not begun yet; its first steps take long".to_owned(),
             };
             let told = inner.logged.unwrap_or(inner.made);
@@ -296,14 +303,19 @@ impl EntryStatus {
         self.with(|inner| inner.report.sent += count);
     }
 
-    /// Records do not come.
+    /// Records are lost. That is a warning, and degrades health for a while.
     pub fn lost(&self, lost: Lost) {
+        self.missing(lost, Absence::Loss);
+    }
+
+    /// Records do not come. All are counted; those that `absence` does not excuse are [lost](Self::lost).
+    pub fn missing(&self, lost: Lost, absence: Absence) {
         if lost.items() == 0 {
             return;
         }
         self.with(|inner| {
             inner.report.lost = inner.report.lost.plus(lost);
-            inner.losses.0 = inner.losses.0.plus(lost);
+            inner.losses.add(lost, absence, Instant::now());
             inner.report.last_progress = Some(SystemTime::now());
         });
         self.tell_losses();
@@ -316,7 +328,7 @@ impl EntryStatus {
         }
         self.with(|inner| {
             inner.report.unclear = inner.report.unclear.plus(unclear);
-            inner.losses.1 = inner.losses.1.plus(unclear);
+            inner.losses.add_unclear(unclear);
         });
         self.tell_losses();
     }
@@ -441,6 +453,20 @@ mod tests {
         // The author's clock may be ahead of ours.
         entry.set_end(end, Some(SystemTime::now() + Duration::from_secs(3600)));
         assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
+        let entry = EntryStatus::new("e".to_owned());
+        let causes = |after: Duration| {
+            let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
+            conditions.iter().map(Trouble::cause).collect::<Vec<_>>()
+        };
+        assert_eq!((causes(Duration::ZERO), causes(REPEAT)), (vec![], vec![Cause::NotStarted]));
+        entry.active();
+        assert_eq!(causes(REPEAT), []);
+        entry.trouble(&Trouble::new(Cause::StreamAltered, "message 2"));
+        assert_eq!(causes(Duration::ZERO), [Cause::StreamAltered]);
     }
 
     #[test]

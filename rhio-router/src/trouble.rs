@@ -71,7 +71,7 @@ causes! {
         "look whether the server hangs or is overloaded, and what rhio's user may do there";
     /// NATS forbids our user something.
     NatsPermission: "nats-permission" =>
-        "give rhio's user on the NATS server the permission that it names (README: NATS permissions); if it has other inboxes \
+        "give rhio's user on the NATS server the permission that it names (docs/reference/permissions.md); if it has other inboxes \
          or another JetStream domain, set 'nats.inbox_prefix' or 'nats.domain'";
     /// There is no JetStream.
     JetStreamDisabled: "jetstream-disabled" =>
@@ -145,6 +145,10 @@ causes! {
     /// A message can't be replicated as it is.
     Unreplicable: "message-not-replicable" =>
         "look at the message in the author's stream and at what wrote it; the others go on";
+    /// Messages left the source stream before they were replicated.
+    MessagesLost: "messages-lost" =>
+        "check the source stream's limits, and whether it was purged or messages were deleted; publish them again if they are \
+         needed. This clears 15 minutes after the last loss";
 
     // What rhio keeps in NATS
 
@@ -232,7 +236,7 @@ causes! {
          it is about some objects only, look at the bucket's policy";
     /// What should give us credentials does not.
     S3Unsigned: "s3-no-credentials" =>
-        "put right what gives S3 credentials here (README: S3 credentials), or name them in 's3.credentials'";
+        "put right what gives S3 credentials here (docs/reference/configuration.md), or name them in 's3.credentials'";
     /// The clocks are too far apart.
     S3Clock: "s3-clock" =>
         "set the clock of this machine or of the S3 server: they are too far apart for signatures";
@@ -291,6 +295,34 @@ causes! {
     /// The folder for rhio's own files can't be used.
     BlobsDir: "blobs-dir" =>
         "check that 'blobs_dir' exists, has room, and can be written";
+
+    // Blobs that messages name
+
+    /// There is no bucket for a named blob.
+    BlobNoBucket: "blob-no-bucket" =>
+        "set 'import.bucket' (and 's3') and restart rhio; blobs that were named within the last day are then fetched";
+    /// The import bucket can't take a named blob until somebody acts.
+    BlobRefused: "blob-refused" =>
+        "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
+    /// A named blob can't be fetched or stored at present.
+    BlobUnavailable: "blob-unavailable" =>
+        "check that a connected node publishes the content in a bucket that this node may read, and that 'import.bucket' \
+         exists; rhio retries for a day";
+    /// Named blobs were given up.
+    BlobAbandoned: "blob-abandoned" =>
+        "find the hashes and reasons in the log, and have the messages published again. This clears 15 minutes after the last one";
+
+    // The node
+
+    /// The configuration file has an error, and the previous configuration stays in effect.
+    ReloadRefused: "config-reload-refused" =>
+        "correct the configuration file; rhio keeps the previous configuration until then, and would not start with this one";
+    /// Changed keys take effect only at a restart.
+    RestartRequired: "config-restart-required" =>
+        "restart rhio, or revert these keys";
+    /// A publication or subscription takes too long to start.
+    NotStarted: "not-started" =>
+        "check that NATS and the S3 server respond, and read rhio's log at level DEBUG";
 
     /// Something in rhio itself, or what nobody has met yet.
     Internal: "internal" =>

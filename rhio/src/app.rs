@@ -16,6 +16,7 @@ use tracing::{error, info, warn};
 use crate::config::{self, Access, Config, Loaded, Overrides};
 use crate::config_file::Watched;
 use crate::control::checks as check;
+use crate::control::conditions::ReloadStatus;
 use crate::control::overview::{self, Overview, Running};
 use crate::control::{http, service};
 use crate::meeting::Meeting;
@@ -93,9 +94,10 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     http.close();
     let starting = start(&config, me, key, network.clone(), connections, Arc::clone(&overview), stop.clone());
     let mut put_off = None;
+    let on_reload = |why| preview(&config, &overrides, &overview.reload, why);
     let mut app = tokio::select! {
         app = starting => app?,
-        name = stopped(&mut signals, &mut file, &mut put_off, |why| preview(&config, &overrides, why)) => {
+        name = stopped(&mut signals, &mut file, &mut put_off, on_reload) => {
             info!(signal = name, "stopped before it was started");
             stop.cancel();
             http.wait().await;
@@ -106,6 +108,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     app.tasks.spawn(tidy_up(app.node.clone(), stop.clone()));
     info!("rhio is running");
     if let Some(why) = put_off {
+        file.mark_seen();
         app.reload(&overrides, why).await;
     }
     app.obey(&mut signals, &mut file, &overrides).await;
@@ -158,6 +161,7 @@ async fn stopped(
         match signals.next_or_changed(file).await {
             Told::Stop(name) => return name,
             Told::Reload(why) => {
+                file.mark_seen();
                 preview(why);
                 *put_off = Some(why);
             }
@@ -166,28 +170,29 @@ async fn stopped(
 }
 
 /// Whoever corrects the address of a NATS that the daemon waits for must hear that this takes a restart.
-fn preview(config: &Config, overrides: &Overrides, why: &'static str) {
-    let Some(new) = load(overrides) else { return };
-    warn_of_restart(config, &new);
-    info!(why, "the configuration is read again as soon as the node has started");
-}
-
-/// The configuration as it is now, unless something is wrong with it, which is said.
-fn load(overrides: &Overrides) -> Option<Config> {
-    match config::load(overrides, &config::environment()) {
-        Ok(loaded) => Some(loaded.config),
-        Err(failure) => {
-            failure.problems().iter().for_each(|problem| error!("configuration not reloaded: {problem}"));
-            None
-        }
+fn preview(config: &Config, overrides: &Overrides, status: &ReloadStatus, why: &'static str) {
+    if load(config, overrides, status).is_some() {
+        info!(why, "the configuration is read again as soon as the node has started");
     }
 }
 
-fn warn_of_restart(old: &Config, new: &Config) {
-    let restart = old.needs_restart(new);
+/// The configuration as it is now, unless it has errors. Errors, and keys that can't be reloaded, are logged and degrade
+/// health until a later load finds none.
+fn load(running: &Config, overrides: &Overrides, status: &ReloadStatus) -> Option<Config> {
+    let new = match config::load(overrides, &config::environment()) {
+        Ok(loaded) => loaded.config,
+        Err(failure) => {
+            status.refused(&failure.to_string());
+            failure.problems().iter().for_each(|problem| error!("configuration not reloaded: {problem}"));
+            return None;
+        }
+    };
+    let restart = running.needs_restart(&new);
+    status.accepted(&restart);
     if !restart.is_empty() {
         warn!(keys = restart.join(", "), "these keys changed and need a restart to take effect");
     }
+    Some(new)
 }
 
 async fn start(
@@ -335,7 +340,10 @@ impl App {
                     info!(signal = name, "stops");
                     return;
                 }
-                Told::Reload(why) => self.reload(overrides, why).await,
+                Told::Reload(why) => {
+                    file.mark_seen();
+                    self.reload(overrides, why).await;
+                }
             }
         }
     }
@@ -447,12 +455,11 @@ impl App {
     }
 
     async fn reload(&mut self, overrides: &Overrides, why: &str) {
-        let Some(new) = load(overrides) else { return };
+        let Some(new) = load(&self.config, overrides, &self.overview.reload) else { return };
         if new == self.config {
             info!(why, "configuration read again, nothing changed");
             return;
         }
-        warn_of_restart(&self.config, &new);
         self.config.network.max_rate = new.network.max_rate;
         self.config.nodes = new.nodes;
         self.config.publish = new.publish;

@@ -25,6 +25,12 @@ impl Watched {
         Self { path, seen, interval }
     }
 
+    /// Takes what is there now as seen, because it is about to be loaded. Otherwise a file that is loaded on a signal and
+    /// changed back before the next poll would never be loaded again.
+    pub fn mark_seen(&mut self) {
+        self.seen = self.path.as_deref().and_then(read);
+    }
+
     /// Waits until the content is another one. A file that vanishes for a moment has not changed. Cancel-safe.
     pub async fn changed(&mut self) {
         loop {

@@ -6,7 +6,8 @@ use std::ops::Bound;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use crate::trouble::Trouble;
+use crate::status::summarize;
+use crate::trouble::{Cause, Trouble};
 
 /// Most that are remembered. Of what is beyond that only the log tells.
 const MAX: usize = 10_000;
@@ -66,6 +67,13 @@ impl Obstacles {
         self.with(|all| all.len())
     }
 
+    /// Those that degrade health, one entry for each cause. A pipe or a link is not expected to replicate, and an object
+    /// that is being rewritten needs no operator.
+    pub fn conditions(&self) -> Vec<Trouble> {
+        let degrades = |trouble: &&Trouble| !matches!(trouble.cause(), Cause::NotAnObject | Cause::ObjectChanging);
+        self.with(|all| summarize(all.values().map(|(trouble, _)| trouble).filter(degrades)))
+    }
+
     /// The first of them by name, behind `after`.
     pub fn list(&self, after: Option<&str>, max: usize) -> Vec<Obstacle> {
         let obstacle = |(name, (trouble, since)): (&String, &(Trouble, SystemTime))| Obstacle {
@@ -81,7 +89,17 @@ impl Obstacles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trouble::Cause;
+
+    #[test]
+    fn conditions_have_one_entry_for_each_cause_that_needs_an_operator() {
+        let obstacles = Obstacles::default();
+        for (name, cause) in [("a", Cause::KeyTaken), ("b", Cause::KeyTaken), ("pipe", Cause::NotAnObject)] {
+            obstacles.meet(name, &Trouble::new(cause, name));
+        }
+        assert_eq!(obstacles.conditions(), [Trouble::new(Cause::KeyTaken, "a (and 1 more)")]);
+        obstacles.retain(|name| name == "pipe");
+        assert_eq!(obstacles.conditions(), []);
+    }
 
     #[test]
     fn a_reason_is_new_once() {

@@ -76,7 +76,7 @@ fn what_operators_run_into_has_an_answer() {
         (Trouble::from(&BucketError::Missing(stream())), "bucket-missing", "create the bucket"),
         (Trouble::from(&forbidden(Denied::Credentials)), "s3-credentials", "s3.credentials"),
         (Trouble::from(&forbidden(Denied::Permission)), "s3-permission", "list, read and write"),
-        (Trouble::from(&forbidden(Denied::Unsigned)), "s3-no-credentials", "README"),
+        (Trouble::from(&forbidden(Denied::Unsigned)), "s3-no-credentials", "docs/reference/configuration.md"),
         (Trouble::from(&forbidden(Denied::Clock)), "s3-clock", "clock"),
     ] {
         assert_eq!(trouble.code(), code, "{trouble}");

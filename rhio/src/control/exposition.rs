@@ -78,6 +78,12 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
     for status in [Verdict::Running, Verdict::Degraded, Verdict::Error] {
         verdict.with_label_values(&[&format!("{status:?}")]).set(flag(status == health.status));
     }
+    let problems = page.gauge("rhio_problems", "Problems that health lists now, by code", &["code"])?;
+    // One series is always there, so that the metric is known before anything happened.
+    problems.with_label_values(&[Cause::Internal.code()]).set(0.0);
+    for problem in &health.problems {
+        problems.with_label_values(&[&problem.code]).inc();
+    }
     let checks = page.gauge("rhio_check_ok", "1 when the last look at it went well", &["check", "name"])?;
     for (subject, check) in overview.checks.list() {
         checks.with_label_values(&[subject.kind(), &check.name]).set(flag(check.state == CheckState::Ok));

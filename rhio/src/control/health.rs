@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rhio_core::fork::{Contradiction, Fork};
 
 use super::checks::Subject;
+use super::conditions::Condition;
 use super::model::{
     Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict,
 };
@@ -26,6 +27,8 @@ pub struct Evidence<'a> {
     pub peers: &'a [Peer],
     /// Proofs that authors have signed two versions of a log, found lately.
     pub forks: &'a [Arc<Fork>],
+    /// What else needs an operator, or has lost data.
+    pub conditions: &'a [Condition],
 }
 
 /// Judges.
@@ -80,6 +83,7 @@ pub fn judge(evidence: &Evidence) -> Health {
                 .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
         }
     }
+    problems.extend(evidence.conditions.iter().map(degrading));
     let status = match (dead, problems.is_empty() && ready) {
         (true, _) => Verdict::Error,
         (false, true) => Verdict::Running,
@@ -134,6 +138,16 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
 /// What is behind a trouble that is known by its code; a newer program may have codes that this one has not.
 fn cause(code: Option<&String>) -> Cause {
     code.and_then(|code| Cause::find(code)).unwrap_or(Cause::Internal)
+}
+
+fn degrading(Condition { what, trouble }: &Condition) -> Problem {
+    Problem {
+        what: what.clone(),
+        problem: trouble.to_string(),
+        code: trouble.code().to_owned(),
+        remedy: trouble.remedy().to_owned(),
+        blocks_readiness: false,
+    }
 }
 
 fn not_connected(peer: &Peer) -> Problem {
@@ -239,7 +253,7 @@ mod tests {
     }
 
     fn judged(checks: &[(Subject, Check)], peers: &[Peer]) -> Health {
-        judge(&Evidence { checks, publications: &[], subscriptions: &[], peers, forks: &[] })
+        judge(&Evidence { checks, publications: &[], subscriptions: &[], peers, forks: &[], conditions: &[] })
     }
 
     #[test]

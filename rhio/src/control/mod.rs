@@ -6,6 +6,7 @@
 
 pub mod ask;
 pub mod checks;
+pub mod conditions;
 pub mod describe;
 pub mod exposition;
 pub mod health;

@@ -17,6 +17,7 @@ use rhio_router::metrics::Metrics;
 use rhio_router::node::Node;
 
 use super::checks::Checks;
+use super::conditions::{self, ReloadStatus};
 use super::describe;
 use super::health::{self, Evidence};
 use super::history::{INTERVAL, Recorder, Sample};
@@ -46,6 +47,8 @@ pub struct Overview {
     started: SystemTime,
     /// What the node needs, and how that is.
     pub checks: Checks,
+    /// The outcome of the last reload.
+    pub reload: ReloadStatus,
     /// The last minutes.
     pub recorder: Recorder,
     /// Counters.
@@ -71,6 +74,7 @@ impl Overview {
             listens,
             started: SystemTime::now(),
             checks: Checks::default(),
+            reload: ReloadStatus::default(),
             recorder: Recorder::default(),
             metrics,
             running: OnceLock::new(),
@@ -171,7 +175,15 @@ impl Overview {
         peers: &[model::Peer],
     ) -> model::Health {
         let checks = self.checks.list();
-        health::judge(&Evidence { checks: &checks, publications, subscriptions, peers, forks: &self.told_forks() })
+        let conditions = &conditions::collect(&self.reload, self.running().map(|running| &running.node));
+        health::judge(&Evidence {
+            checks: &checks,
+            publications,
+            subscriptions,
+            peers,
+            forks: &self.told_forks(),
+            conditions,
+        })
     }
 
     /// Everything.

@@ -1,7 +1,9 @@
 //! A message names a blob, and it comes: into the bucket for imports of whoever reads the message.
 
 use common::blob_peer::{Answer, Author, Blob, Manner, Then};
-use common::buckets::{Kind, cluster, content, get, keys, lines_with, linked, put, wait_for_object};
+use common::buckets::{
+    Kind, ask, cluster, content, delete, get, keys, lines_with, linked, put, wait_for_keys, wait_for_object,
+};
 use common::peer::Peer;
 use common::{SOON, finish, publish, start, wait_for_records};
 use serde_json::Value;
@@ -39,6 +41,15 @@ async fn wait_for(b: &Cluster, hash: &str, outcome: &str) -> Value {
     let is_it = |event: &Value| event["hash"] == hash && event["outcome"] == outcome;
     eventually!(SOON, format!("{outcome}: {hash}"), told(b).await.iter().any(is_it));
     told(b).await.into_iter().find(is_it).expect("it was there a moment ago")
+}
+
+/// Waits until health lists exactly these codes.
+async fn wait_for_problems(cluster: &Cluster, codes: &[&str]) {
+    eventually!(SOON, format!("the problems {codes:?}"), {
+        let health = cluster.rhio.get("/health").await.json();
+        let found: Vec<_> = health["problems"].as_array().into_iter().flatten().map(|one| &one["code"]).collect();
+        if found == codes { Ok(()) } else { Err(health.to_string()) }
+    });
 }
 
 #[tokio::test]
@@ -120,6 +131,10 @@ async fn an_apps_object_under_the_name_of_a_blob_is_left_alone() {
             "{event}"
         );
         assert_eq!(get(&b, "landing", &hash).await.as_deref(), Some(&b"an app's"[..]));
+        wait_for_problems(&b, &["blob-refused"]).await;
+        delete(&b, "landing", &hash).await;
+        wait_for(&b, &hash, "stored").await;
+        wait_for_problems(&b, &[]).await;
         finish(a, b).await;
     }
 }
@@ -174,5 +189,151 @@ async fn a_blob_of_a_bucket_that_a_node_may_not_read_does_not_come() {
     publish(&a, "s.x", &[("Rhio-Blob", "nothing")], "x").await;
     wait_for_records(&b, "S", 2).await;
     assert_eq!(lines_with(&b, "brought a blob"), 0);
+    finish(a, b).await;
+}
+
+/// `a` allows its bucket to `b` only. `c` reads `b`'s bucket `landing`, and `b`'s messages.
+async fn trio(kind: Kind) -> (Cluster, Cluster, Cluster) {
+    let ((mut a, mut b), mut c) = tokio::join!(pair(Kind::Folder, kind), cluster("c", Kind::Folder));
+    let only_b = Some(vec![b.rhio.public_key()]);
+    a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = only_b);
+    testkit::link(&mut b, &mut c);
+    common::expect_departures(&mut c);
+    b.publish_bucket("landing");
+    b.create_stream("T", &["t.>"]).await;
+    b.publish("t.>", "T");
+    tokio::join!(c.create_bucket("copy"), c.create_bucket("named"));
+    c.create_stream("T", &["t.>"]).await;
+    c.create_stream("EVENTS", &["rhio.events.blob"]).await;
+    c.subscribe("t.>", "T", &b);
+    c.subscribe_bucket("landing", "copy", &b);
+    c.rhio.rewrite_config(|config| config.import_bucket = Some("named".into()));
+    (a, b, c)
+}
+
+/// Has `b` publish an object of its own, waits until `c` has all that `b` publishes, and expects exactly these keys.
+async fn expect_published(b: &Cluster, c: &Cluster, own: &str, expected: &[&str]) {
+    put(b, "landing", own, own).await;
+    wait_for_object(c, "copy", own, own.as_bytes()).await;
+    eventually!(SOON, "the catalog to be up to date", {
+        let publications = b.rhio.get("/api/v1/publications").await.json();
+        publications.as_array().into_iter().flatten().any(|entry| entry["lag"]["objects"] == 0)
+    });
+    let blobs = b.rhio.get("/api/v1/blobs?bucket=landing").await.json();
+    let published = blobs.as_array().expect("a list").iter().filter(|blob| blob["origin"] == b.rhio.public_key());
+    let mut published: Vec<_> = published.filter_map(|blob| blob["key"].as_str()).collect();
+    published.sort_unstable();
+    assert_eq!(published, expected);
+    wait_for_keys(c, "copy", expected).await;
+}
+
+async fn a_named_blob_is_not_published(kind: Kind) {
+    let (mut a, mut b, mut c) = trio(kind).await;
+    // Stored with one PUT, and as a multipart upload.
+    let (small, large) = (content(1, 1000), content(2, (16 << 20) + 1));
+    put(&a, "out", "small", small.clone()).await;
+    put(&a, "out", "large", large.clone()).await;
+    tokio::join!(a.start(), b.start(), c.start());
+    for bytes in [&small, &large] {
+        let hash = name(&a, bytes).await;
+        assert_eq!(wait_for(&b, &hash, "stored").await["key"], hash);
+    }
+    expect_published(&b, &c, "1", &["1"]).await;
+
+    // Nor does it serve the blob by its hash.
+    let hash = blake3::hash(&small).to_hex().to_string();
+    publish(&b, "t.blob", &[("Rhio-Blob", &hash)], "").await;
+    let event = wait_for(&c, &hash, "waiting").await;
+    assert!(event["reason"].as_str().is_some_and(|reason| reason.contains("may read")), "{event}");
+
+    // The mark is in the bucket: it outlasts the process, the state stream and the setting.
+    b.rhio.terminate().await;
+    common::delete_stream(&b, "RHIO").await;
+    b.rhio.rewrite_config(|config| config.import_bucket = None);
+    common::expect_outages(&mut c);
+    b.start().await;
+    expect_published(&b, &c, "2", &["1", "2"]).await;
+    assert_eq!(keys(&c, "named").await, [""; 0]);
+
+    // The same content, stored by an app, is the node's own.
+    put(&b, "landing", "mine", small.clone()).await;
+    wait_for_object(&c, "copy", "mine", &small).await;
+    tokio::join!(finish(a, b), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_named_blob_is_not_published_from_s3() {
+    a_named_blob_is_not_published(Kind::S3).await;
+}
+
+#[tokio::test]
+async fn a_named_blob_is_not_published_from_a_folder() {
+    a_named_blob_is_not_published(Kind::Folder).await;
+}
+
+#[tokio::test]
+async fn a_named_blob_that_is_stored_again_deliberately_is_published() {
+    for kind in [Kind::Folder, Kind::S3] {
+        let (mut a, mut b, mut c) = trio(kind).await;
+        let folder = tempfile::tempdir().expect("a folder");
+        b.rhio.rewrite_config(|config| config.import_dirs = vec![folder.path().display().to_string()]);
+        let (imported, rewritten) = (content(1, 1000), content(2, 1000));
+        put(&a, "out", "imported", imported.clone()).await;
+        put(&a, "out", "rewritten", rewritten.clone()).await;
+        tokio::join!(a.start(), b.start(), c.start());
+        let hashes = [name(&a, &imported).await, name(&a, &rewritten).await];
+        for hash in &hashes {
+            wait_for(&b, hash, "stored").await;
+        }
+        expect_published(&b, &c, "1", &["1"]).await;
+
+        let path = folder.path().join(&hashes[0]);
+        std::fs::write(&path, &imported).expect("it is written");
+        assert_eq!(ask(&b, "rhio.import", &path.display().to_string()).await.as_ref(), Ok(&hashes[0]));
+        wait_for_object(&c, "copy", &hashes[0], &imported).await;
+        // In a folder that can't be told from a restored backup. On S3 the ETag stays, and times have whole seconds.
+        if kind == Kind::S3 {
+            eventually!(SOON, "the app's copy to be published", {
+                put(&b, "landing", &hashes[1], rewritten.clone()).await;
+                get(&c, "copy", &hashes[1]).await.is_some()
+            });
+        }
+        tokio::join!(finish(a, b), c.rhio.finish());
+    }
+}
+
+#[tokio::test]
+async fn replicas_are_not_published_after_their_subscription_is_removed() {
+    for kind in [Kind::Folder, Kind::S3] {
+        let (mut a, mut b, mut c) = trio(kind).await;
+        b.subscribe_bucket("out", "landing", &a);
+        put(&a, "out", "secret", "for b").await;
+        tokio::join!(a.start(), b.start(), c.start());
+        wait_for_object(&b, "landing", "secret", b"for b").await;
+        b.rhio.terminate().await;
+        b.rhio.rewrite_config(|config| config.subscribe_buckets.clear());
+        common::expect_outages(&mut c);
+        b.start().await;
+        expect_published(&b, &c, "1", &["1"]).await;
+        tokio::join!(finish(a, b), c.rhio.finish());
+    }
+}
+
+#[tokio::test]
+async fn a_blob_without_a_bucket_degrades_health_and_is_fetched_once_there_is_one() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    b.rhio.rewrite_config(|config| config.import_bucket = None);
+    b.rhio.allow_log("'import.bucket' is not set");
+    let bytes = content(4, 1000);
+    put(&a, "out", "x", bytes.clone()).await;
+    start(&mut a, &mut b).await;
+    let hash = name(&a, &bytes).await;
+    assert_eq!(wait_for(&b, &hash, "failed").await["bucket"], Value::Null);
+    wait_for_problems(&b, &["blob-no-bucket"]).await;
+    b.rhio.terminate().await;
+    b.rhio.rewrite_config(|config| config.import_bucket = Some("landing".into()));
+    b.start().await;
+    wait_for_object(&b, "landing", &hash, &bytes).await;
+    wait_for_problems(&b, &[]).await;
     finish(a, b).await;
 }

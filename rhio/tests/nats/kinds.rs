@@ -141,6 +141,9 @@ async fn gaps_of_billions_are_passed_on_either_side_and_are_no_losses() {
 async fn a_purge_in_the_middle_of_reading_takes_nothing_else_away() {
     const COUNT: usize = 20_000;
     let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_log("messages are lost");
+    }
     a.create_stream("S", &["s.>"]).await;
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     publisher.publish(COUNT as u64).await;

@@ -87,6 +87,7 @@ async fn a_state_stream_that_is_full_makes_room_and_replication_goes_on() {
     for cluster in [&mut a, &mut b] {
         cluster.rhio.rewrite_config(|config| config.nats_lines.push_str("  state: { max_bytes: 1MiB }\n"));
         cluster.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "3600");
+        cluster.rhio.allow_log("messages are lost");
         cluster.rhio.allow_log("maximum bytes exceeded");
         common::expect_departures(cluster);
         cluster.rhio.allow_log("the author publishes nothing");

@@ -102,6 +102,9 @@ async fn what_went_before_rhio_came_is_counted_while_nothing_new_comes() {
 #[tokio::test]
 async fn what_was_purged_and_deleted_while_rhio_was_down_is_counted_as_gone() {
     let (mut a, mut b) = pair(&["s.>", "other"], ">", json!({})).await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_log("messages are lost");
+    }
     publish_numbers(&a, 10).await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 10).await;
@@ -121,6 +124,9 @@ async fn what_was_purged_and_deleted_while_rhio_was_down_is_counted_as_gone() {
 async fn what_a_queue_lost_while_rhio_was_down_is_counted_as_gone() {
     for retention in ["workqueue", "interest"] {
         let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"retention": retention})).await;
+        for cluster in [&mut a, &mut b] {
+            cluster.rhio.allow_log("messages are lost");
+        }
         start(&mut a, &mut b).await;
         a.rhio.wait_for_log("begins log", SOON).await;
         eventually!(SOON, "rhio to work on the queue", {
@@ -344,6 +350,7 @@ async fn what_a_subscriber_had_from_an_earlier_log_is_not_lost() {
 #[tokio::test]
 async fn headers_without_room_for_those_of_rhio_keep_nothing_else_away_and_stay_in_a_queue() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"retention": "workqueue"})).await;
+    b.rhio.allow_log("can't be replicated");
     a.rhio.allow_log("can't be replicated");
     let (most, too_many) = ("v".repeat(65_000), "v".repeat(65_400));
     publish(&a, "s.x", &[("X-Long", most.as_str())], "before").await;

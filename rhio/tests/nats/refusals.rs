@@ -217,6 +217,7 @@ async fn a_subject_that_nearly_fills_a_line_arrives_and_one_that_fills_it_holds_
     // Written one behind the other, and in bursts.
     for destination in [json!({}), json!({"deny_delete": true})] {
         let (mut a, mut b) = pair(json!({}), NatsOptions::new(), destination).await;
+        b.rhio.allow_log("messages are lost");
         b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
         b.rhio.allow_log("control line");
         let client = a.client().await;

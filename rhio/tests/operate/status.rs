@@ -81,6 +81,13 @@ async fn a_node_that_works_and_one_that_does_not() {
         assert_eq!((json.public_key, output.status.code()), (b.rhio.public_key(), Some(0)), "{arguments:?}");
     }
 
+    b.rhio.allow_log("need a restart");
+    b.rhio.rewrite_config(|config| config.access = Some("open".into()));
+    b.rhio.reload();
+    b.rhio.wait_for_log("need a restart", SOON).await;
+    let shown = text(&status(&b, &[]).await.stdout);
+    assert!(shown.starts_with("Degraded, ready: 1 problem\n  configuration: "), "{shown}");
+
     common::delete_stream(&b, "S").await;
     b.rhio.allow_log("local stream 'S'");
     b.rhio.allow_log("subscription to");

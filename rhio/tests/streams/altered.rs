@@ -50,6 +50,9 @@ async fn sign_another(author: &Cluster) {
 #[tokio::test]
 async fn a_message_that_is_not_what_was_signed_is_not_sent_and_goes_on_without_it_once_it_is_deleted() {
     let (mut a, mut b) = replicating_pair().await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_log("messages are lost");
+    }
     for text in ["one", "two", "three"] {
         publish(&a, "s.x", &[], text).await;
     }

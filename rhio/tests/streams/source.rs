@@ -166,6 +166,7 @@ async fn a_queue_that_had_delivered_all_that_it_may_goes_on_at_once_after_a_rest
 #[tokio::test]
 async fn what_stays_in_a_work_queue_takes_no_room_from_the_rest() {
     let (mut a, mut b) = pair().await;
+    b.rhio.allow_log("can't be replicated");
     let settings = json!({"retention": "workqueue", "allow_msg_schedules": true,
                           "consumer_limits": {"max_ack_pending": 10}});
     a.create_stream_with("Q", &["q.>"], settings).await;
@@ -222,6 +223,9 @@ async fn a_work_queue_refuses_a_second_reader_and_rhio_says_so() {
 #[tokio::test]
 async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
     let (mut a, mut b) = replicating_pair().await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_log("messages are lost");
+    }
     common::expect_departures(&mut b);
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "1").await;
@@ -245,6 +249,9 @@ async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
 #[tokio::test]
 async fn a_source_that_was_purged_goes_on_behind_the_gap() {
     let (mut a, mut b) = replicating_pair().await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_log("messages are lost");
+    }
     common::expect_departures(&mut b);
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "before").await;
@@ -262,6 +269,7 @@ async fn a_source_that_was_purged_goes_on_behind_the_gap() {
 #[tokio::test]
 async fn a_source_that_keeps_its_last_messages_only_sends_those() {
     let (mut a, mut b) = replicating_pair().await;
+    a.rhio.allow_log("messages are lost");
     update_stream(&a, "S", json!({"max_msgs": 50})).await;
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(300).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use rhio_blobs::bucket::{BucketError, Page};
+use rhio_core::catalog::CatalogEntry;
 use rhio_core::catalog::depth::Depth;
 use rhio_core::catalog::followed::{Append, CatalogCopies, Outlook};
 use rhio_core::catalog::landing::{Outcome, Task};
@@ -248,6 +249,9 @@ impl FollowRun<'_> {
     async fn stored(&mut self, seq: u64) -> Result<(), FollowError> {
         let stored = self.held.stored(seq, now_millis());
         stored.iter().for_each(|operation| self.subscription.hear(operation.entries()));
+        if stored.iter().any(|operation| operation.entries().contains(&CatalogEntry::Complete)) {
+            self.subscription.prune_obstacles(&self.held.plan);
+        }
         let held = self.held.copy().and_then(|copy| self.subscription.held.find(copy.log()));
         if let (Some(held), Some(last)) = (held, stored.last()) {
             held.advance(Tail::after(last));

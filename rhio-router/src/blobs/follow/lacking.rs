@@ -1,5 +1,6 @@
 //! What a local bucket lacks, with the reasons: each is told once, and listed for as long as it lasts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rhio_core::catalog::CatalogEntry;
@@ -78,6 +79,14 @@ impl BucketSubscription {
                 CatalogEntry::Unread(_) | CatalogEntry::Complete => {}
             }
         }
+    }
+
+    /// Drops the obstacles of objects that are not wanted any more. A new epoch has no delete entry for what it leaves out.
+    pub(crate) fn prune_obstacles(&self, plan: &Plan) {
+        let unread: BTreeSet<&str> = plan.unread().map(|(key, _)| key.as_str()).collect();
+        let is_open = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
+        self.obstacles
+            .retain(|name| name == AT_AUTHOR || unread.contains(name) || ObjectKey::new(name).is_ok_and(is_open));
     }
 
     /// What was said before this process began.

@@ -1,10 +1,12 @@
 //! Puts blobs that messages have named into the bucket for imports, and tells apps what became of each.
+//!
+//! A blob is stored with an origin mark, so it stays out of the catalog if that bucket is published.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_blobs::bucket::{Condition, Labels};
-use rhio_core::object::ObjectKey;
+use rhio_core::object::{Attributes, ObjectKey};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -18,6 +20,7 @@ use crate::blobs::transfers::Direction;
 use crate::node::{Node, now_millis};
 use crate::settings::Import;
 use crate::supervise::{Job, LONGEST, until_done};
+use crate::trouble::{Cause, Trouble};
 
 use super::arrival::{Arrival, ChannelReader};
 use super::wishes::Wish;
@@ -90,28 +93,38 @@ pub fn run(node: Node, import: Import, stop: CancellationToken) -> Job {
 async fn attend(node: &Node, import: &Import, wish: Wish) {
     let place = place(node, import);
     let brought = match &place {
-        Ok(place) => bring(node, place, &wish).await,
-        Err(failure) => Err(Failure::new(failure.code, failure.reason.clone())),
+        Ok(place) => bring(node, place, &wish).await.map_err(|failure| {
+            let cause = if failure.code == 409 { Cause::BlobRefused } else { Cause::BlobUnavailable };
+            Trouble::new(cause, failure.reason)
+        }),
+        Err(trouble) => Err(trouble.clone()),
     };
     let bucket = place.as_ref().ok().map(|place| place.bucket.name());
     let (hash, now) = (wish.hash, now_millis());
-    let over = match &brought {
+    let over = match brought {
         Ok(here) => {
             info!(%hash, bucket, key = %here.key, size = here.size, "brought a blob that a message has named");
-            tell(node, &wish, "stored", bucket, Ok(here)).await
+            tell(node, &wish, "stored", bucket, Ok(&here)).await
         }
-        // Without a bucket there is nothing to wait for.
-        Err(failure) if place.is_err() || now.saturating_sub(wish.since) > PATIENCE => {
-            warn!(%hash, subject = wish.subject, "a blob that a message has named is not brought: {}", failure.reason);
-            tell(node, &wish, "failed", bucket, Err(&failure.reason)).await
-        }
-        Err(failure) => {
-            if node.wishes.again(&hash, now) == 1 {
-                let reason = &failure.reason;
+        Err(trouble) => {
+            let reason = trouble.to_string();
+            let is_expired = now.saturating_sub(wish.since) > PATIENCE;
+            let is_first = node.wishes.tries(&hash) == 0;
+            node.wishes.failed(&hash, trouble);
+            // Without a bucket apps need not wait. The blob is still fetched if one is configured in time.
+            let has_failed = if place.is_err() { is_first } else { is_expired };
+            let mut is_told = true;
+            if has_failed {
+                warn!(%hash, subject = wish.subject, "a blob that a message has named is not brought: {reason}");
+                is_told = tell(node, &wish, "failed", bucket, Err(&reason)).await;
+            } else if is_first {
                 info!(%hash, subject = wish.subject, "a blob that a message has named is tried again: {reason}");
-                tell(node, &wish, "waiting", bucket, Err(reason)).await;
+                tell(node, &wish, "waiting", bucket, Err(&reason)).await;
             }
-            return;
+            if is_expired && is_told {
+                node.wishes.abandon();
+            }
+            is_expired && is_told
         }
     };
     if !over {
@@ -123,13 +136,15 @@ async fn attend(node: &Node, import: &Import, wish: Wish) {
 }
 
 /// Where it goes: into the bucket for imports, whether that is published or not.
-fn place(node: &Node, import: &Import) -> Result<Place, Failure> {
+fn place(node: &Node, import: &Import) -> Result<Place, Trouble> {
+    let nowhere = |words: String| Trouble::new(Cause::BlobNoBucket, words);
     match &import.bucket {
         Some(name) if node.holdings.bucket(name).is_none() => {
-            let bucket = node.blobs.find_bucket(name).map_err(|trouble| Failure::new(404, trouble.to_string()))?;
+            let bucket = node.blobs.find_bucket(name).map_err(|trouble| nowhere(trouble.to_string()))?;
             Ok(Place { bucket, publication: None })
         }
-        _ => file_import::place(node, import, None),
+        _ => file_import::place(node, import, None)
+            .map_err(|failure| nowhere(format!("'import.bucket' is not set, and {}", failure.reason))),
     }
 }
 
@@ -142,7 +157,7 @@ async fn bring(node: &Node, place: &Place, wish: &Wish) -> Result<Here, Failure>
     let (size, peer) = (arrival.size, Some(arrival.peer));
     let progress = node.blobs.transfers.begin(Direction::Receive, place.bucket.name(), &key, size, peer);
     let (to, content) = ChannelReader::new();
-    let labels = Labels::default();
+    let labels = Labels::of_author(Attributes::default(), wish.hash.to_string(), wish.author.to_string());
     // Somebody may put another object there meanwhile.
     let condition = if node.wishes.tries(&wish.hash) < CAREFUL { Condition::Absent } else { Condition::None };
     let keeping = file_import::keep(node, place, &key, (content, size), (&labels, &condition), &progress);

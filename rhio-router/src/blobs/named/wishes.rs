@@ -14,7 +14,11 @@ use rhio_core::id::{BlobHash, PublicKey};
 use rhio_nats::state::{StateError, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tracing::warn;
+
+use crate::status::{Recent, summarize};
+use crate::trouble::{Cause, Trouble};
 
 /// Blobs that are waited for. From there on a new one takes the place of one that was tried in vain, which apps are told of
 /// as failed. Of more than the second number nothing is noted, which is logged.
@@ -23,6 +27,9 @@ const MAX_WISHES: (usize, usize) = (1_000, 4_000);
 const MAX_DOUBTED: usize = 64;
 /// The first and the longest wait before it is tried again, in milliseconds.
 const WAITS: (u64, u64) = (1_000, 300_000);
+/// Failed attempts, about 15 s of them, after which a blob that nobody has degrades health. A message often arrives before
+/// its author has hashed the object.
+const OVERDUE_TRIES: u32 = 5;
 
 const VERSION: u8 = 1;
 
@@ -48,6 +55,8 @@ struct Open {
     due: u64,
     tries: u32,
     running: bool,
+    /// Why the last attempt failed.
+    failure: Option<Trouble>,
 }
 
 /// All of them.
@@ -58,6 +67,8 @@ pub struct Wishes {
     changed: Notify,
     /// Blobs that there was no room for.
     refused: AtomicU64,
+    /// Blobs that were given up lately.
+    abandoned: Mutex<Recent>,
     /// Nodes that sent something else than they were asked for, or nothing at all, the last one last.
     doubted: Mutex<Vec<PublicKey>>,
 }
@@ -65,8 +76,8 @@ pub struct Wishes {
 impl Wishes {
     /// Nothing is waited for yet.
     pub fn new(state: Arc<StateStore>) -> Self {
-        let (open, doubted) = Default::default();
-        Self { state, open, changed: Notify::new(), refused: AtomicU64::new(0), doubted }
+        let (open, doubted, abandoned) = Default::default();
+        Self { state, open, abandoned, changed: Notify::new(), refused: AtomicU64::new(0), doubted }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobHash, Open>> {
@@ -89,7 +100,7 @@ impl Wishes {
     }
 
     fn insert(&self, wish: Wish, now_ms: u64) {
-        let open = Open { wish, due: now_ms, tries: 0, running: false };
+        let open = Open { wish, due: now_ms, tries: 0, running: false, failure: None };
         self.lock().entry(open.wish.hash).or_insert(open);
         self.changed.notify_one();
     }
@@ -112,6 +123,7 @@ impl Wishes {
                     }
                 }
                 if open.len() >= MAX_WISHES.1 && !open.contains_key(&hash) {
+                    self.abandon();
                     let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
                     if refused.is_power_of_two() {
                         warn!(%hash, refused, "blobs that messages name are not brought: too many are waited for");
@@ -177,13 +189,36 @@ impl Wishes {
         self.lock_doubted().iter().rev().position(|one| one == peer).unwrap_or(usize::MAX)
     }
 
-    /// It is not here yet. Returns how often it was tried.
-    pub(super) fn again(&self, hash: &BlobHash, now_ms: u64) -> u32 {
+    /// Records why an attempt failed.
+    pub(super) fn failed(&self, hash: &BlobHash, trouble: Trouble) {
+        if let Some(open) = self.lock().get_mut(hash) {
+            let words = format!("blob {hash} is not stored: {trouble}");
+            open.failure = Some(trouble.told(words));
+        }
+    }
+
+    /// Counts a blob that is not fetched any more.
+    pub(super) fn abandon(&self) {
+        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).add(1, Instant::now());
+    }
+
+    /// What an operator must know of blobs that are not stored, one entry for each cause.
+    pub fn conditions(&self) -> Vec<Trouble> {
+        let mut conditions = summarize(self.lock().values().filter_map(|open| {
+            open.failure.as_ref().filter(|why| why.cause() != Cause::BlobUnavailable || open.tries >= OVERDUE_TRIES)
+        }));
+        let abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());
+        conditions
+            .extend(abandoned.map(|count| Trouble::new(Cause::BlobAbandoned, format!("blobs given up: {count}"))));
+        conditions
+    }
+
+    /// It is not here yet: schedules a retry.
+    pub(super) fn again(&self, hash: &BlobHash, now_ms: u64) {
         let mut open = self.lock();
-        let Some(open) = open.get_mut(hash) else { return 0 };
+        let Some(open) = open.get_mut(hash) else { return };
         let wait = WAITS.0.saturating_mul(1 << open.tries.min(20)).min(WAITS.1);
         (open.running, open.due, open.tries) = (false, now_ms.saturating_add(wait), open.tries.saturating_add(1));
-        open.tries
     }
 
     /// Apps know what became of it.

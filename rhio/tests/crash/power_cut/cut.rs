@@ -68,6 +68,7 @@ pub fn expect_cuts(a: &mut Cluster, b: &mut Cluster) {
                 "not every reader could be asked",
                 "a subscriber holds more than this node",
                 "the state stream is gone",
+                "messages are lost",
             ],
         );
     }

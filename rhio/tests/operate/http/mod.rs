@@ -1,6 +1,7 @@
 //! What a node says of itself over HTTP, with servers stopped and started.
 
 mod answers;
+mod conditions;
 mod health;
 mod lag;
 mod metrics;

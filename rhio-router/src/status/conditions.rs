@@ -1,0 +1,60 @@
+//! Building blocks for the conditions that degrade health while the node keeps running.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::trouble::{Cause, Trouble};
+
+/// How long a loss degrades health. Nothing undoes a loss, so only time clears it.
+const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
+
+/// Counts losses until none has occurred for [`LOSS_WINDOW`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Recent(Option<(u64, Instant)>);
+
+impl Recent {
+    pub(crate) fn add(&mut self, count: u64, now: Instant) {
+        if count > 0 {
+            self.0 = Some((self.count(now).unwrap_or(0).saturating_add(count), now));
+        }
+    }
+
+    /// `None` once the window has passed.
+    pub(crate) fn count(self, now: Instant) -> Option<u64> {
+        let window = failpoint::setting("RHIO_TEST_LOSS_SECONDS").map_or(LOSS_WINDOW, Duration::from_secs);
+        self.0.filter(|(_, last)| now.saturating_duration_since(*last) < window).map(|(count, _)| count)
+    }
+}
+
+/// One entry for each cause: the first trouble, and how many more there are.
+pub(crate) fn summarize<'a>(troubles: impl Iterator<Item = &'a Trouble>) -> Vec<Trouble> {
+    let mut by_cause: BTreeMap<Cause, (&Trouble, usize)> = BTreeMap::new();
+    for trouble in troubles {
+        by_cause.entry(trouble.cause()).and_modify(|(_, more)| *more += 1).or_insert((trouble, 0));
+    }
+    let summary = |(first, more): (&Trouble, usize)| match more {
+        0 => first.clone(),
+        _ => Trouble::new(first.cause(), format!("{first} (and {more} more)")),
+    };
+    by_cause.into_values().map(summary).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn losses_add_up_until_the_window_after_the_last_one_has_passed() {
+        let (mut recent, start) = (Recent::default(), Instant::now());
+        let at = |minutes: u64| start + Duration::from_secs(minutes * 60);
+        recent.add(0, at(0));
+        assert_eq!(recent.count(at(0)), None);
+        recent.add(2, at(0));
+        recent.add(3, at(10));
+        assert_eq!((recent.count(at(24)), recent.count(at(25))), (Some(5), None));
+        recent.add(1, at(30));
+        assert_eq!(recent.count(at(30)), Some(1));
+    }
+}

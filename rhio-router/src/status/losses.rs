@@ -1,0 +1,173 @@
+//! Tells losses from messages that are absent by design, and decides what is logged and shown of each.
+
+use rhio_core::apply::Lost;
+use rhio_core::id::OpSeq;
+use rhio_core::log::operation::Head;
+use tokio::time::Instant;
+
+use super::conditions::Recent;
+use crate::trouble::{Cause, Trouble};
+
+/// Why messages that do not arrive may be absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Absence {
+    /// Nothing excuses it: they are lost.
+    Loss,
+    /// They are history from before the publication or the subscriber first began.
+    History,
+    /// The stream removes signed messages by design: newer ones replace them, or another subscriber takes them.
+    Retention,
+}
+
+impl Absence {
+    /// The part that is a loss. Nothing excuses a message that can't be replicated.
+    fn loss(self, missing: Lost) -> Lost {
+        match self {
+            Self::Loss => missing,
+            Self::History => Lost { unsealed: 0, unfetched: 0, ..missing },
+            Self::Retention => Lost { unfetched: 0, ..missing },
+        }
+    }
+}
+
+/// What may be absent from one subscriber's pull of one log.
+#[derive(Clone, Copy, Debug)]
+pub struct AbsenceRule {
+    /// The last operation that is history to the subscriber.
+    history_through: Option<OpSeq>,
+    removes_by_design: bool,
+}
+
+impl AbsenceRule {
+    /// `is_new`: the subscriber has nothing of the stream yet, so the log up to `head` is history. So is the first operation
+    /// in any case, because it reports what had left the stream before the log began.
+    /// `removes_by_design`: newer messages replace older ones, or the source is a queue that other nodes may take from.
+    pub fn new(is_new: bool, head: Option<Head>, removes_by_design: bool) -> Self {
+        Self { history_through: is_new.then(|| head.map_or(OpSeq(0), |head| head.seq)), removes_by_design }
+    }
+
+    /// What it means when messages of this operation are absent.
+    pub fn of(self, operation: OpSeq) -> Absence {
+        match self.history_through {
+            Some(last) if operation <= last => Absence::History,
+            _ if self.removes_by_design => Absence::Retention,
+            _ => Absence::Loss,
+        }
+    }
+}
+
+/// What was counted since the last log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Unlogged {
+    /// Absent by design.
+    pub skipped: u64,
+    /// Perhaps lost.
+    pub unclear: Lost,
+}
+
+/// The losses of one publication or subscription.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    warning: Throttled<Lost>,
+    notice: Throttled<Unlogged>,
+    gone: Recent,
+    unreplicable: Recent,
+}
+
+/// What waits to be logged, at most once in [`REPEAT`](super::REPEAT).
+#[derive(Debug, Default)]
+struct Throttled<T> {
+    pending: T,
+    logged: Option<Instant>,
+}
+
+impl<T: Default + PartialEq> Throttled<T> {
+    fn take(&mut self, now: Instant) -> T {
+        let is_early = self.logged.is_some_and(|at| now.saturating_duration_since(at) < super::REPEAT);
+        if is_early || self.pending == T::default() {
+            return T::default();
+        }
+        self.logged = Some(now);
+        std::mem::take(&mut self.pending)
+    }
+}
+
+impl Losses {
+    pub(super) fn add(&mut self, missing: Lost, absence: Absence, now: Instant) {
+        let lost = absence.loss(missing);
+        self.warning.pending = self.warning.pending.plus(lost);
+        self.notice.pending.skipped = self.notice.pending.skipped.saturating_add(missing.since(lost).items());
+        self.gone.add(lost.unsealed.saturating_add(lost.unfetched), now);
+        self.unreplicable.add(lost.unreplicable, now);
+    }
+
+    pub(super) fn add_unclear(&mut self, unclear: Lost) {
+        self.notice.pending.unclear = self.notice.pending.unclear.plus(unclear);
+    }
+
+    /// What is to be logged now: certain losses, and the rest. Each has its own rate limit, so that a notice never delays a
+    /// warning.
+    pub(super) fn take_unlogged(&mut self, now: Instant) -> (Lost, Unlogged) {
+        (self.warning.take(now), self.notice.take(now))
+    }
+
+    /// The losses that degrade health now.
+    pub(super) fn conditions(&self, now: Instant) -> Vec<Trouble> {
+        let kinds = [
+            (self.gone, Cause::MessagesLost, "lost, missing from the source stream before they were replicated"),
+            (self.unreplicable, Cause::Unreplicable, "skipped because they can't be replicated"),
+        ];
+        let condition = |(recent, cause, what): (Recent, Cause, &str)| {
+            Some(Trouble::new(cause, format!("messages {what}: {}", recent.count(now)?)))
+        };
+        kinds.into_iter().filter_map(condition).collect()
+    }
+}
+
+/// What was lost, each with the reason.
+pub(super) fn reasons(lost: Lost) -> impl Iterator<Item = (u64, &'static str)> {
+    let Lost { unsealed, unfetched, unreplicable } = lost;
+    let all = [
+        (unsealed, "the author's stream no longer held them when they were to be signed"),
+        (unfetched, "the author's stream no longer held them when they were to be fetched"),
+        (unreplicable, "they can't be replicated; the log says why, here or at the author"),
+    ];
+    all.into_iter().filter(|(messages, _)| *messages > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MISSING: Lost = Lost { unsealed: 1, unfetched: 10, unreplicable: 0 };
+
+    #[test]
+    fn only_what_nothing_excuses_is_a_warning_and_a_condition() {
+        for (absence, lost) in [(Absence::Loss, 11), (Absence::Retention, 1), (Absence::History, 0)] {
+            let (mut losses, now) = (Losses::default(), Instant::now());
+            losses.add(MISSING, absence, now);
+            let (warning, notice) = losses.take_unlogged(now);
+            assert_eq!((warning.items(), notice.skipped), (lost, 11 - lost), "{absence:?}");
+            assert_eq!(losses.conditions(now).len(), usize::from(lost > 0), "{absence:?}");
+        }
+    }
+
+    #[test]
+    fn warnings_are_rate_limited_and_a_notice_does_not_delay_one() {
+        let (mut losses, now) = (Losses::default(), Instant::now());
+        losses.add(MISSING, Absence::History, now);
+        assert_eq!(losses.take_unlogged(now).1.skipped, 11);
+        for logged in [11, 0, 0] {
+            losses.add(MISSING, Absence::Loss, now);
+            assert_eq!(losses.take_unlogged(now).0.items(), logged);
+        }
+        assert_eq!(losses.take_unlogged(now + crate::status::REPEAT).0.items(), 22);
+    }
+
+    #[test]
+    fn history_ends_where_the_log_ended_when_the_subscriber_joined() {
+        let rule = AbsenceRule { history_through: Some(OpSeq(3)), removes_by_design: false };
+        assert_eq!([3, 4].map(|seq| rule.of(OpSeq(seq))), [Absence::History, Absence::Loss]);
+        assert_eq!(AbsenceRule { removes_by_design: true, ..rule }.of(OpSeq(4)), Absence::Retention);
+    }
+}
