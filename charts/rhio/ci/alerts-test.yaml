@@ -459,3 +459,51 @@ tests:
       - alertname: RhioTransfersFailing
         eval_time: 45m
         exp_alerts: []
+  # rhio does not run with its configuration file, then the cause is gone.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_problems{namespace="messaging",service="link-rhio-http",instance="rhio:3000",code="config-reload-refused"}', values: '1x9 stale' }
+    alert_rule_test:
+      - alertname: RhioConfigNotApplied
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", code: "config-reload-refused", severity: "warning" }
+      - alertname: RhioConfigNotApplied
+        eval_time: 12m
+        exp_alerts: []
+  # Messages were lost before they were replicated, then the cause is gone.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_problems{namespace="messaging",service="link-rhio-http",instance="rhio:3000",code="messages-lost"}', values: '1x4 stale' }
+    alert_rule_test:
+      - alertname: RhioMessagesLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", code: "messages-lost", severity: "critical" }
+      - alertname: RhioMessagesLost
+        eval_time: 7m
+        exp_alerts: []
+  # Objects are not replicated, then the cause is gone.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_problems{namespace="messaging",service="link-rhio-http",instance="rhio:3000",code="object-key-taken"}', values: '1x14 stale' }
+    alert_rule_test:
+      - alertname: RhioObjectsBlocked
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", code: "object-key-taken", severity: "warning" }
+      - alertname: RhioObjectsBlocked
+        eval_time: 17m
+        exp_alerts: []
+  # rhio has been degraded for half an hour, then the cause is gone.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_health{namespace="messaging",service="link-rhio-http",instance="rhio:3000",status="Degraded"}', values: '1x34 0x10' }
+    alert_rule_test:
+      - alertname: RhioDegraded
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", status: "Degraded", severity: "warning" }
+      - alertname: RhioDegraded
+        eval_time: 37m
+        exp_alerts: []

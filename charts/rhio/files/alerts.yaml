@@ -47,6 +47,44 @@
       {{ $labels.instance }} has had no connection with the local NATS for two minutes. Nothing is replicated until it
       is back; then rhio goes on by itself.
 
+- alert: RhioConfigNotApplied
+  expr: rhio_problems{SELECTOR,code=~"config-.*"} > 0
+  for: 5m
+  labels: { severity: warning }
+  annotations:
+    summary: rhio does not run with its configuration file
+    description: >-
+      {{ $labels.instance }} has refused a reload, or changed keys wait for a restart ({{ $labels.code }}). It runs with the
+      previous settings, access rules included. /health names the error or the keys.
+
+- alert: RhioMessagesLost
+  expr: rhio_problems{SELECTOR,code="messages-lost"} > 0
+  labels: { severity: critical }
+  annotations:
+    summary: Messages were lost before they were replicated
+    description: >-
+      Within the last 15 minutes {{ $labels.instance }} found messages missing from a source stream that were not replicated.
+      /health names the publication or subscription, and the number.
+
+- alert: RhioObjectsBlocked
+  expr: rhio_problems{SELECTOR,code=~"(object|blob)-.*|bucket-full"} > 0
+  for: 10m
+  labels: { severity: warning }
+  annotations:
+    summary: Objects are not replicated
+    description: >-
+      For ten minutes {{ $labels.instance }} has had objects or named blobs that it can't replicate ({{ $labels.code }}).
+      /health names the first one and the remedy; /api/v1/obstacles lists the objects.
+
+- alert: RhioDegraded
+  expr: rhio_health{SELECTOR,status="Degraded"} == 1
+  for: 30m
+  labels: { severity: warning }
+  annotations:
+    summary: rhio has been degraded for half an hour
+    description: >-
+      Something on {{ $labels.instance }} needs an operator. /health and rhio status list each problem with its remedy.
+
 # ---- Publications -----------------------------------------------------------------------------------------------------
 
 - alert: RhioPublicationWaiting
