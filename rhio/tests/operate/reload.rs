@@ -36,6 +36,8 @@ async fn entries_that_are_added_begin_while_a_transfer_goes_on_undisturbed() {
     let running = a.publisher(&["s.x"]).await.run(300);
     let check = a.check("S", "s.>", &b, "S").await;
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 10));
+    // A subscription becomes active at its first commit, which follows the messages that it covers.
+    b.rhio.wait_for_log("into stream 'S': active", SOON).await;
 
     let (mark_a, mark_b) = (a.rhio.logs().len(), b.rhio.logs().len());
     // The author is told by a signal, the subscriber by its file alone.
