@@ -38,7 +38,7 @@ pub(crate) fn tells_losses(config: &Config, filter: &Filter) -> bool {
 }
 
 /// Whether messages go because newer ones replace them, or because they have fired.
-fn replaces(config: &Config) -> bool {
+pub(crate) fn replaces(config: &Config) -> bool {
     config.max_messages_per_subject > 0 || config.allow_rollup || config.allow_message_schedules
 }
 

@@ -12,6 +12,7 @@ use super::fault::ServerFault;
 use super::raw::exchange::AskError;
 use super::refusal::refusal;
 use super::state::is_missing;
+use super::subjects::replaces;
 
 /// When a stream drops messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +55,8 @@ pub struct StreamFacts {
     pub max_age: Option<Duration>,
     /// How long a consumer may be away before the stream removes it; `None`: for ever.
     pub forgets_consumers_after: Option<Duration>,
+    /// Messages leave it because newer ones replace them, or because their schedule has fired.
+    pub replaces: bool,
     /// Copies of it, 1 or more.
     pub replicas: u64,
     /// Nothing can be written to it.
@@ -73,6 +76,7 @@ impl From<&Info> for StreamFacts {
         let limit = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);
         Self {
             name: config.name.clone(),
+            replaces: replaces(config),
             subjects: config.subjects.clone(),
             retention: match config.retention {
                 RetentionPolicy::Limits => Retention::Limits,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use rhio_core::apply::standing::Standing;
 use rhio_core::apply::{Applier, Conceded, Cursor, Violation};
-use rhio_core::charter::Trimmed;
+use rhio_core::charter::{Admission, Offer, Trimmed};
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::total::Total;
@@ -26,7 +26,7 @@ use crate::deadlines::{ANSWER, Silent};
 use crate::finding::Provider;
 use crate::follower;
 use crate::node::{Node, now_millis};
-use crate::status::Count;
+use crate::status::{AbsenceRule, Count};
 use crate::telemetry::Received;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Renamed, Sink, SinkError};
@@ -71,6 +71,8 @@ struct ApplyRun<'a> {
     subject: LogSubject,
     log: LogId,
     applier: Applier,
+    /// Which of the messages that do not come are no loss.
+    absence: AbsenceRule,
     /// What is here already, though the applier can't find it.
     renamed: Renamed,
     state_seq: u64,
@@ -131,6 +133,7 @@ pub async fn apply(
     let of = Of { node, subscription, id, earlier: &earlier, descriptor: &descriptor, sink: &sink };
     let state = known.borrow().iter().find(|state| state.descriptor.id() == log).cloned();
     let is_consumed = state.as_ref().is_some_and(|state| state.consumed);
+    let head = state.as_ref().and_then(|state| state.head);
     if let Some(state) = state
         && cursor::is_done(&of, &state).await?
     {
@@ -147,6 +150,8 @@ pub async fn apply(
     };
     cursor::make_room(&of, &subject, (state_seq, cursor.total.items)).await?;
     floors.extend(remembered.map(|through| Floor { filter: log_filter.clone(), through }));
+    let is_new = cursor.head.is_none() && floors.is_empty();
+    let removes_by_design = replaces(&sink, &descriptor) || is_consumed && is_shared(node, &descriptor);
     node.state.put_descriptor(&descriptor).await?;
     failpoint::hit("descriptor-stored");
     let found = if sink.denies_deletes() || subscription.is_forbidden() { found.fixed() } else { found };
@@ -169,6 +174,7 @@ pub async fn apply(
         subject,
         log,
         applier: applier.with_pieces(subscription.take_pieces(log)),
+        absence: AbsenceRule::new(is_new, head, removes_by_design),
         renamed,
         state_seq,
         timed: VecDeque::new(),
@@ -178,6 +184,21 @@ pub async fn apply(
         held,
     };
     run.complete(reader, known, &halt, stream).await.map(|()| log)
+}
+
+/// Whether newer messages replace older ones at the source. The author does not say: the local stream's settings do, or the
+/// name that NATS gives the stream of a KV bucket or an object store.
+fn replaces(sink: &Sink, descriptor: &LogDescriptor) -> bool {
+    let is_store = |stream: &str| stream.starts_with("KV_") || stream.starts_with("OBJ_");
+    sink.info().replaces || descriptor.source().is_some_and(|source| is_store(&source.stream))
+}
+
+/// Whether the author lets more than one node read a log.
+fn is_shared(node: &Node, descriptor: &LogDescriptor) -> bool {
+    let charter = node.charters.get(descriptor.author, Offer::of(descriptor).name());
+    charter.is_some_and(
+        |charter| !matches!(&charter.said().admission, Admission::Marked { marks, .. } if marks.len() <= 1),
+    )
 }
 
 /// What counts as gone of a log that comes from a holder.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use p2panda_core::SigningKey;
 use rhio_core::apply::Lost;
-use rhio_core::id::{LogId, PublicKey, SourceSeq};
+use rhio_core::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::session::Mismatch;
 use rhio_core::omission::SignedOmission;
+use rhio_core::policy::Readers;
 use rhio_core::record::{Position, SourceRecord};
 use rhio_core::seal::Tail;
 use rhio_core::select::{Selected, Selection};
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::serving::{CATCH_UP_PRIORITY, Parcel, ServedLog};
 use crate::session_error::SessionError;
-use crate::status::{Count, EntryStatus};
+use crate::status::{AbsenceRule, Count, EntryStatus};
 use crate::trouble::Trouble;
 
 use super::live::{LiveLog, LogProgress, Recent};
@@ -44,6 +45,8 @@ pub struct Payloads {
     filter: Filter,
     /// What the subscriber wants of it.
     selection: Selection,
+    /// Which of the messages that are gone are no loss to the subscriber.
+    absence: AbsenceRule,
     /// Signs what is left out for the subscriber, so that it can hand on the rest; `None` where nobody may.
     signer: Option<SigningKey>,
     /// `None` for a log that is closed.
@@ -63,15 +66,20 @@ impl Payloads {
     pub async fn open(
         node: &Node,
         publication: Arc<Publication>,
-        log: LogId,
+        (log, next): (LogId, OpSeq),
         (filter, floors): (Filter, Vec<Floor>),
     ) -> Result<Self, SessionError> {
         let logs = publication.logs().borrow().clone();
         let subject = node.state.own(log);
+        let is_new = next == OpSeq(0) && floors.is_empty();
+        let is_shared = !matches!(publication.readership.rule(), Readers::Listed(keys) if keys.len() <= 1);
+        let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
         let signer = (!node.forwarding.valid_for.is_zero()).then(|| node.key.clone());
         if let Some(live) = logs.live.filter(|live| live.log == log) {
             let covered = publication.filter.clone();
+            let head = live.progress().borrow().tail.head;
             return Ok(Self {
+                absence: AbsenceRule::new(is_new, head, removes(&live.source)),
                 selection: Selection::new(filter, floors, &covered),
                 signer,
                 filter: covered,
@@ -100,6 +108,7 @@ impl Payloads {
         let selection = Selection::new(filter, floors, &covered);
         let (live, dropped, epoch) = (None, Mutex::default(), closed.descriptor.epoch);
         Ok(Self {
+            absence: AbsenceRule::new(is_new, closed.head, source.as_ref().is_some_and(removes)),
             publication,
             log,
             epoch,
@@ -238,7 +247,7 @@ impl ServedLog for Payloads {
         let gone = selected.iter().filter(|slot| matches!(slot, Selected::Gone | Selected::Dropped)).count() as u64;
         let gone = Lost { unfetched: gone, ..Lost::default() };
         match self.selection.is_whole() {
-            true => self.publication.status.lost(gone),
+            true => self.publication.status.missing(gone, self.absence.of(operation.seq())),
             false => self.publication.status.may_have_lost(gone),
         }
         let frame = self.frame(operation, &selected, &records);

@@ -56,7 +56,7 @@ async fn find_and_serve(node: &Node, incoming: &mut Incoming, pull: Pull) -> Res
         (Want::Messages { filter, floors }, Some(Holding::Messages(publication)))
             if publication.readership.admits(&peer) =>
         {
-            let source = Payloads::open(node, publication, log, (filter, floors)).await?;
+            let source = Payloads::open(node, publication, (log, next), (filter, floors)).await?;
             serving::serve(node, incoming, &asked, &source).await
         }
         (Want::Bucket, Some(Holding::Bucket(publication))) if publication.readership.admits(&peer) => {

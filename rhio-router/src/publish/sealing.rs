@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::node::{Node, now_micros, now_millis};
-use crate::status::{Count, EntryStatus};
+use crate::status::{Absence, Count, EntryStatus};
 use crate::supervise::{self, Duty, Job, Refusals, Supervised, Verdict};
 use crate::trouble::Trouble;
 use rhio_nats::source::{Bounds, Delivered, Follower, SourceError, SourceStream};
@@ -416,8 +416,19 @@ impl SealRun<'_> {
     fn lose(&self, sealer: &mut Sealer, position: Position, gone: u64) {
         if gone > 0 && sealer.gone_before(position, gone) {
             let unsealed = self.publication.misses(position.seq, gone);
-            self.entry.lost(Lost { unsealed, ..Lost::default() });
+            let absence = self.absence_before(sealer, position);
+            self.entry.missing(Lost { unsealed, ..Lost::default() }, absence);
         }
+    }
+
+    /// What had left the stream before its first log began is history, not a loss.
+    fn absence_before(&self, sealer: &Sealer, position: Position) -> Absence {
+        let began = self.live.descriptor.epoch;
+        let is_first_log = self.publication.logs().borrow().closed.is_empty();
+        let has_read_nothing = began >= self.node.started && sealer.durable().head.is_none() && sealer.is_idle();
+        // The time is 0 where no message follows the gap.
+        let is_older = (1..began.saturating_mul(1_000_000)).contains(&position.time);
+        if is_first_log && (has_read_nothing || is_older) { Absence::History } else { Absence::Loss }
     }
 
     /// Whether a number that is missing was a message of ours. What is in the stream may have been changed a moment ago.

@@ -75,7 +75,9 @@ async fn what_a_stream_dropped_before_rhio_ever_ran_is_counted_as_gone() {
     let counted = metrics.lines().find(|line| line.contains("lost_messages") && line.contains("gone-before-signing"));
     assert!(counted.is_some_and(|line| line.ends_with(" 900")), "{counted:?}");
     for cluster in [&a, &b] {
-        cluster.rhio.wait_for_log("messages are lost", SOON).await;
+        // History from before replication began is no loss: no warning, and health is unaffected.
+        cluster.rhio.wait_for_log("messages are skipped", SOON).await;
+        eventually!(SOON, "it to be healthy", cluster.rhio.get("/health").await.json()["status"] == "Running");
     }
     // What is known of it survives a restart, and is not counted a second time.
     b.rhio.restart().await;
@@ -365,5 +367,29 @@ async fn headers_without_room_for_those_of_rhio_keep_nothing_else_away_and_stay_
     assert_eq!(entry["last_error_code"], "message-not-replicable", "{entry}");
     let lag = async || b.rhio.get("/api/v1/subscriptions").await.json()[0]["lag"]["messages"].clone();
     eventually!(SOON, "nothing to be missing", lag().await == 0);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn values_that_were_replaced_while_a_subscriber_was_away_do_not_degrade_health() {
+    let newest = json!({"max_msgs_per_subject": 1});
+    let (mut a, mut b) = pair(&["s.>"], "s.>", newest.clone()).await;
+    common::update_stream(&b, "S", newest).await;
+    common::expect_departures(&mut b);
+    start(&mut a, &mut b).await;
+    publish(&a, "s.other", &[], "first").await;
+    common::wait_for_commits(&b, 1).await;
+    b.rhio.terminate().await;
+    for signed in [2.0, 3.0] {
+        publish(&a, "s.x", &[], "value").await;
+        eventually!(SOON, "it to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= signed);
+    }
+    // What was signed just now is in memory still.
+    a.rhio.restart().await;
+    b.start().await;
+    eventually!(SOON, "both to count it", losses(&a, &b).await == [[0, 1, 0]; 2]);
+    for cluster in [&a, &b] {
+        eventually!(SOON, "it to be healthy", cluster.rhio.get("/health").await.json()["status"] == "Running");
+    }
     finish(a, b).await;
 }

@@ -71,7 +71,7 @@ impl ApplyRun<'_> {
         let messages = (after.total.items - before.total.items).saturating_sub(gone);
         let bytes = after.total.bytes - before.total.bytes;
         self.subscription.status.progress(Count { messages, bytes });
-        self.subscription.status.lost(self.applier.lost().since(lost));
+        self.subscription.status.missing(self.applier.lost().since(lost), self.absence.of(before.next()));
         self.subscription.status.may_have_lost(self.applier.unclear().since(unclear));
         self.show_end();
         self.subscription.status.active();
