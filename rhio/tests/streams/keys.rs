@@ -95,13 +95,19 @@ async fn a_value_that_has_ended_on_both_sides_leaves_nothing_behind() {
 /// The end was left out because the value had ended here as well. After the crash the newest value is the author's own.
 #[tokio::test]
 async fn an_end_that_was_left_out_before_a_crash_ends_no_newer_value() {
-    let settings = json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 60_000_000_000_u64,
+    // With a history above 1, NATS raises a message's TTL to the marker's. So markers get their long TTL only after the put.
+    let settings = json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 1_000_000_000,
                           "max_msgs_per_subject": 5, "allow_rollup_hdrs": true, "deny_delete": true});
     let (mut a, mut b) = both_ways((BUCKET, &["$KV.K.>"], "$KV.K.>"), settings).await;
     start(&mut a, &mut b).await;
-    publish(&a, "$KV.K.key", &[("Nats-TTL", "4s")], "old").await;
+    publish(&a, "$KV.K.first", &[], "both nodes are connected").await;
     wait_for_commits(&b, 1).await;
+    publish(&a, "$KV.K.key", &[("Nats-TTL", "4s")], "old").await;
+    wait_for_commits(&b, 2).await;
     tokio::join!(a.rhio.terminate(), b.rhio.terminate());
+    for cluster in [&a, &b] {
+        common::update_stream(cluster, BUCKET, json!({"subject_delete_marker_ttl": 60_000_000_000_u64})).await;
+    }
     for cluster in [&a, &b] {
         eventually!(SOON, "the value to end", {
             last(cluster, "key").await.is_some_and(|last| last.headers.contains_key("Nats-Marker-Reason"))
