@@ -24,9 +24,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 /// A connection that lasted shorter than this does not count as success: the next attempt waits.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
-/// Idle time before each PING. The third interval without a reply ends the connection, so a silent server is detected after
-/// 9 s, about when the raw connections detect it. Recovery needs both kinds.
-const PING_INTERVAL: Duration = Duration::from_secs(3);
+/// Idle time before each PING. The third interval without a reply ends the connection, after 7.5 s. That is before the raw
+/// connections give up, so the retry that they trigger does not send its first request into a dead connection.
+const PING_INTERVAL: Duration = Duration::from_millis(2_500);
 /// How long connecting to one server may take, the handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
