@@ -133,7 +133,6 @@ impl Gossip {
                 () = stop.cancelled() => return,
                 _ = changes.changed() => {}
                 Some(ended) = talks.join_next() => {
-                    // One that panicked is not begun again.
                     running.retain(|id| !matches!(ended, Ok(ended) if ended == *id));
                 }
             }

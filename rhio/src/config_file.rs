@@ -45,5 +45,5 @@ impl Watched {
 }
 
 fn read(path: &Path) -> Option<blake3::Hash> {
-    std::fs::read(path).ok().map(|bytes| blake3::hash(&bytes))
+    crate::config::read_file(path).ok().map(|bytes| blake3::hash(&bytes))
 }
