@@ -2,7 +2,7 @@
 //!
 //! A seed decides everything: how many nodes there are, who reads whom, what is published when, and which faults strike
 //! between which two events. The same seed gives the same run, so a failure can be looked at again and again:
-//! `SIM_SEED=<seed> cargo test -p rhio-sim replay_messages -- --nocapture` (or `replay_buckets`) prints the event log.
+//! `make sim-replay SCENARIO=messages SEED=<seed>` prints the event log.
 //!
 //! | module | models |
 //! | --- | --- |

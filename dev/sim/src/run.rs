@@ -31,6 +31,21 @@ pub enum About {
     HeldBuckets,
 }
 
+impl About {
+    /// Every scenario.
+    pub const ALL: [Self; 4] = [Self::Messages, Self::Buckets, Self::Holders, Self::HeldBuckets];
+
+    /// The scenario's name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Messages => "messages",
+            Self::Buckets => "buckets",
+            Self::Holders => "holders",
+            Self::HeldBuckets => "held-buckets",
+        }
+    }
+}
+
 /// What came of a run.
 #[derive(Debug)]
 pub struct Verdict {

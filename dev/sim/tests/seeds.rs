@@ -30,35 +30,36 @@ fn first_failure(about: About, seeds: std::ops::Range<u64>, broken: Option<Broke
     failed.into_inner().unwrap()
 }
 
-fn all_is_well(about: About, count: u64, replay: &str) {
+fn all_is_well(about: About, count: u64) {
     let first = from_env("SIM_FIRST").unwrap_or(0);
     let count = from_env("SIM_SEEDS").unwrap_or(count);
     if let Some((seed, problems)) = first_failure(about, first..first + count, None) {
         panic!(
-            "seed {seed} fails:\n  {}\nreplay: SIM_SEED={seed} cargo test -p rhio-sim {replay} -- --nocapture",
-            problems.join("\n  ")
+            "seed {seed} fails:\n  {}\nreplay: make sim-replay SCENARIO={} SEED={seed}",
+            problems.join("\n  "),
+            about.name()
         );
     }
 }
 
 #[test]
 fn every_message_arrives_once_and_in_order_whatever_goes_wrong() {
-    all_is_well(About::Messages, 3000, "replay_messages");
+    all_is_well(About::Messages, 3000);
 }
 
 #[test]
 fn every_object_arrives_as_it_was_signed_and_never_goes_back_whatever_goes_wrong() {
-    all_is_well(About::Buckets, 1200, "replay_buckets");
+    all_is_well(About::Buckets, 1200);
 }
 
 #[test]
 fn readers_have_from_each_other_what_the_author_lets_them_whatever_goes_wrong() {
-    all_is_well(About::Holders, 700, "replay_holders");
+    all_is_well(About::Holders, 700);
 }
 
 #[test]
 fn objects_come_from_a_reader_that_has_them_whatever_goes_wrong() {
-    all_is_well(About::HeldBuckets, 400, "replay_held_buckets");
+    all_is_well(About::HeldBuckets, 400);
 }
 
 #[test]
@@ -67,34 +68,6 @@ fn seeds_beyond_the_usual_ones_that_once_failed_are_well() {
     for (about, seed) in [(About::Messages, 6037), (About::Messages, 7568), (About::Holders, 763)] {
         assert_eq!(run(about, seed, None, false).problems, [""; 0], "seed {seed}");
     }
-}
-
-/// Prints everything that happens in the run that `SIM_SEED` names.
-fn replay(about: About) {
-    let Some(seed) = from_env("SIM_SEED") else { return };
-    let verdict = run(about, seed, None, true);
-    verdict.trace.iter().for_each(|line| println!("{line}"));
-    assert!(verdict.problems.is_empty(), "seed {seed} fails:\n  {}", verdict.problems.join("\n  "));
-}
-
-#[test]
-fn replay_messages() {
-    replay(About::Messages);
-}
-
-#[test]
-fn replay_buckets() {
-    replay(About::Buckets);
-}
-
-#[test]
-fn replay_holders() {
-    replay(About::Holders);
-}
-
-#[test]
-fn replay_held_buckets() {
-    replay(About::HeldBuckets);
 }
 
 #[test]
@@ -109,21 +82,27 @@ fn a_seed_always_gives_the_same_run() {
 /// A checker that can't fail is worth nothing: each rule that is broken on purpose must show within these seeds.
 const ENOUGH: u64 = 6000;
 
-fn is_noticed(broken: Broken) {
-    noticed_in(About::Messages, broken, "");
+fn is_noticed(broken: Broken, seed: u64) {
+    noticed_in(About::Messages, broken, "", seed);
 }
 
 /// Demands that it is noticed in the words that belong to the rule: another rule that is broken along with it proves
 /// nothing.
-fn is_noticed_in_buckets(broken: Broken, words: &str) {
-    noticed_in(About::Buckets, broken, words);
+fn is_noticed_in_buckets(broken: Broken, words: &str, seed: u64) {
+    noticed_in(About::Buckets, broken, words, seed);
 }
 
-fn noticed_in(about: About, broken: Broken, words: &str) {
+/// `remembered` is the seed that last showed the fault. Any change to the simulation can make it stale, so a search follows.
+fn noticed_in(about: About, broken: Broken, words: &str, remembered: u64) {
+    let shows = |problems: &[String]| problems.iter().any(|problem| problem.contains(words));
+    if shows(&run(about, remembered, Some(broken), false).problems) {
+        return;
+    }
     let mut first = 0;
     // What else such a rule leads to may show before.
     while let Some((seed, problems)) = first_failure(about, first..ENOUGH, Some(broken)) {
-        if problems.iter().any(|problem| problem.contains(words)) {
+        if shows(&problems) {
+            println!("{broken:?}: replace the remembered seed {remembered} with {seed}");
             return;
         }
         first = seed + 1;
@@ -133,210 +112,210 @@ fn noticed_in(about: About, broken: Broken, words: &str) {
 
 #[test]
 fn a_commit_before_its_records_is_noticed() {
-    is_noticed(Broken::CommitBeforeWritten);
+    is_noticed(Broken::CommitBeforeWritten, 2);
 }
 
 #[test]
 fn an_acknowledgement_before_its_commit_is_noticed() {
-    is_noticed(Broken::AcknowledgeBeforeCommit);
+    is_noticed(Broken::AcknowledgeBeforeCommit, 0);
 }
 
 #[test]
 fn a_restart_that_does_not_look_at_the_local_stream_is_noticed() {
-    is_noticed(Broken::SkipScan);
+    is_noticed(Broken::SkipScan, 2);
 }
 
 #[test]
 fn a_cursor_that_trusts_a_stream_that_forgot_is_noticed() {
-    is_noticed(Broken::SkipPresence);
+    is_noticed(Broken::SkipPresence, 7);
 }
 
 #[test]
 fn records_of_an_earlier_log_written_again_are_noticed() {
-    is_noticed(Broken::IgnoreFloors);
+    is_noticed(Broken::IgnoreFloors, 90);
 }
 
 #[test]
 fn appending_without_compare_and_set_is_noticed() {
-    is_noticed(Broken::NoCompareAndSet);
+    is_noticed(Broken::NoCompareAndSet, 6);
 }
 
 #[test]
 fn an_operation_that_leaves_before_it_is_stored_is_noticed() {
-    is_noticed(Broken::ReleaseEarly);
+    is_noticed(Broken::ReleaseEarly, 1);
 }
 
 #[test]
 fn a_log_that_is_continued_without_asking_its_readers_is_noticed() {
-    is_noticed(Broken::SkipRecall);
+    is_noticed(Broken::SkipRecall, 13);
 }
 
 #[test]
 fn messages_that_are_taken_again_are_noticed() {
-    is_noticed(Broken::SealAgain);
+    is_noticed(Broken::SealAgain, 1);
 }
 
 #[test]
 fn a_record_that_is_not_the_one_that_was_signed_is_noticed() {
-    is_noticed(Broken::SendAnything);
+    is_noticed(Broken::SendAnything, 9);
 }
 
 #[test]
 fn a_source_that_forgot_and_is_trusted_is_noticed() {
-    is_noticed(Broken::SkipTailRecord);
+    is_noticed(Broken::SkipTailRecord, 3);
 }
 
 #[test]
 fn two_processes_that_write_to_one_stream_are_noticed() {
-    is_noticed(Broken::SkipClaim);
+    is_noticed(Broken::SkipClaim, 2);
 }
 
 #[test]
 fn records_known_by_their_numbers_alone_are_noticed() {
-    is_noticed(Broken::NumbersOnly);
+    is_noticed(Broken::NumbersOnly, 106);
 }
 
 #[test]
 fn a_cursor_that_is_not_tied_to_other_logs_is_noticed() {
-    is_noticed(Broken::OneLogOnly);
+    is_noticed(Broken::OneLogOnly, 1059);
 }
 
 #[test]
 fn a_local_stream_created_again_behind_the_subscribers_back_is_noticed() {
-    is_noticed(Broken::SkipCreated);
+    is_noticed(Broken::SkipCreated, 20);
 }
 
 #[test]
 fn an_echo_is_noticed() {
-    is_noticed(Broken::Echo);
+    is_noticed(Broken::Echo, 6);
 }
 
 #[test]
 fn a_log_that_is_begun_before_its_turn_is_noticed() {
-    is_noticed(Broken::SkipTurn);
+    is_noticed(Broken::SkipTurn, 30);
 }
 
 #[test]
 fn a_holders_word_that_is_taken_for_the_authors_is_noticed() {
-    noticed_in(About::Holders, Broken::TrustHolder, "lacks message");
+    noticed_in(About::Holders, Broken::TrustHolder, "lacks message", 7);
 }
 
 #[test]
 fn an_object_that_counts_as_gone_because_a_holder_lacks_it_is_noticed() {
-    noticed_in(About::HeldBuckets, Broken::TrustHolder, "lacks");
+    noticed_in(About::HeldBuckets, Broken::TrustHolder, "lacks", 9);
 }
 
 #[test]
 fn an_author_that_serves_anyone_is_noticed() {
-    noticed_in(About::Holders, Broken::ServeAnyone, "which may not read them");
+    noticed_in(About::Holders, Broken::ServeAnyone, "which may not read them", 5);
 }
 
 #[test]
 fn a_holder_that_forwards_to_anyone_is_noticed() {
-    noticed_in(About::Holders, Broken::ForwardToAnyone, "which may not read them");
+    noticed_in(About::Holders, Broken::ForwardToAnyone, "which may not read them", 11);
 }
 
 #[test]
 fn a_holder_that_forwards_for_ever_is_noticed() {
-    noticed_in(About::Holders, Broken::ForwardForever, "which may not read them");
+    noticed_in(About::Holders, Broken::ForwardForever, "which may not read them", 163);
 }
 
 #[test]
 fn content_that_was_not_signed_is_noticed() {
-    is_noticed_in_buckets(Broken::Unverified, "which its author did not sign");
+    is_noticed_in_buckets(Broken::Unverified, "which its author did not sign", 4);
 }
 
 #[test]
 fn a_catalog_that_leaves_before_it_is_stored_is_noticed() {
-    is_noticed_in_buckets(Broken::ReleaseEarly, "");
+    is_noticed_in_buckets(Broken::ReleaseEarly, "", 3);
 }
 
 #[test]
 fn a_catalog_that_is_continued_in_doubt_is_noticed() {
-    is_noticed_in_buckets(Broken::ContinueInDoubt, "");
+    is_noticed_in_buckets(Broken::ContinueInDoubt, "", 8);
 }
 
 #[test]
 fn a_catalog_that_two_processes_append_to_is_noticed() {
-    is_noticed_in_buckets(Broken::NoCompareAndSet, "");
+    is_noticed_in_buckets(Broken::NoCompareAndSet, "", 3);
 }
 
 #[test]
 fn an_object_that_counts_as_settled_before_it_is_there_is_noticed() {
-    is_noticed_in_buckets(Broken::SettleEarly, "");
+    is_noticed_in_buckets(Broken::SettleEarly, "", 2);
 }
 
 #[test]
 fn an_object_that_counts_as_here_although_nobody_has_confirmed_it_is_noticed() {
-    is_noticed_in_buckets(Broken::TrustWrite, "lacks");
+    is_noticed_in_buckets(Broken::TrustWrite, "lacks", 7);
 }
 
 #[test]
 fn a_catalog_that_is_acknowledged_before_it_is_stored_is_noticed() {
-    is_noticed_in_buckets(Broken::AcknowledgeBeforeCommit, "has not stored it");
+    is_noticed_in_buckets(Broken::AcknowledgeBeforeCommit, "has not stored it", 0);
 }
 
 #[test]
 fn entries_that_are_acted_upon_before_they_are_stored_are_noticed() {
-    is_noticed_in_buckets(Broken::ActBeforeStored, "which its author has deleted");
+    is_noticed_in_buckets(Broken::ActBeforeStored, "which its author has deleted", 48);
 }
 
 #[test]
 fn a_new_epoch_for_which_the_old_one_is_forgotten_is_noticed() {
-    is_noticed_in_buckets(Broken::SkipSucceed, "which its author has deleted");
+    is_noticed_in_buckets(Broken::SkipSucceed, "which its author has deleted", 8);
 }
 
 #[test]
 fn a_write_that_does_not_name_what_it_replaces_is_noticed() {
-    is_noticed_in_buckets(Broken::Unconditional, "");
+    is_noticed_in_buckets(Broken::Unconditional, "", 6);
 }
 
 #[test]
 fn a_write_over_an_object_of_somebody_elses_is_noticed() {
-    is_noticed_in_buckets(Broken::Overwrite, "over an object of somebody else's");
+    is_noticed_in_buckets(Broken::Overwrite, "over an object of somebody else's", 6);
 }
 
 #[test]
 fn deletes_that_are_followed_against_the_rule_are_noticed() {
-    is_noticed_in_buckets(Broken::FollowAlways, "although deletes are kept");
+    is_noticed_in_buckets(Broken::FollowAlways, "although deletes are kept", 2);
 }
 
 #[test]
 fn deletes_that_are_concluded_from_an_empty_bucket_are_noticed() {
-    is_noticed_in_buckets(Broken::TrustEmpty, "which its author did not delete");
+    is_noticed_in_buckets(Broken::TrustEmpty, "which its author did not delete", 12);
 }
 
 #[test]
 fn deletes_that_are_concluded_from_a_listing_alone_are_noticed() {
-    is_noticed_in_buckets(Broken::TrustListing, "which its author did not delete");
+    is_noticed_in_buckets(Broken::TrustListing, "which its author did not delete", 43);
 }
 
 #[test]
 fn absence_in_a_bucket_that_went_away_taken_for_deletes_is_noticed() {
-    is_noticed_in_buckets(Broken::SkipWitness, "which its author did not delete");
+    is_noticed_in_buckets(Broken::SkipWitness, "which its author did not delete", 402);
 }
 
 #[test]
 fn an_own_object_that_is_taken_for_the_other_sides_is_noticed() {
-    is_noticed_in_buckets(Broken::AdoptOwn, "which its author did not delete");
+    is_noticed_in_buckets(Broken::AdoptOwn, "which its author did not delete", 18);
 }
 
 #[test]
 fn an_unread_object_that_holds_up_the_mark_is_noticed() {
-    is_noticed_in_buckets(Broken::WaitForUnread, "which its author has deleted");
+    is_noticed_in_buckets(Broken::WaitForUnread, "which its author has deleted", 82);
 }
 
 #[test]
 fn an_unread_object_that_is_taken_for_gone_is_noticed() {
-    is_noticed_in_buckets(Broken::UnreadIsGone, "which its author did not delete");
+    is_noticed_in_buckets(Broken::UnreadIsGone, "which its author did not delete", 473);
 }
 
 #[test]
 fn an_object_that_is_put_again_and_not_looked_for_is_noticed() {
-    is_noticed_in_buckets(Broken::SkipAgain, "lacks");
+    is_noticed_in_buckets(Broken::SkipAgain, "lacks", 188);
 }
 
 #[test]
 fn objects_that_came_through_rhio_and_are_published_again_are_noticed() {
-    is_noticed_in_buckets(Broken::Echo, "which no app put there");
+    is_noticed_in_buckets(Broken::Echo, "which no app put there", 6);
 }

@@ -1,0 +1,21 @@
+//! Prints the event log of one simulated run: `sim-replay <scenario> <seed>`. Exits with 1 when the run fails.
+
+use std::process::ExitCode;
+
+use rhio_sim::run::{About, run};
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let parsed = match arguments.as_slice() {
+        [scenario, seed] => About::ALL.into_iter().find(|about| about.name() == scenario).zip(seed.parse().ok()),
+        _ => None,
+    };
+    let Some((about, seed)) = parsed else {
+        eprintln!("usage: sim-replay <{}> <seed>", About::ALL.map(About::name).join("|"));
+        return ExitCode::from(2);
+    };
+    let verdict = run(about, seed, None, true);
+    verdict.trace.iter().for_each(|line| println!("{line}"));
+    verdict.problems.iter().for_each(|problem| eprintln!("seed {seed} fails: {problem}"));
+    if verdict.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
