@@ -333,7 +333,15 @@ async fn an_answer_that_is_no_whole_listing_deletes_nothing() {
             true => Fate::Answer(200, document.clone()),
             false => Fate::Pass,
         });
-        a.rhio.wait_for_log_after(mark, words, SOON).await;
+        // The status shows every failure at once; the log has the first five of a minute.
+        eventually!(SOON, format!("the publication to wait with '{words}'"), {
+            let entry = a.rhio.get("/api/v1/publications").await.json()[0].clone();
+            let state = format!("{}: {}", entry["state"].as_str().unwrap_or_default(), entry["waits_for"]);
+            if state.starts_with("waiting: ") && state.contains(words) { Ok(()) } else { Err(entry) }
+        });
+        if number < 5 {
+            a.rhio.wait_for_log_after(mark, words, SOON).await;
+        }
         eventually!(SOON, "more listings", proxy.count(|asked| asked.is_listing()) > seen + 3);
         // Another object's way through shows that the author had its chance to say deletes.
         proxy.heal();
@@ -372,6 +380,7 @@ impl Drop for Mount {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_folder_on_a_full_disk() {
     let disk = Mount::new("24m");
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
