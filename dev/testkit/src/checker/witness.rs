@@ -1,6 +1,6 @@
 //! Reads a stream along while it grows, as an app does.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull};
 use async_nats::{Client, jetstream};
@@ -13,6 +13,10 @@ use crate::eventually;
 
 /// How long the server keeps one request.
 const EXPIRES: Duration = Duration::from_secs(1);
+/// Pause between requests. They return at once, so without it the reader would keep a core busy.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A consumer that delivers nothing for this long is replaced: one on a replica that was cut off may never deliver again.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps what it is given, in that order. What the stream loses and gets again it sees twice.
 #[derive(Debug)]
@@ -65,8 +69,8 @@ async fn read_on(
         ..pull::Config::default()
     };
     let consumer = context.get_stream(stream).await?.create_consumer(config).await?;
-    let mut delivered = 0;
-    loop {
+    let (mut delivered, mut last_delivery) = (0, Instant::now());
+    while last_delivery.elapsed() < IDLE_TIMEOUT {
         let mut messages = consumer.fetch().max_messages(500).expires(EXPIRES).messages().await?;
         while let Some(message) = messages.next().await {
             let message = message?;
@@ -75,7 +79,7 @@ async fn read_on(
             if place < *next || info.consumer_sequence != delivered + 1 {
                 return Err("a delivery got lost".into());
             }
-            (*next, delivered) = (place + 1, info.consumer_sequence);
+            (*next, delivered, last_delivery) = (place + 1, info.consumer_sequence, Instant::now());
             let mut record = Record::new(message.subject.as_str(), message.headers.as_ref(), message.payload.clone());
             record.sequence = place;
             seen.send_modify(|seen| seen.push(record));
@@ -85,5 +89,7 @@ async fn read_on(
         if consumer.get_info().await?.delivered.consumer_sequence != delivered {
             return Err("a delivery got lost".into());
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(())
 }
