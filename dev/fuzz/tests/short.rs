@@ -1,4 +1,4 @@
-//! Every fuzz target for some seconds: what failed once, the seeds, and random changes of them.
+//! Every fuzz target for a second: what failed once, the seeds, and random changes of them.
 //!
 //! The first inputs are the same each time, the rest is new in each run. `RHIO_FUZZ_SECONDS` sets the time for each
 //! target. An input that fails is written to a file and named; `RHIO_FUZZ_INPUT=<file>` runs only that one.
@@ -14,9 +14,10 @@ use rhio_fuzz::{Target, mutate, target};
 
 /// Inputs that are the same each time.
 const SAME: u32 = 500;
-const SECONDS: f64 = 4.0;
+const SECONDS: f64 = 1.0;
+const SOAK_SECONDS: f64 = 10.0;
 
-fn short(name: &str) {
+fn fuzz(name: &str, seconds: f64) {
     let target = target(name).expect("a target");
     if let Some(file) = env::var_os("RHIO_FUZZ_INPUT") {
         let input = fs::read(&file).unwrap_or_else(|e| panic!("cannot read {}: {e}", Path::new(&file).display()));
@@ -25,7 +26,7 @@ fn short(name: &str) {
     let seeds = (target.seeds)();
     known(name).iter().chain(&seeds).for_each(|input| attempt(target, input));
 
-    let seconds = env::var("RHIO_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SECONDS);
+    let seconds = env::var("RHIO_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(seconds);
     let end = Instant::now() + Duration::from_secs_f64(seconds);
     let mut random = fastrand::Rng::with_seed(1);
     let mut count = 0;
@@ -63,11 +64,18 @@ fn keep(name: &str, input: &[u8]) -> PathBuf {
     path
 }
 
+/// Random input for each target, for longer than `make test` can afford.
+#[test]
+#[ignore = "too slow for CI: make test-release"]
+fn soak_every_target() {
+    rhio_fuzz::TARGETS.iter().for_each(|target| fuzz(target.name, SOAK_SECONDS));
+}
+
 macro_rules! short {
     ($($name:ident)*) => {
         $(#[test]
         fn $name() {
-            short(stringify!($name));
+            fuzz(stringify!($name), SECONDS);
         })*
 
         #[test]
