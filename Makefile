@@ -22,11 +22,11 @@ minio:
 
 # MINIO=1 is another way to say test-all.
 .PHONY: test
-test: ## Runs the tests that need no root, browser or MinIO; installs only below .servers
+test: ## Runs the tests that need no root, browser or further servers; installs only below .servers
 	@scripts/test default $(if $(MINIO),extra)
 
 .PHONY: test-extra
-test-extra: ## Runs only the tests that need root, a browser or MinIO
+test-extra: ## Runs only the tests that need root, a browser, MinIO or NATS clusters
 	@scripts/test extra
 
 .PHONY: test-all

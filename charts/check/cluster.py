@@ -4,7 +4,6 @@ import base64
 import contextlib
 import itertools
 import json
-import os
 import re
 import signal
 import socket
@@ -20,8 +19,7 @@ from common import KEY_A, Failed, check, clean_environment, say
 from rendering import only
 from tools import nats_server
 
-# A machine that is busy with something else needs more time, not another verdict.
-PATIENCE = 30 * float(os.environ.get("RHIO_TEST_PATIENCE", "1"))
+PATIENCE = 30
 
 # The other one of two linked clusters has this private key. ci/linked-*-values.yaml have the public ones.
 KEY_B = "b" * 64

@@ -273,6 +273,7 @@ async fn a_liar_changes_nothing_and_who_brings_what_nobody_signed_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "too slow for CI: make test-release"]
 async fn fifty_nodes_that_have_the_address_of_one_find_each_other_and_hear_who_holds_what() {
     const NODES: u8 = 50;
     let begun = Instant::now();

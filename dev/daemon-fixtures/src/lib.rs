@@ -85,7 +85,7 @@ pub async fn publish(cluster: &Cluster, subject: &str, headers: &[(&str, &str)],
     headers.iter().for_each(|(name, value)| map.append(*name, *value));
     let mut context = jetstream::new(cluster.client().await);
     // A busy machine takes its time, which is no failure.
-    context.set_timeout(testkit::patience(SOON));
+    context.set_timeout(SOON);
     let sent = context.publish_with_headers(subject.to_owned(), map, payload.into()).await;
     sent.expect("it is sent").await.expect("it is stored");
 }

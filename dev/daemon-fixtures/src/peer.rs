@@ -73,9 +73,11 @@ pub async fn next_request(connection: &Connection) -> Option<(FrameWriter, Frame
     loop {
         let (send, recv) = connection.accept_bi().await.ok()?;
         let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
-        match reader.next().await.ok()?? {
-            Frame::Hello { .. } => writer.reset(CloseCode::Unavailable),
-            frame => return Some((writer, reader, frame)),
+        match reader.next().await.ok()? {
+            // A path probe.
+            None => {}
+            Some(Frame::Hello { .. }) => writer.reset(CloseCode::Unavailable),
+            Some(frame) => return Some((writer, reader, frame)),
         }
     }
 }

@@ -9,15 +9,6 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// waited for.
 const LONGEST_REST: Duration = Duration::from_secs(1);
 
-/// Stretches a deadline by the factor in `RHIO_TEST_PATIENCE` (such as `3` on a slow machine).
-pub fn patience(deadline: Duration) -> Duration {
-    let factor = std::env::var("RHIO_TEST_PATIENCE").ok().and_then(|text| text.parse::<f64>().ok());
-    match factor {
-        Some(factor) if factor.is_finite() && factor > 0.0 => deadline.mul_f64(factor),
-        _ => deadline,
-    }
-}
-
 /// What an attempt came to: a value, or the reason to try again.
 pub trait Verdict {
     /// What a successful attempt yields.
@@ -58,10 +49,10 @@ pub struct Poll {
 }
 
 impl Poll {
-    /// Starts the clock. The deadline is stretched by [`patience`].
+    /// Starts the clock.
     pub fn new(deadline: Duration) -> Self {
         let now = Instant::now();
-        Self { started: now, deadline: patience(deadline), pause: FIRST_PAUSE, attempted: now }
+        Self { started: now, deadline, pause: FIRST_PAUSE, attempted: now }
     }
 
     /// Whether the deadline is over.

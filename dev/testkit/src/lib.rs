@@ -25,7 +25,7 @@ mod weed;
 
 pub use chromium::{Chromium, Look, Page, find_chromium};
 pub use cluster::{Cluster, create_stream, link};
-pub use eventually::{Poll, Verdict, patience};
+pub use eventually::{Poll, Verdict};
 pub use gate::Gate;
 pub use link::LossyLink;
 pub use nats::{NatsOptions, NatsServer, StoreCopy, find_nats_server};

@@ -48,7 +48,7 @@ impl ObjectServer {
                 .arg(folder.join("data"));
             command
         };
-        Self::start("minio", "RHIO_TEST_MINIO", "`scripts/servers minio` builds it", command).await
+        Self::start("minio", "RHIO_TEST_MINIO", "`make test-all` installs it", command).await
     }
 
     /// Starts a versitygw. `options` are further ones of its posix backend, such as `--data-integrity-etag`.
@@ -130,6 +130,14 @@ impl ObjectServer {
     /// `http://127.0.0.1:<port>`: what `s3.endpoint` says. Buckets are folders of it (path style).
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port.port())
+    }
+
+    /// Whether this is a MinIO from before September 2025, which accepts a PUT with `If-Match` on a missing key.
+    pub fn ignores_if_match_on_missing_key(&self) -> bool {
+        let version = Command::new(format!("/proc/{}/exe", self.process_id())).arg("--version").output();
+        let version = version.expect("the server prints its version").stdout;
+        let release = String::from_utf8_lossy(&version).split_once("RELEASE.").map(|(_, date)| date.to_owned());
+        self.name == "minio" && release.is_some_and(|date| date.as_str() < "2025-09")
     }
 
     /// The process id.

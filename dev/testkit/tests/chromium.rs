@@ -8,6 +8,7 @@ use testkit::{Chromium, Look, eventually};
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn a_page_is_read_and_driven() {
     let chromium = Chromium::start().await;
     // Telephones take a page that does not know of them for a wide one.
@@ -29,6 +30,7 @@ async fn a_page_is_read_and_driven() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn whatever_goes_wrong_in_a_page_is_told() {
     let chromium = Chromium::start().await;
     let page = chromium.open("about:blank", Look::DESK).await;
@@ -48,6 +50,7 @@ async fn whatever_goes_wrong_in_a_page_is_told() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn a_dropped_chromium_is_gone() {
     let chromium = Chromium::start().await;
     let process = format!("/proc/{}", chromium.process_id());

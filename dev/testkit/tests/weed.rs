@@ -57,7 +57,7 @@ async fn a_large_file_goes_up_in_parts() {
 async fn it_starts_soon_and_beside_others() {
     let begun = Instant::now();
     let (one, two) = tokio::join!(WeedServer::start(), WeedServer::start());
-    let allowed = testkit::patience(Duration::from_secs(15));
+    let allowed = Duration::from_secs(15);
     assert!(begun.elapsed() < allowed, "two starts took {:?}", begun.elapsed());
     eprintln!("two starts took {:?}", begun.elapsed());
     let (a, b) = tokio::join!(one.create_bucket("bucket"), two.create_bucket("bucket"));
@@ -94,6 +94,6 @@ async fn a_paused_server_answers_when_it_goes_on() {
     let answer = tokio::time::timeout(Duration::from_millis(300), &mut keys).await;
     assert!(answer.is_err(), "a paused server answered");
     server.resume();
-    let keys = tokio::time::timeout(testkit::patience(Duration::from_secs(20)), keys).await;
+    let keys = tokio::time::timeout(Duration::from_secs(20), keys).await;
     assert_eq!(keys.expect("an answer"), Vec::<String>::new());
 }

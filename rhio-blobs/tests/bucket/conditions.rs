@@ -34,8 +34,14 @@ async fn a_version_must_be_the_one_there(place: &Place) {
     assert_eq!(get(&*place.bucket, "k").await.unwrap(), b"two");
     place.bucket.delete(&key("k")).await.unwrap();
     let gone = put_if(place, "k", "four", &Condition::Is(two)).await;
-    assert!(matches!(gone, Err(BucketError::Conflict)), "{gone:?}");
-    assert_eq!(get(&*place.bucket, "k").await, None);
+    if place.other.as_ref().is_some_and(|server| server.ignores_if_match_on_missing_key()) {
+        // Harmless: nothing is overwritten, and after the conflict rhio would store the object as well.
+        assert!(gone.is_ok(), "{gone:?}");
+        assert_eq!(get(&*place.bucket, "k").await.unwrap(), b"four");
+    } else {
+        assert!(matches!(gone, Err(BucketError::Conflict)), "{gone:?}");
+        assert_eq!(get(&*place.bucket, "k").await, None);
+    }
 }
 
 async fn one_of_many_writers_is_first(place: &Place) {

@@ -130,7 +130,7 @@ async fn a_server_that_does_not_answer_is_not_waited_for() {
     let mut server = WeedServer::start().await;
     let name = new_name();
     server.create_bucket(&name).await;
-    let stall = testkit::patience(Duration::from_secs(1));
+    let stall = Duration::from_secs(1);
     let connected = S3Server::connect(S3Config { stall, ..config(&server) }).unwrap();
     let bucket = connected.bucket(&name).unwrap();
     let bytes = pattern(32 << 20, 1);

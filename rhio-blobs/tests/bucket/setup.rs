@@ -19,7 +19,7 @@ pub struct Place {
     pub bucket: Arc<dyn Bucket>,
     pub weed: Option<Arc<WeedServer>>,
     pub folder: Option<TempDir>,
-    other: Option<Arc<ObjectServer>>,
+    pub other: Option<Arc<ObjectServer>>,
 }
 
 impl Place {
@@ -131,7 +131,7 @@ macro_rules! on_servers {
         }
         mod on_minio {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "MinIO takes long to build: make test MINIO=1"]
+            #[ignore = "needs MinIO: make test-all"]
             async fn $name() { super::$name(&$crate::setup::on_minio().await).await; })+
         }
     };

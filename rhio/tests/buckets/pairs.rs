@@ -11,12 +11,12 @@ macro_rules! between_servers {
     ($($name:ident),+ $(,)?) => {
         mod seaweedfs_to_minio {
             $(#[tokio::test]
-            #[ignore = "MinIO takes long to build: make test MINIO=1"]
+            #[ignore = "needs MinIO: make test-all"]
             async fn $name() { super::$name(super::Kind::S3, super::Kind::Minio).await; })+
         }
         mod minio_to_versitygw {
             $(#[tokio::test]
-            #[ignore = "MinIO takes long to build: make test MINIO=1"]
+            #[ignore = "needs MinIO: make test-all"]
             async fn $name() { super::$name(super::Kind::Minio, super::Kind::Versity).await; })+
         }
         mod versitygw_to_seaweedfs {

@@ -78,7 +78,7 @@ async fn objects_come_and_go_where_versitygw_keeps_versions() {
 }
 
 #[tokio::test]
-#[ignore = "MinIO takes long to build: make test MINIO=1"]
+#[ignore = "needs MinIO: make test-all"]
 async fn objects_come_and_go_where_minio_keeps_versions() {
     objects_come_and_go_where_versions_are_kept(into(ObjectServer::minio().await).await).await;
 }
@@ -151,7 +151,7 @@ async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["gone", "over", "stays"]).await;
     for key in ["over", "gone"] {
-        let until = time::OffsetDateTime::now_utc() + testkit::patience(Duration::from_secs(4));
+        let until = time::OffsetDateTime::now_utc() + Duration::from_secs(4);
         let until = until.format(&time::format_description::well_known::Rfc3339).expect("a time");
         let mode = "<Mode>GOVERNANCE</Mode>";
         let document = format!("<Retention>{mode}<RetainUntilDate>{until}</RetainUntilDate></Retention>");
@@ -171,7 +171,7 @@ async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
 
 /// What the server calls such an object is no checksum, so each is read back once.
 #[tokio::test]
-#[ignore = "MinIO takes long to build: make test MINIO=1"]
+#[ignore = "needs MinIO: make test-all"]
 async fn objects_arrive_in_a_bucket_that_encrypts_them() {
     let (mut a, mut b, inbox) = into(ObjectServer::minio().await).await;
     inbox.create().await;
@@ -224,6 +224,7 @@ async fn only_what_a_policy_forbids_waits_for_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn what_has_no_room_is_named_and_arrives_when_there_is_some() {
     let disk = Mount::new("48m");
     let (mut a, mut b, inbox) = into(ObjectServer::versity_at(disk.path()).await).await;
@@ -259,7 +260,7 @@ async fn an_object_and_one_below_its_key_both_arrive_where_both_are_listed() {
 
 /// MinIO would take both `d` and `d/e`, and list the first alone.
 #[tokio::test]
-#[ignore = "MinIO takes long to build: make test MINIO=1"]
+#[ignore = "needs MinIO: make test-all"]
 async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_is_gone() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Minio, Some("follow")).await;
     b.rhio.allow_log("can't be stored here");
@@ -279,7 +280,7 @@ async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_
 }
 
 #[tokio::test]
-#[ignore = "MinIO takes long to build: make test MINIO=1"]
+#[ignore = "needs MinIO: make test-all"]
 async fn an_object_that_another_one_hides_at_its_author_is_not_deleted() {
     let (mut a, mut b) = pair_of(Kind::Minio, Kind::S3, Some("follow")).await;
     for key in ["d/e", "goes"] {

@@ -127,7 +127,7 @@ async fn six_hundred_small_objects_arrive_in_folders() {
 
 /// Part of `make soak`.
 #[tokio::test]
-#[ignore = "takes a minute"]
+#[ignore = "too slow for CI: make test-release"]
 async fn soak_ten_thousand_small_objects_arrive_on_s3() {
     many_small_objects_arrive(Kind::S3, 10_000).await;
 }

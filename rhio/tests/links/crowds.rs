@@ -7,6 +7,7 @@ use testkit::{Cluster, Node, eventually};
 use super::SOON;
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_reader_that_finds_no_way_to_another_one_is_served_by_their_author() {
     let wan = Wan::new(3);
     for site in [1, 2] {

@@ -7,6 +7,7 @@ use testkit::wan::{Line, Wan};
 use super::{SOON, pair};
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn nodes_that_have_ipv6_alone_replicate() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -23,6 +24,7 @@ async fn nodes_that_have_ipv6_alone_replicate() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn batches_get_smaller_on_a_thin_link_and_what_does_not_shrink_is_sent_as_it_is() {
     const COUNT: u64 = 150;
     const LEN: usize = 10_000;

@@ -25,15 +25,17 @@ async fn disturbed(wan: &Wan, a: &mut Cluster, b: &mut Cluster, change: impl Asy
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_subscriber_with_a_new_address_goes_on_within_seconds() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let took = disturbed(&wan, &mut a, &mut b, async || wan.site(1).move_away()).await;
-    assert!(took < testkit::patience(Duration::from_secs(15)), "{took:?}");
+    assert!(took < Duration::from_secs(15), "{took:?}");
     common::finish(a, b).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn an_author_with_a_new_address_is_found_again() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -42,27 +44,29 @@ async fn an_author_with_a_new_address_is_found_again() {
     let moved = |n: u8| format!("198.18.{n}.1:{port}");
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = vec![moved(0), moved(1)]);
     let took = disturbed(&wan, &mut a, &mut b, async || wan.site(0).move_away()).await;
-    assert!(took < testkit::patience(Duration::from_secs(20)), "{took:?}");
+    assert!(took < Duration::from_secs(20), "{took:?}");
     common::finish(a, b).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_router_that_forgets_its_ports_ends_nothing() {
     let wan = Wan::new(2);
     wan.site(1).set_nat(Some(Nat::Steady));
     let (mut a, mut b) = pair(&wan).await;
     let took = disturbed(&wan, &mut a, &mut b, async || wan.site(1).rebind()).await;
-    assert!(took < testkit::patience(Duration::from_secs(15)), "{took:?}");
+    assert!(took < Duration::from_secs(15), "{took:?}");
     common::finish(a, b).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn packets_get_smaller_where_large_ones_vanish() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let hole = Line { largest: 1280, ..Line::new(15, 50_000_000) };
     let took = disturbed(&wan, &mut a, &mut b, async || wan.set_all(hole)).await;
-    assert!(took < testkit::patience(Duration::from_secs(15)), "{took:?}");
+    assert!(took < Duration::from_secs(15), "{took:?}");
     // The same from the beginning, and a network whose devices take no more.
     wan.site(1).set_mtu(1280);
     b.rhio.restart().await;

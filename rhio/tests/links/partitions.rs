@@ -23,6 +23,7 @@ async fn give_up(wan: &Wan, a: &Cluster, b: &Cluster) -> Duration {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_silent_link_without_another_way_is_given_up_and_made_anew() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -49,6 +50,7 @@ async fn a_silent_link_without_another_way_is_given_up_and_made_anew() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_way_that_loses_in_bursts_and_mixes_up_packets_keeps_order_and_completeness() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -79,6 +81,7 @@ async fn replicate(from: &mut Cluster, to: &mut Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn three_nodes_go_on_after_partitions_in_every_pattern() {
     let wan = Wan::new(3);
     wan.set_all(Line::new(10, 100_000_000));
@@ -134,6 +137,7 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_reader_that_is_split_from_its_author_is_fed_by_a_holder_until_they_are_joined() {
     let wan = Wan::new(3);
     wan.set_all(Line::new(10, 100_000_000));

@@ -109,6 +109,7 @@ async fn way(cluster: &Cluster) -> (String, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_over_a_relay() {
     let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
     // No direct way can be found: each router has another port for everybody.
@@ -140,6 +141,7 @@ async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_node_without_udp_uses_a_relay_and_takes_the_direct_way_once_there_is_one() {
     let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
     wan.site(1).set_udp(false);
@@ -167,6 +169,7 @@ async fn a_node_without_udp_uses_a_relay_and_takes_the_direct_way_once_there_is_
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn nodes_behind_ordinary_routers_find_a_direct_way_with_a_relays_help() {
     let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
     wan.site(0).set_nat(Some(Nat::Steady));
@@ -213,6 +216,7 @@ async fn how_fast_a_link_over_a_relay_is() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_comes_back() {
     let (wan, folder) = (Wan::new(4), TempDir::new().expect("a folder"));
     wan.site(0).set_udp(false);

@@ -31,6 +31,7 @@ async fn reconnect(wan: &Wan, a: &Cluster, b: &mut Cluster, round_trip: Duration
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_reconnect_with_everything_in_common_takes_three_round_trips_and_next_to_nothing() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -51,6 +52,7 @@ async fn a_reconnect_with_everything_in_common_takes_three_round_trips_and_next_
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn many_small_objects_do_not_wait_for_each_other() {
     const COUNT: u16 = 1500;
     let wan = Wan::new(2);

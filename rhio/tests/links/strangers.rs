@@ -43,6 +43,7 @@ async fn first_packets(network_id: &str, count: usize) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_flood_of_handshakes_from_hundreds_of_addresses_disturbs_no_link() {
     let wan = Wan::new(3);
     let (mut a, mut b) = pair(&wan).await;

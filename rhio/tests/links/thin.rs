@@ -44,6 +44,7 @@ async fn assert_few_are_fast(a: &Cluster, b: &Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_few_live_messages_are_not_held_up_by_a_bulk_on_a_thin_link() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -62,6 +63,7 @@ async fn a_few_live_messages_are_not_held_up_by_a_bulk_on_a_thin_link() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_few_live_messages_are_not_held_up_by_a_large_object_on_a_thin_link() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair_with_buckets(&wan).await;
@@ -81,6 +83,7 @@ async fn a_few_live_messages_are_not_held_up_by_a_large_object_on_a_thin_link() 
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn catch_ups_outlast_a_live_burst_that_has_a_thin_link_to_itself() {
     const NAMES: [&str; 5] = ["p1", "p2", "p3", "p4", "p5"];
     let wan = Wan::new(2);
@@ -122,6 +125,7 @@ async fn rate_to(wan: &Wan, site: usize) -> f64 {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn a_rate_for_one_node_slows_down_no_other() {
     let wan = Wan::new(3);
     let (mut a, mut b) = pair(&wan).await;
@@ -143,12 +147,15 @@ async fn a_rate_for_one_node_slows_down_no_other() {
     assert!((600_000.0..1_150_000.0).contains(&slow), "{slow} bytes a second instead of a million");
     assert!(fast > 2.0 * slow, "{fast} bytes a second to the other one");
     for cluster in [&b, &c] {
-        a.check("S", "s.>", cluster, "S").await.until_clean(2 * SOON).await.assert_clean();
+        // Comparing 40 MB at every poll would keep a core busy.
+        eventually!(2 * SOON, "all messages", cluster.stream_len("S").await >= 800);
+        a.check("S", "s.>", cluster, "S").await.until_clean(SOON).await.assert_clean();
     }
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn many_objects_arrive_although_each_gets_only_a_little_at_a_time() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: \"4Mbit/s\" }".to_owned());
@@ -164,6 +171,7 @@ async fn many_objects_arrive_although_each_gets_only_a_little_at_a_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn what_is_sent_is_kept_below_the_configured_rates_and_a_reload_changes_them() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;

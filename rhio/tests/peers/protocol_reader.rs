@@ -247,7 +247,7 @@ async fn a_reader_that_never_reads_costs_the_author_and_the_others_nothing() {
     let grown = a.rhio.rss_peak_bytes().saturating_sub(before);
     assert!(grown < 128 << 20, "the author's memory grew by {} MiB", grown >> 20);
     // They have not taken all of their connection's window either.
-    tokio::time::timeout(testkit::patience(SOON), watch(&connection, "s.>")).await.expect("another stream is answered");
+    tokio::time::timeout(SOON, watch(&connection, "s.>")).await.expect("another stream is answered");
     drop(open);
     assert_unharmed(a, b).await;
 }

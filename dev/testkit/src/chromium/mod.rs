@@ -94,7 +94,7 @@ impl Chromium {
         let receiver = pipe::OpenOptions::new().read_write(true).open_receiver(path("answers"));
         let wire = Wire::new(sender, receiver.context("cannot open chromium's pipe")?);
         let chromium = Self { process, wire, folder };
-        tokio::time::timeout(crate::patience(READY_WITHIN), chromium.wire.call(None, "Browser.getVersion", json!({})))
+        tokio::time::timeout(READY_WITHIN, chromium.wire.call(None, "Browser.getVersion", json!({})))
             .await
             .with_context(|| format!("chromium does not answer:\n{}", tail(&chromium.log_path(), 20)))??;
         Ok(chromium)

@@ -76,7 +76,7 @@ impl Wire {
             command["sessionId"] = session.into();
         }
         self.outgoing.send(command).ok().context("chromium is gone")?;
-        let answer = tokio::time::timeout(crate::patience(DEADLINE), answer).await;
+        let answer = tokio::time::timeout(DEADLINE, answer).await;
         let mut answer = answer.with_context(|| format!("chromium does not answer to {method}"))??;
         match answer.get("error") {
             Some(error) => bail!("chromium refuses {method}: {error}"),

@@ -113,7 +113,7 @@ impl NatsServer {
         let mut process = self.process.take()?;
         let asked = std::time::Instant::now();
         process.signal(Signal::USR2);
-        let status = process.wait(crate::patience(LAME_WITHIN)).await;
+        let status = process.wait(LAME_WITHIN).await;
         assert!(status.is_some(), "a lame duck did not end within {LAME_WITHIN:?}");
         status.map(|status| Ended { status, took: asked.elapsed() })
     }

@@ -341,7 +341,7 @@ impl Rhio {
         if self.is_running() {
             let ended = self.terminate().await;
             assert_eq!(ended.code(), Some(0), "rhio {} ended with {}", self.name, ended.status);
-            let allowed = crate::patience(Duration::from_secs(10));
+            let allowed = Duration::from_secs(10);
             assert!(ended.took <= allowed, "rhio {} took {:?} to end", self.name, ended.took);
         }
         // Dropping it looks at the log.

@@ -25,6 +25,7 @@ fn hear(socket: &UdpSocket) -> Option<(Vec<u8>, SocketAddr)> {
 }
 
 #[test]
+#[ignore = "needs root: make test-all"]
 fn packets_take_their_time_and_udp_can_be_blocked() {
     let wan = Wan::new(2);
     wan.set_all(Line::new(30, 100_000_000));
@@ -48,6 +49,7 @@ fn packets_take_their_time_and_udp_can_be_blocked() {
 }
 
 #[test]
+#[ignore = "needs root: make test-all"]
 fn who_is_behind_a_router_that_translates_is_reached_by_those_it_has_asked() {
     let wan = Wan::new(3);
     wan.site(0).set_nat(Some(Nat::Steady));
@@ -88,6 +90,7 @@ fn speed(wan: &Wan, lasting: Duration) -> f64 {
 }
 
 #[test]
+#[ignore = "needs root: make test-all"]
 fn the_router_adds_no_loss_of_its_own() {
     let wan = Wan::new(2);
     wan.set_all(Line { queue: Duration::from_secs(1), ..Line::new(5, 50_000_000) });

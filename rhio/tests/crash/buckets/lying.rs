@@ -92,7 +92,7 @@ async fn the_subscriber_dies_in_mid_part_on_versitygw() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "MinIO takes long to build: make test MINIO=1"]
+#[ignore = "needs MinIO: make test-all"]
 async fn the_subscriber_dies_in_mid_part_on_minio() {
     killed_on(&ObjectServer::minio().await).await;
 }

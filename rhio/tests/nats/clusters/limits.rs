@@ -9,6 +9,7 @@ use testkit::{Cluster, eventually, link};
 use super::support::{connect, three};
 
 #[tokio::test]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn a_message_that_one_of_three_servers_takes_arrives() {
     const LARGE: usize = 512 * 1024;
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
@@ -39,6 +40,7 @@ async fn a_message_that_one_of_three_servers_takes_arrives() {
 
 /// The server wants consumers of such a stream to have as many replicas as the stream.
 #[tokio::test]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn an_interest_stream_with_replicas_takes_more_after_its_messages_were_consumed() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     a.create_stream("S", &["s.>"]).await;

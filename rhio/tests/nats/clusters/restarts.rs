@@ -31,6 +31,7 @@ async fn restart(cluster: &mut Cluster, index: usize, end: End) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn servers_of_both_sides_are_started_anew_and_no_log_begins() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
@@ -64,6 +65,7 @@ async fn wait_for_some(b: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_start() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
@@ -88,6 +90,7 @@ async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_star
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn the_only_server_that_is_listed_goes_and_the_others_take_its_place() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     expect_outages(&mut a);
@@ -109,6 +112,7 @@ async fn the_only_server_that_is_listed_goes_and_the_others_take_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn a_server_that_has_the_only_replica_goes_and_leaves_no_hole() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     expect_outages(&mut a);
@@ -129,6 +133,7 @@ async fn a_server_that_has_the_only_replica_goes_and_leaves_no_hole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn a_leader_that_is_cut_off_from_the_others_keeps_nothing_to_itself() {
     let (mut a, mut b) =
         tokio::join!(Cluster::new("a"), Cluster::of_three_with_gates("b", NatsOptions::new(), |rhio| rhio));
@@ -152,6 +157,7 @@ async fn a_leader_that_is_cut_off_from_the_others_keeps_nothing_to_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn a_stream_is_scaled_and_moved_while_it_is_written_to() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     expect_outages(&mut a);

@@ -37,6 +37,7 @@ const POISON: &str = r#"
 "#;
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn every_text_is_shown_as_text() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::Folder).await;
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
@@ -63,6 +64,7 @@ async fn every_text_is_shown_as_text() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn the_key_of_a_real_object_is_shown_as_text() {
     let (mut a, mut b) = linked(Kind::S3, Kind::S3).await;
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
@@ -87,6 +89,7 @@ async fn watch_for(dashboard: &Dashboard, key: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn the_server_allows_the_page_nothing_else() {
     let mut cluster = idle().await;
     cluster.start().await;

@@ -23,6 +23,7 @@ async fn busy_pair() -> (Cluster, Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn both_sides_of_a_link_are_shown_on_a_desk_and_on_a_phone_by_day_and_by_night() {
     let (a, b) = busy_pair().await;
     a.publisher(&["s.x"]).await.publish(25).await;
@@ -83,6 +84,7 @@ async fn both_sides_of_a_link_are_shown_on_a_desk_and_on_a_phone_by_day_and_by_n
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn it_moves_while_messages_flow_and_keeps_its_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
@@ -128,6 +130,7 @@ async fn it_moves_while_messages_flow_and_keeps_its_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn details_open_with_the_keyboard() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
@@ -153,6 +156,7 @@ async fn details_open_with_the_keyboard() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn a_subscription_says_which_node_feeds_it() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
@@ -173,6 +177,7 @@ async fn a_subscription_says_which_node_feeds_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn large_objects_are_seen_on_their_way() {
     let (a, b) = busy_pair().await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
@@ -210,6 +215,7 @@ pub async fn idle() -> Cluster {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn a_node_without_anything_to_do_says_so() {
     let mut cluster = idle().await;
     cluster.start().await;
@@ -225,6 +231,7 @@ async fn a_node_without_anything_to_do_says_so() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn two_readers_at_once_and_the_publications_of_a_node_without_readers() {
     let mut a = Cluster::new("a").await;
     a.create_stream("S", &["s.>"]).await;

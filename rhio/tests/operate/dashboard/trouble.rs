@@ -8,6 +8,7 @@ use common::{expect_departures, expect_outages, finish, replicating_pair, start}
 const SUBSCRIPTION: &str = "#subscriptions tbody";
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn it_says_that_nats_is_away_and_recovers() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut a);
@@ -39,6 +40,7 @@ async fn it_says_that_nats_is_away_and_recovers() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn an_unknown_lag_is_no_zero_and_a_missing_author_is_named() {
     let (a, mut b) = replicating_pair().await;
     expect_departures(&mut b);
@@ -60,6 +62,7 @@ async fn an_unknown_lag_is_no_zero_and_a_missing_author_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs a browser: make test-all"]
 async fn it_says_when_the_node_itself_is_gone_and_comes_back_with_it() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut a);

@@ -55,8 +55,10 @@ async fn what_a_full_local_stream_keeps_out_is_counted_and_grows_old() {
     assert!(health["problems"].to_string().contains("maximum messages"), "{health}");
     assert_eq!(health["problems"][0]["code"], "stream-full-messages", "{health}");
     let metrics = b.rhio.get("/metrics").await.body;
-    let counted = metrics.lines().find(|line| line.contains("code=\"stream-full-messages\""));
-    assert!(counted.is_some_and(|line| line.starts_with("rhio_subscription_troubles_total{")), "{counted:?}");
+    let counted: Vec<_> = metrics.lines().filter(|line| line.contains("code=\"stream-full-messages\"")).collect();
+    for metric in ["rhio_subscription_troubles_total{", "rhio_problems{"] {
+        assert!(counted.iter().any(|line| line.starts_with(metric)), "{metric} in {counted:?}");
+    }
     common::update_stream(&b, "S", serde_json::json!({ "max_msgs": -1 })).await;
     wait_for_records(&b, "S", 25).await;
     wait_for(&b.rhio, "/api/v1/subscriptions", "no lag", |s| *lag(s, "messages") == 0).await;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use async_nats::{Client, Subscriber};
 use futures_util::StreamExt;
 use serde_json::Value;
-use testkit::{Bucket, Cluster, patience};
+use testkit::{Bucket, Cluster};
 
 /// Where files are put in A.
 pub const OUT: &str = "bucket-out-1";
@@ -88,7 +88,6 @@ impl Landings {
 
     /// The next file, which may take so long.
     pub async fn next(&mut self, within: Duration) -> anyhow::Result<Landed> {
-        let within = if within == Duration::MAX { within } else { patience(within) };
         let Ok(message) = tokio::time::timeout(within, self.subscriber.next()).await else {
             bail!("no file in B within {} s", within.as_secs());
         };
@@ -102,7 +101,7 @@ impl Landings {
 
 /// Asks A's rhio to import a file; its hash.
 pub async fn import(client: &Client, path: &str, within: Duration) -> anyhow::Result<String> {
-    let request = async_nats::Request::new().payload(path.to_owned().into()).timeout(Some(patience(within)));
+    let request = async_nats::Request::new().payload(path.to_owned().into()).timeout(Some(within));
     let answer = client.send_request("rhio.import", request).await.context("no answer to rhio.import")?;
     let text = String::from_utf8_lossy(&answer.payload).into_owned();
     let failed = answer.headers.as_ref().is_some_and(|headers| headers.get("Nats-Service-Error").is_some());

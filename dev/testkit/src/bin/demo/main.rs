@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use testkit::checker::{Report, read_stream};
-use testkit::{Cluster, NatsOptions, Rhio, create_stream, link, patience};
+use testkit::{Cluster, NatsOptions, Rhio, create_stream, link};
 use tokio::signal::unix::{SignalKind, signal};
 
 use files::{Files, Landings};
@@ -303,7 +303,7 @@ async fn trickle(
                     files_on_their_way.push((name, sent));
                 }
                 ticks += 1;
-                let late = on_their_way.iter().filter(|(_, sent)| sent.elapsed() > patience(TRICKLE_PACE * 2)).count();
+                let late = on_their_way.iter().filter(|(_, sent)| sent.elapsed() > TRICKLE_PACE * 2).count();
                 if late > 0 && !warned {
                     screen.bad(format_args!("{late} messages have not arrived in B yet"));
                 }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use async_nats::{Client, Subscriber, jetstream};
 use futures_util::StreamExt;
-use testkit::patience;
 
 const METERS: [&str; 4] = ["energy.berlin.solar", "energy.berlin.heating", "energy.lisbon.wind", "energy.oslo.hydro"];
 
@@ -62,7 +61,6 @@ impl Arrivals {
 
     /// The next message, which may take so long.
     pub async fn next(&mut self, within: Duration) -> anyhow::Result<Arrival> {
-        let within = if within == Duration::MAX { within } else { patience(within) };
         match tokio::time::timeout(within, self.subscriber.next()).await {
             Ok(Some(message)) => Ok(Arrival {
                 subject: message.subject.to_string(),
