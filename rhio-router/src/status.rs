@@ -13,13 +13,11 @@ mod conditions;
 mod losses;
 mod report;
 
+use conditions::REPEAT;
 pub(crate) use conditions::{Recent, summarize};
 pub use losses::{Absence, AbsenceRule};
 use losses::{Losses, Unlogged, reasons};
 pub use report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
-
-/// A trouble that lasts is logged again this often.
-const REPEAT: Duration = Duration::from_secs(60);
 
 /// So many troubles with parts of an entry are logged in that time.
 const MAX_TROUBLES: u32 = 10;
@@ -235,7 +233,7 @@ impl EntryStatus {
         self.tell_losses();
     }
 
-    /// Logs what was lost, unless that was done less than a minute ago.
+    /// Logs what was lost, subject to the rate limit.
     fn tell_losses(&self) {
         let (lost, Unlogged { skipped, unclear }) = self.with(|inner| inner.losses.take_unlogged(Instant::now()));
         for (messages, why) in reasons(lost) {

@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 use crate::trouble::{Cause, Trouble};
 
+/// A trouble that lasts is logged again this often.
+pub(super) const REPEAT: Duration = Duration::from_secs(60);
 /// How long a loss degrades health. Nothing undoes a loss, so only time clears it.
 const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
 

@@ -1,11 +1,13 @@
 //! Tells losses from messages that are absent by design, and decides what is logged and shown of each.
 
+use std::time::Duration;
+
 use rhio_core::apply::Lost;
 use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
 use tokio::time::Instant;
 
-use super::conditions::Recent;
+use super::conditions::{REPEAT, Recent};
 use crate::trouble::{Cause, Trouble};
 
 /// Why messages that do not arrive may be absent.
@@ -74,20 +76,24 @@ pub(super) struct Losses {
     unreplicable: Recent,
 }
 
-/// What waits to be logged, at most once in [`REPEAT`](super::REPEAT).
+/// The first line of a loss often counts only its first message, so the second follows this soon.
+const FOLLOW_UP: Duration = Duration::from_secs(4);
+
+/// What waits to be logged: at once, again after [`FOLLOW_UP`], and then once in [`REPEAT`] while it goes on.
 #[derive(Debug, Default)]
 struct Throttled<T> {
     pending: T,
-    logged: Option<Instant>,
+    /// The earliest time of the next line.
+    next: Option<Instant>,
 }
 
 impl<T: Default + PartialEq> Throttled<T> {
     fn take(&mut self, now: Instant) -> T {
-        let is_early = self.logged.is_some_and(|at| now.saturating_duration_since(at) < super::REPEAT);
-        if is_early || self.pending == T::default() {
+        if self.next.is_some_and(|next| now < next) || self.pending == T::default() {
             return T::default();
         }
-        self.logged = Some(now);
+        let is_first = self.next.is_none_or(|next| now >= next + REPEAT);
+        self.next = Some(now + if is_first { FOLLOW_UP } else { REPEAT });
         std::mem::take(&mut self.pending)
     }
 }
@@ -161,7 +167,11 @@ mod tests {
             losses.add(MISSING, Absence::Loss, now);
             assert_eq!(losses.take_unlogged(now).0.items(), logged);
         }
-        assert_eq!(losses.take_unlogged(now + crate::status::REPEAT).0.items(), 22);
+        let follow_up = now + FOLLOW_UP;
+        assert_eq!(losses.take_unlogged(follow_up).0.items(), 22);
+        losses.add(MISSING, Absence::Loss, follow_up);
+        assert_eq!(losses.take_unlogged(follow_up + REPEAT / 2).0.items(), 0);
+        assert_eq!(losses.take_unlogged(follow_up + REPEAT).0.items(), 11);
     }
 
     #[test]
