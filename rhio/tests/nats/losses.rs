@@ -320,8 +320,15 @@ async fn copies_of_others_messages_that_left_the_stream_are_no_losses() {
     a.subscribe("s.>", "S", &b);
     common::expect_departures(&mut b);
     start(&mut a, &mut b).await;
-    publish_numbers(&b, 100).await;
-    eventually!(SOON, "all to come, and most to go", stream(&a, "S").await.cached_info().state.last_sequence >= 100);
+    // A message that leaves before the publisher has read it counts as possibly lost, so never more than ten are unread.
+    let source = stream(&a, "S").await;
+    for count in (10..=100).step_by(10) {
+        publish_numbers(&b, 10).await;
+        eventually!(SOON, format!("the publisher to read {count} messages"), {
+            let consumers: Vec<_> = futures_util::TryStreamExt::try_collect(source.consumers()).await.expect("a list");
+            consumers.iter().any(|info| info.name.starts_with("reader-") && info.delivered.stream_sequence >= count)
+        });
+    }
     publish(&a, "s.x", &[], "behind").await;
     wait_for_records(&b, "S", 101).await;
     a.rhio.restart().await;
