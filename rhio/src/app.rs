@@ -73,7 +73,7 @@ struct App {
 /// When it can't be started; once it runs, it goes on.
 pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Result<()> {
     let stop = CancellationToken::new();
-    let mut signals = Signals::new().context("listen for signals")?;
+    let mut signals = Signals::new().context("failed to install signal handlers")?;
     let Loaded { config, file, digest, .. } = loaded;
     let me = PublicKey::from(key.verifying_key());
     summarise(&config, file.as_deref(), me);
@@ -98,7 +98,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     let mut app = tokio::select! {
         app = starting => app?,
         name = stopped(&mut signals, &mut file, &mut put_off, on_reload) => {
-            info!(signal = name, "stopped before it was started");
+            info!(code = "startup_interrupted", signal = name, "stopping before startup completed");
             stop.cancel();
             http.wait().await;
             network.close(CLOSE).await;
@@ -106,7 +106,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
         }
     };
     app.tasks.spawn(tidy_up(app.node.clone(), stop.clone()));
-    info!("rhio is running");
+    info!(code = "running", "rhio is running");
     if let Some(why) = put_off {
         file.mark_seen();
         app.reload(&overrides, why).await;
@@ -115,12 +115,15 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     stop.cancel();
     app.tasks.close();
     if tokio::time::timeout(GRACE, app.tasks.wait()).await.is_err() {
-        warn!("some tasks did not end in time");
+        warn!(
+            code = "shutdown_timeout",
+            "tasks did not stop within the shutdown timeout; exiting anyway, no data is lost"
+        );
     }
     http.wait().await;
     tokio::join!(network.close(CLOSE), app.traces.shutdown());
     let _ = tokio::time::timeout(Duration::from_millis(500), app.node.client.flush()).await;
-    info!("stopped");
+    info!(code = "stopped", "rhio stopped");
     Ok(())
 }
 
@@ -128,7 +131,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
 fn observe(config: &Config, me: PublicKey, network: &Network) -> Result<Arc<Overview>> {
     let listens: Vec<String> = network.sockets().iter().map(ToString::to_string).collect();
     for socket in &listens {
-        info!(%socket, "listens for other nodes (UDP)");
+        info!(code = "udp_listening", %socket, "listening for peers on UDP");
     }
     let overview = Overview::new(me, config.network_id.clone(), listens.clone(), Arc::new(Metrics::new()?));
     let servers: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
@@ -145,7 +148,7 @@ async fn tidy_up(node: Node, stop: CancellationToken) {
         record.is_running_import(&node) || (!record.is_import() && node.blobs.is_destination(&record.bucket))
     };
     let sweep = || upload_note::sweep(&node, goes_on);
-    let tidying = until_done("uploads that were broken off can't be tidied up", TIDY_AGAIN, sweep);
+    let tidying = until_done("failed to abort incomplete multipart uploads", TIDY_AGAIN, sweep);
     let _ = stop.run_until_cancelled(tidying).await;
 }
 
@@ -172,7 +175,7 @@ async fn stopped(
 /// Whoever corrects the address of a NATS that the daemon waits for must hear that this takes a restart.
 fn preview(config: &Config, overrides: &Overrides, status: &ReloadStatus, why: &'static str) {
     if load(config, overrides, status).is_some() {
-        info!(why, "the configuration is read again as soon as the node has started");
+        info!(code = "config_reload_deferred", why, "configuration will be reloaded once startup completes");
     }
 }
 
@@ -183,14 +186,23 @@ fn load(running: &Config, overrides: &Overrides, status: &ReloadStatus) -> Optio
         Ok(loaded) => loaded.config,
         Err(failure) => {
             status.refused(&failure.to_string());
-            failure.problems().iter().for_each(|problem| error!("configuration not reloaded: {problem}"));
+            failure.problems().iter().for_each(|problem| {
+                error!(
+                    code = "config_reload_failed",
+                    "failed to reload configuration, keeping the previous one: {problem}"
+                )
+            });
             return None;
         }
     };
     let restart = running.needs_restart(&new);
     status.accepted(&restart);
     if !restart.is_empty() {
-        warn!(keys = restart.join(", "), "these keys changed and need a restart to take effect");
+        warn!(
+            code = "config_restart_required",
+            keys = restart.join(", "),
+            "changed keys cannot be reloaded; restart rhio to apply them"
+        );
     }
     Some(new)
 }
@@ -207,7 +219,8 @@ async fn start(
     let tasks = TaskTracker::new();
     let metrics = Arc::clone(&overview.metrics);
     let exporting = Export::start(config.tracing.as_ref(), me, &metrics);
-    let (telemetry, traces) = exporting.map_err(|reason| anyhow::anyhow!("traces can't be exported: {reason}"))?;
+    let (telemetry, traces) =
+        exporting.map_err(|reason| anyhow::anyhow!("cannot export traces: {reason}; check the 'tracing' section"))?;
     let blobs = Blobs::open(config.s3.as_ref(), &config.blobs_dir, Arc::clone(&metrics), tasks.clone())?;
     let client = nats::reach(&config.nats, &overview.checks).await?;
     let state = Arc::new(nats::open_state(&client, &config.nats.state, me, &overview.checks).await);
@@ -264,7 +277,7 @@ async fn start(
 
 fn summarise(config: &Config, file: Option<&std::path::Path>, me: PublicKey) {
     let source = file.map_or_else(|| "defaults (no config.yaml found)".to_owned(), |path| path.display().to_string());
-    info!(public_key = %me, configuration = source, network = config.network_id, "this node");
+    info!(code = "config_loaded", public_key = %me, configuration = source, network = config.network_id, "configuration loaded");
     let readers = |allow: &Option<Vec<PublicKey>>| match (allow, config.access) {
         (Some(keys), _) => format!("{} listed nodes", keys.len()),
         (None, Access::Known) => format!("{} known nodes", config.nodes.len()),
@@ -272,19 +285,27 @@ fn summarise(config: &Config, file: Option<&std::path::Path>, me: PublicKey) {
     };
     for entry in &config.publish.nats_subjects {
         let readers = readers(&entry.allow);
-        info!(subject = %entry.subject, stream = entry.stream, readers, "publishes");
+        info!(code = "config_publish_subject", subject = %entry.subject, stream = entry.stream, readers, "publishing subject");
     }
     for entry in &config.subscribe.nats_subjects {
-        info!(subject = %entry.subject, stream = entry.stream, author = %entry.public_key, "subscribes");
+        info!(code = "config_subscribe_subject", subject = %entry.subject, stream = entry.stream, author = %entry.public_key, "subscribing to subject");
     }
     for entry in &config.publish.s3_buckets {
-        info!(bucket = entry.bucket, readers = readers(&entry.allow), "publishes");
+        info!(
+            code = "config_publish_bucket",
+            bucket = entry.bucket,
+            readers = readers(&entry.allow),
+            "publishing bucket"
+        );
     }
     for entry in &config.subscribe.s3_buckets {
-        info!(bucket = entry.remote_bucket, into = entry.local_bucket, author = %entry.public_key, "subscribes");
+        info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, author = %entry.public_key, "subscribing to bucket");
     }
     if config.publish == config::Publish::default() && config.subscribe == config::Subscribe::default() {
-        warn!("nothing is published and nothing subscribed; add entries to the configuration");
+        warn!(
+            code = "config_empty",
+            "nothing to replicate; add entries to 'publish' or 'subscribe' in the configuration"
+        );
     }
 }
 
@@ -338,7 +359,7 @@ impl App {
         loop {
             match signals.next_or_changed(file).await {
                 Told::Stop(name) => {
-                    info!(signal = name, "stops");
+                    info!(code = "stopping", signal = name, "shutting down");
                     return;
                 }
                 Told::Reload(why) => {
@@ -458,7 +479,7 @@ impl App {
     async fn reload(&mut self, overrides: &Overrides, why: &str) {
         let Some(new) = load(&self.config, overrides, &self.overview.reload) else { return };
         if new == self.config {
-            info!(why, "configuration read again, nothing changed");
+            info!(code = "config_unchanged", why, "configuration is unchanged; nothing to reload");
             return;
         }
         self.config.network.max_rate = new.network.max_rate;
@@ -467,6 +488,7 @@ impl App {
         self.config.subscribe = new.subscribe;
         self.reconcile().await;
         info!(
+            code = "config_reloaded",
             why,
             publications = self.config.publish.nats_subjects.len() + self.config.publish.s3_buckets.len(),
             subscriptions = self.config.subscribe.nats_subjects.len() + self.config.subscribe.s3_buckets.len(),

@@ -24,12 +24,12 @@ const REPEAT: Duration = Duration::from_secs(60);
 struct Told(Option<(String, Instant)>);
 
 impl Told {
-    fn tell(&mut self, why: &dyn Display) {
+    fn tell(&mut self, code: &str, why: &dyn Display) {
         let words = why.to_string();
         if self.0.as_ref().is_some_and(|(before, at)| *before == words && at.elapsed() < REPEAT) {
-            return debug!("{words}; trying on");
+            return debug!(code, "{words}; retrying");
         }
-        error!("{words}; trying on");
+        error!(code = code, "{words}; retrying");
         self.0 = Some((words, Instant::now()));
     }
 }
@@ -43,16 +43,23 @@ pub async fn reach(config: &config::Nats, checks: &Checks) -> Result<Client> {
             Ok(client) => {
                 client.prepare_to_listen();
                 let server = client.server_info();
-                info!(server = server.server_name, version = server.version, "NATS server");
+                info!(
+                    code = "nats_server_info",
+                    server = server.server_name,
+                    version = server.version,
+                    "using NATS server"
+                );
                 if let Some(concern) = version::concern(&server.version) {
-                    warn!("nats-server {} {}; {}", server.version, concern.problem, concern.remedy);
+                    let (version, problem, remedy) = (&server.version, concern.problem, concern.remedy);
+                    warn!(code = "nats_server_outdated", "nats-server {version} {problem}; {remedy}");
                 }
                 return Ok(client);
             }
             Err(error @ ConnectError::File { .. }) => return Err(error.into()),
             Err(failure) => {
-                told.tell(&failure);
-                checks.note(&check::Subject::Nats, Err((&failure).into()));
+                let trouble = Trouble::from(&failure);
+                told.tell(trouble.code(), &failure);
+                checks.note(&check::Subject::Nats, Err(trouble));
             }
         }
         tokio::time::sleep(waits.next().unwrap_or(supervise::LONGEST)).await;
@@ -68,7 +75,7 @@ pub async fn open_state(client: &Client, config: &config::State, me: PublicKey, 
             Ok(state) => return state,
             Err(failure) => {
                 let trouble = Trouble::from(&failure);
-                told.tell(&format_args!("{trouble}; {}", trouble.remedy()));
+                told.tell(trouble.code(), &format_args!("{trouble}; {}", trouble.remedy()));
                 checks.note(&check::Subject::State, Err(trouble));
             }
         }
