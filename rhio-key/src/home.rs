@@ -23,9 +23,10 @@ pub fn expand_with(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, &'stat
         return Ok(path);
     }
     let Ok(rest) = path.strip_prefix("~") else {
-        return Err("is in another user's home, which is not looked up");
+        return Err("refers to another user's home directory (~user), which is not supported");
     };
-    let home = home.filter(|home| home.is_absolute()).ok_or("begins with ~, and HOME names no folder")?;
+    let home =
+        home.filter(|home| home.is_absolute()).ok_or("starts with ~, but HOME is not set to an absolute path")?;
     Ok(if rest.as_os_str().is_empty() { home.to_owned() } else { home.join(rest) })
 }
 

@@ -21,13 +21,17 @@ const MAX_FILE: u64 = 1024;
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// No such file.
-    #[error("there is no private key at {}", .0.display())]
+    #[error("no private key file at {}", .0.display())]
     Missing(PathBuf),
     /// Something is there already, and a key is never overwritten.
-    #[error("{} exists already and is not overwritten: whoever loses a key loses the identity that it stands for", .0.display())]
+    #[error(
+        "refusing to overwrite {}: the file already exists, and a lost private key cannot be recovered; choose \
+         another path",
+        .0.display()
+    )]
     Exists(PathBuf),
     /// The file does not hold a key.
-    #[error("{} is no private key: expected 64 hex digits, {found}", .path.display())]
+    #[error("invalid private key file {}: expected 64 hex digits, {found}", .path.display())]
     Content {
         /// The file.
         path: PathBuf,
@@ -35,7 +39,7 @@ pub enum IdentityError {
         found: String,
     },
     /// The file cannot be read.
-    #[error("the private key {} cannot be read: {source}", .path.display())]
+    #[error("cannot read private key {}: {source}", .path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -43,7 +47,7 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// The file cannot be written.
-    #[error("the private key {} cannot be written: {source}", .path.display())]
+    #[error("cannot write private key {}: {source}", .path.display())]
     Write {
         /// The file.
         path: PathBuf,
@@ -131,7 +135,7 @@ pub fn generate(path: &Path) -> Result<Identity, IdentityError> {
 }
 
 fn check_path(path: &Path) -> io::Result<()> {
-    redact::check_path(path).map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, format!("its path {why}")))
+    redact::check_path(path).map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, format!("the path {why}")))
 }
 
 fn parse(bytes: &[u8]) -> Result<SigningKey, String> {
@@ -142,7 +146,7 @@ fn parse(bytes: &[u8]) -> Result<SigningKey, String> {
         _ if text.is_empty() => Err("found an empty file".into()),
         _ if bytes.len() as u64 > MAX_FILE => Err(format!("found more than {MAX_FILE} bytes")),
         _ if text.len() != 64 => Err(format!("found {} characters", text.len())),
-        _ => Err("found other characters".into()),
+        _ => Err("found non-hex characters".into()),
     }
 }
 
@@ -150,7 +154,8 @@ fn write_new(path: &Path, content: &[u8]) -> io::Result<()> {
     if path.symlink_metadata().is_ok() {
         return Err(io::ErrorKind::AlreadyExists.into());
     }
-    let name = path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "it names no file"))?;
+    let name =
+        path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"))?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(folder)?;
     let mut temporary_name = name.to_owned();
@@ -195,7 +200,7 @@ fn others_can_read(file: &File, path: &Path) -> io::Result<Option<String>> {
     let own = std::fs::metadata("/proc/self").is_ok_and(|me| me.uid() == metadata.uid());
     let warning = || {
         let path = path.display();
-        format!("the private key {path} can be used by others on this machine (mode {mode:04o}): chmod 600 {path}")
+        format!("private key {path} is accessible to other users (mode {mode:04o}); run chmod 600 {path}")
     };
     Ok(is_loose(mode, own).then(warning))
 }
@@ -248,7 +253,7 @@ mod tests {
         let too_long = "a".repeat(5000);
         let odd = format!("{}g", "a".repeat(63));
         for (content, reason) in
-            [("", "empty"), ("abc123", "6 characters"), (&*too_long, "more than"), (&*odd, "other characters")]
+            [("", "empty"), ("abc123", "6 characters"), (&*too_long, "more than"), (&*odd, "non-hex characters")]
         {
             fs::write(&path, content).unwrap();
             let error = load(&path).unwrap_err().to_string();

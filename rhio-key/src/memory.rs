@@ -20,7 +20,7 @@ const MAX_FILE: u64 = 256;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MemoryError {
     /// The folder or a file in it.
-    #[error("{}: {reason}", .path.display())]
+    #[error("cannot use publisher state {}: {reason}", .path.display())]
     File {
         /// Which.
         path: PathBuf,
@@ -28,10 +28,13 @@ pub enum MemoryError {
         reason: String,
     },
     /// Another program has it now. It takes no longer than sending a message.
-    #[error("another program is publishing with this key under this subject ({})", .0.display())]
+    #[error(
+        "another process is publishing to this subject with the same key ({} is locked); stop it or use another key",
+        .0.display()
+    )]
     Busy(PathBuf),
     /// There are too many subjects to know without a folder.
-    #[error("a publisher without a folder for its state can have {MAX_SUBJECTS} subjects")]
+    #[error("a publisher without a state directory is limited to {MAX_SUBJECTS} subjects; configure a state directory")]
     Subjects,
 }
 
@@ -112,7 +115,7 @@ impl Memory {
         Read::by_ref(&mut file).take(MAX_FILE).read_to_string(&mut text).map_err(failed)?;
         let ends = read(&text).map_err(|()| MemoryError::File {
             path: path.clone(),
-            reason: "holds no end of a log; if you delete it, the log goes on where its stream says".to_owned(),
+            reason: "the file is corrupt; delete it to resume from the last signed message in the stream".to_owned(),
         })?;
         Ok(Page { ends, file: Some((path, file)) })
     }
@@ -213,6 +216,6 @@ mod tests {
         let (path, _) = page.file.take().unwrap();
         fs::write(&path, "nonsense").unwrap();
         let error = memory.page("a").unwrap_err().to_string();
-        assert!(error.contains("no end of a log") && error.contains(&*path.to_string_lossy()), "{error}");
+        assert!(error.contains("is corrupt") && error.contains(&*path.to_string_lossy()), "{error}");
     }
 }

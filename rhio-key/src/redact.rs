@@ -65,9 +65,7 @@ pub fn check_path(path: &Path) -> Result<(), &'static str> {
     let is_jwt = consists_of(b"-_.") && text.starts_with("eyJ");
     let is_content = text.contains("-----BEGIN") || text.contains('\n');
     if is_content || text.len() >= 32 && (is_word || is_base64 || is_jwt) {
-        return Err(
-            "looks like a key, not like the path of a file that holds one (write ./name for a file of this name)",
-        );
+        return Err("looks like a key, not the path of a key file (if it is a file name, prefix it with ./)");
     }
     Ok(())
 }

@@ -18,12 +18,12 @@ pub fn parse(text: &str) -> Result<(Endpoint, Option<Credentials>), String> {
         "tls" => (true, false, DEFAULT_NATS_PORT),
         "ws" => (false, true, 80),
         "wss" => (true, true, 443),
-        _ => return Err(format!("has the scheme {}, which NATS does not use here", quoted_scheme(scheme))),
+        _ => return Err(format!("has the unsupported scheme {}", quoted_scheme(scheme))),
     };
     let (user, rest) = match rest.rsplit_once('@') {
         // The '@' may belong to the path, and what follows it must not be taken for the host.
         Some((user, _)) if is_websocket && user.contains('/') => {
-            return Err("has a '/' before an '@': write %2F in a password, and %40 in a path".into());
+            return Err("has a '/' before an '@' (encode '/' in a password as %2F, and '@' in a path as %40)".into());
         }
         Some((user, rest)) => (Some(user_info(user)?), rest),
         None => (None, rest),
@@ -47,13 +47,13 @@ fn quoted_scheme(scheme: &str) -> String {
 /// The address is logged, so it takes no query, which might hold a token.
 fn websocket(path: &str) -> Result<Transport, String> {
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || b"/-._~%".contains(&b)) {
-        return Err("has a query, or a character in its path that needs a %-escape".into());
+        return Err("has a query string, or a path character that must be percent-encoded".into());
     }
     Ok(Transport::WebSocket { path: path.into() })
 }
 
 fn user_info(text: &str) -> Result<Credentials, String> {
-    let decode = |text: &str| percent_decode(text).ok_or("has a broken %-escape before its @");
+    let decode = |text: &str| percent_decode(text).ok_or("has invalid percent-encoding in its credentials");
     Ok(match text.split_once(':') {
         Some((user, password)) => {
             Credentials::UserPassword { username: decode(user)?, password: Secret::new(decode(password)?) }
@@ -78,8 +78,8 @@ fn percent_decode(text: &str) -> Option<String> {
 /// Says what is wrong with it, without quoting it.
 pub fn parse_host_port(text: &str, default_port: u16) -> Result<(String, u16), String> {
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
-        let (host, port) = rest.split_once(']').ok_or("has a '[' without its ']'")?;
-        host.parse::<Ipv6Addr>().map_err(|_| "has no IPv6 address between its brackets")?;
+        let (host, port) = rest.split_once(']').ok_or("has a '[' without a closing ']'")?;
+        host.parse::<Ipv6Addr>().map_err(|_| "has an invalid IPv6 address in brackets")?;
         (host, port)
     } else if text.parse::<Ipv6Addr>().is_ok() {
         return Ok((text.into(), default_port));
@@ -93,9 +93,9 @@ pub fn parse_host_port(text: &str, default_port: u16) -> Result<(String, u16), S
         Some(port) => match port.parse() {
             Ok(port) if port > 0 => port,
             // A password with a comma in it, or without its `@host`, is taken for a port.
-            _ => return Err("has the port [redacted], which is no number from 1 to 65535".into()),
+            _ => return Err("has the port [redacted], which is not a number from 1 to 65535".into()),
         },
-        None => return Err("has something after its ']' that is no port".into()),
+        None => return Err("has text other than ':port' after the ']'".into()),
     };
     Ok((host.to_owned(), port))
 }
@@ -110,7 +110,7 @@ fn check_name(host: &str) -> Result<(), String> {
     if name.len() <= 253 && name.split('.').all(label) {
         Ok(())
     } else {
-        Err("does not begin with a host name or an IP address".into())
+        Err("does not start with a valid host name or IP address".into())
     }
 }
 

@@ -33,10 +33,10 @@ impl ClientError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
     /// Nobody serves the subject.
-    #[error("nobody answers there")]
+    #[error("no responders for the NATS request")]
     NobodyServes,
     /// Nothing came in time.
-    #[error("no answer in time")]
+    #[error("NATS request timed out")]
     TimedOut,
     /// The library's words.
     #[error("{0}")]

@@ -173,7 +173,7 @@ fn check_pem(key: &'static str, path: &Path, kind: &str) -> Result<(), ConnectEr
     if text.lines().any(|line| line.starts_with("-----BEGIN") && line.contains(kind)) {
         Ok(())
     } else {
-        Err(failed(format!("holds no {} in PEM format", kind.to_lowercase())))
+        Err(failed(format!("contains no {} in PEM format", kind.to_lowercase())))
     }
 }
 
@@ -186,9 +186,9 @@ struct Creds {
 fn read_creds(path: &Path) -> Result<Creds, ConnectError> {
     let failed = |reason: String| ConnectError::File { key: "nats.credentials.creds_file", path: path.into(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| failed(format!("cannot be read: {error}")))?;
-    let jwt = section(&text, "NATS USER JWT").ok_or_else(|| failed("holds no user JWT".into()))?;
-    let seed = section(&text, "USER NKEY SEED").ok_or_else(|| failed("holds no user nkey seed".into()))?;
-    let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("holds an nkey seed that is none".into()))?;
+    let jwt = section(&text, "NATS USER JWT").ok_or_else(|| failed("contains no user JWT".into()))?;
+    let seed = section(&text, "USER NKEY SEED").ok_or_else(|| failed("contains no user nkey seed".into()))?;
+    let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("contains an invalid nkey seed".into()))?;
     Ok(Creds { jwt: jwt.to_owned(), key })
 }
 
@@ -281,9 +281,14 @@ impl Watch {
                 self.complaints.refused(None);
                 if let Some(lost) = state.lost.take() {
                     let seconds = lost.elapsed().as_secs_f64();
-                    tracing::info!(%servers, purpose, "connected to NATS again after {seconds:.1} s");
+                    tracing::info!(
+                        code = "nats_reconnected",
+                        %servers,
+                        purpose,
+                        "reconnected to NATS after {seconds:.1} s"
+                    );
                 } else if !state.was_connected {
-                    tracing::info!(%servers, purpose, "connected to NATS");
+                    tracing::info!(code = "nats_connected", %servers, purpose, "connected to NATS");
                 }
                 state.was_connected = true;
             }
@@ -291,23 +296,50 @@ impl Watch {
                 let mut state = self.state();
                 if state.lost.is_none() {
                     state.lost = Some(Instant::now());
-                    tracing::warn!(%servers, purpose, "lost the connection to NATS, reconnecting");
+                    tracing::warn!(
+                        code = "nats_disconnected",
+                        %servers,
+                        purpose,
+                        "lost the connection to NATS; reconnecting"
+                    );
                 }
             }
-            Event::LameDuckMode => tracing::info!(%servers, purpose, "NATS is about to shut down, it says"),
+            Event::LameDuckMode => tracing::info!(
+                code = "nats_lame_duck",
+                %servers,
+                purpose,
+                "NATS server entered lame duck mode; rhio reconnects when it closes the connection"
+            ),
             Event::SlowConsumer(id) => {
-                self.complain(&format!("subscription {id} is read too slowly, messages were dropped"));
+                if let Some(again) = self.known.due("slow consumer") {
+                    tracing::warn!(
+                        code = "nats_slow_consumer",
+                        %servers,
+                        purpose,
+                        sid = id,
+                        again,
+                        "slow consumer: dropped messages of a NATS subscription; check this process's CPU load"
+                    );
+                }
             }
             Event::ServerError(ServerError::Other(text)) => {
                 if let Some(denied) = Denied::read(text.as_bytes()) {
                     self.complaints.denied(&denied, &self.known.inbox_prefix);
                 }
-                self.complain(&format!("NATS says: {text}"));
+                self.complain(text);
             }
-            Event::ServerError(error) => self.complain(&format!("NATS says: {error}")),
+            Event::ServerError(error) => self.complain(&error.to_string()),
             // Failed attempts are logged by `attempt`, with their reasons; but for this one it is not told any.
             Event::ClientError(ClientError::Other(text)) if *text == ConnectErrorKind::Dns.to_string() => {
-                self.complain("no address is known for a NATS server's name");
+                if let Some(again) = self.known.due(text) {
+                    tracing::warn!(
+                        code = "nats_dns_failed",
+                        %servers,
+                        purpose,
+                        again,
+                        "failed to resolve the NATS host name; retrying; check nats.endpoint and DNS"
+                    );
+                }
             }
             _ => {}
         }
@@ -316,7 +348,14 @@ impl Watch {
     fn complain(&self, text: &str) {
         let (servers, purpose) = (&self.servers, &self.purpose);
         if let Some(again) = self.known.due(text) {
-            tracing::warn!(%servers, purpose, again, "{text}");
+            tracing::warn!(
+                code = "nats_server_error",
+                %servers,
+                purpose,
+                error = text,
+                again,
+                "NATS server returned an error"
+            );
         }
     }
 
@@ -339,12 +378,22 @@ impl Watch {
         let purpose = &self.purpose;
         if is_refusal(&failure) {
             self.complaints.refused(Some(&failure));
-            tracing::error!(purpose, "NATS refuses our credentials, trying again and again: {failure}");
+            tracing::error!(
+                code = "nats_login_failed",
+                purpose,
+                error = failure,
+                "NATS authentication failed; retrying; check nats.credentials"
+            );
         } else {
             self.complaints.refused(None);
             let is_mismatch = failure.contains("got nothing") || handshake::is_plain_text(&failure);
             let hint = if is_mismatch { " (if the server's handshake_first has changed, restart rhio)" } else { "" };
-            tracing::warn!(purpose, "no connection to NATS, trying again and again: {failure}{hint}");
+            tracing::warn!(
+                code = "nats_connect_failed",
+                purpose,
+                error = %format_args!("{failure}{hint}"),
+                "failed to connect to NATS; retrying; check the server and nats.endpoint"
+            );
         }
         state.failure = failure;
     }

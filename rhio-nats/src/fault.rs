@@ -77,10 +77,10 @@ pub enum Setting {
 #[derive(Clone, Debug, Error)]
 pub(crate) enum Complaint {
     /// The user may not ask for it.
-    #[error("NATS forbids it: {0}")]
+    #[error("NATS permission denied: {0}")]
     Denied(String),
     /// The server does not take us any more.
-    #[error("NATS refuses our credentials: {0}")]
+    #[error("NATS authentication failed: {0}")]
     Refused(String),
 }
 

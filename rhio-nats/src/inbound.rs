@@ -157,20 +157,24 @@ impl Worker {
                 Ok((writer, reader)) => {
                     let since = Instant::now();
                     if let Err(error) = self.serve(writer, reader).await {
-                        debug!(%error, "the connection of the NATS service has ended");
+                        debug!(%error, "NATS service connection closed; reconnecting");
                     }
                     if since.elapsed() > MAX_BACKOFF {
                         backoff = FIRST_BACKOFF;
                     }
                 }
                 Err(error @ ConnectError::Crowded { .. }) => {
-                    let text = format!("the NATS service can't be offered: {error}");
-                    if let Some(again) = self.servers.due(&text) {
-                        warn!(again, "{text}");
+                    if let Some(again) = self.servers.due(&error.to_string()) {
+                        warn!(
+                            code = "nats_service_connection_limit",
+                            %error,
+                            again,
+                            "cannot register the NATS service: connection or subscription limit reached; retrying"
+                        );
                     }
                 }
                 // The client's own connection reports outages.
-                Err(error) => debug!(%error, "the NATS service has no connection"),
+                Err(error) => debug!(%error, "failed to connect the NATS service; retrying"),
             }
             sleep(backoff).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -211,9 +215,14 @@ impl Worker {
     fn deliver(&self, message: Message) {
         let Some(interest) = self.interests.get(&message.sid()) else { return };
         if let Err(mpsc::error::TrySendError::Full(_)) = interest.messages.try_send(message) {
-            let text = format!("the subscription to {} is read too slowly, messages were dropped", interest.subject);
-            if let Some(again) = self.servers.due(&text) {
-                warn!(again, "{text}");
+            let subject = &interest.subject;
+            if let Some(again) = self.servers.due(&format!("slow consumer on {subject}")) {
+                warn!(
+                    code = "nats_slow_consumer",
+                    subject,
+                    again,
+                    "slow consumer: dropped messages of a NATS subscription; check this process's CPU load"
+                );
             }
         }
     }

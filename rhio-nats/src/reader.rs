@@ -38,13 +38,13 @@ const ATTEMPTS: usize = 5;
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// The library's error.
-    #[error("reading the stream failed: {0}")]
+    #[error("failed to read the stream: {0}")]
     Nats(#[source] async_nats::Error),
     /// There is no connection to read over, or it is gone.
-    #[error("reading the stream failed: {0}")]
+    #[error("failed to read the stream: {0}")]
     Ask(#[from] AskError),
     /// The server ended what was asked for.
-    #[error("reading the stream failed: NATS says '{text}' ({code})")]
+    #[error("failed to read the stream: pull request ended with status {code} ({text})")]
     Ended {
         /// As in HTTP.
         code: u16,
@@ -52,11 +52,12 @@ pub enum ReadError {
         text: String,
     },
     /// The server's answer about one message.
-    #[error("reading a message of the stream failed: {0}")]
+    #[error("JetStream request failed: {0}")]
     Message(#[from] AnswerError),
     /// A message under a subject that the server can't tell in an answer.
     #[error(
-        "message {0} has a subject that is no text, and the stream does not let it be read; set allow_direct on the stream"
+        "cannot read message {0}: its subject is not valid UTF-8, which requires direct get; set allow_direct on the \
+         stream and permit DIRECT.GET"
     )]
     Untold(u64),
     /// A delivery has this reply subject, which does not give the message's sequence number and time.
@@ -66,7 +67,7 @@ pub enum ReadError {
     )]
     Unreadable(String),
     /// The server says that messages are left, and sends none.
-    #[error("the stream stopped delivering with messages left")]
+    #[error("the JetStream consumer stalled: timed out waiting for messages or heartbeats")]
     Stalled,
 }
 
@@ -258,14 +259,14 @@ impl StreamReader {
         match self.read().await {
             Ok(Some(scanned)) => Ok(Some(scanned)),
             Ok(None) => {
-                "a delivery got lost".clone_into(&mut self.interruption);
+                "gap in the consumer sequence (a delivery was missed)".clone_into(&mut self.interruption);
                 Ok(None)
             }
             Err(error @ ReadError::Ask(AskError::Denied(_) | AskError::Lost(Lost::Server(_)))) => Err(error),
             Err(error @ ReadError::Unreadable(_)) => Err(error),
             Err(error) => {
                 self.interruption = error.to_string();
-                tracing::debug!("reading {} was interrupted: {error}", self.stream.cached_info().config.name);
+                tracing::debug!("read of stream {} was interrupted: {error}", self.stream.cached_info().config.name);
                 Ok(None)
             }
         }

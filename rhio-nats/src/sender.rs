@@ -68,7 +68,7 @@ pub enum RequestError {
     #[error(transparent)]
     Ask(#[from] AskError),
     /// Nobody serves the subject.
-    #[error("nobody answers there")]
+    #[error("no responders for the NATS request")]
     Nobody,
     /// It refused, in its own words.
     #[error("{0}")]

@@ -108,7 +108,7 @@ async fn answer_discovery(inbound: Arc<Inbound>, mut requests: Messages, about: 
         let Some(subject) = request.reply() else { continue };
         let payload = Bytes::from(about.tell(request.subject()).to_string());
         if let Err(error) = inbound.reply(&Publish { subject, reply: None, headers: &[], payload: &payload }).await {
-            debug!(%error, "a discovery request could not be answered");
+            debug!(%error, "failed to reply to a NATS service discovery request");
         }
     }
 }

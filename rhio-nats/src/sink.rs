@@ -69,10 +69,13 @@ pub enum SinkError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// There is no such stream.
-    #[error("local stream '{0}' does not exist; create it, rhio goes on by itself")]
+    #[error("destination stream '{0}' does not exist; create it (rhio retries automatically)")]
     Missing(String),
     /// The stream does not take a subject.
-    #[error("local stream '{stream}' does not capture '{subject}' (it has {subjects}); add the subject to the stream")]
+    #[error(
+        "destination stream '{stream}' does not capture '{subject}' (its subjects: {subjects}); add the subject to \
+         the stream"
+    )]
     NotCaptured {
         /// The stream.
         stream: String,
@@ -83,8 +86,8 @@ pub enum SinkError {
     },
     /// The stream changes the subscription's subjects.
     #[error(
-        "local stream '{stream}' stores '{filter}' as '{destination}' (subject_transform), so that what it holds can't be \
-         told again after a restart"
+        "destination stream '{stream}' rewrites '{filter}' to '{destination}' (subject_transform), so rhio cannot \
+         identify replicated messages after a restart; remove the transform or use another stream"
     )]
     Changes {
         /// The stream.
@@ -96,8 +99,8 @@ pub enum SinkError {
     },
     /// The account changes subjects before the stream sees them.
     #[error(
-        "what is published to '{subject}' here becomes {other} (the account's 'mappings'), so that what local stream \
-         '{stream}' holds can't be told again after a restart"
+        "the account's subject mappings rewrite '{subject}' to {other}, so rhio cannot identify replicated messages \
+         in destination stream '{stream}' after a restart; remove the mapping"
     )]
     Mapped {
         /// The stream.
@@ -111,7 +114,7 @@ pub enum SinkError {
     #[error(transparent)]
     Overlap(Box<Overlap>),
     /// The server refused a message.
-    #[error("local stream '{stream}' refuses a message: {reason}")]
+    #[error("cannot write to destination stream '{stream}': {reason}")]
     Refused {
         /// The stream.
         stream: String,
@@ -121,7 +124,7 @@ pub enum SinkError {
         reason: String,
     },
     /// The message is too large for the local server.
-    #[error("a message of {len} bytes is larger than the local NATS server allows ({max}); raise its max_payload")]
+    #[error("message of {len} bytes exceeds the destination NATS server's limit of {max} bytes; raise max_payload")]
     TooLarge {
         /// With the headers that rhio adds.
         len: usize,
@@ -130,26 +133,26 @@ pub enum SinkError {
     },
     /// The subject is too long for the local server.
     #[error(
-        "a subject needs a control line of {0} bytes, which the local NATS server refuses; raise its max_control_line"
+        "subject too long: the destination NATS server rejects its control line of {0} bytes; raise max_control_line"
     )]
     TooLong(usize),
     /// The user may not do this.
-    #[error("the local NATS forbids it: {}; give rhio's user the permission", .0.text)]
+    #[error("NATS permission denied: {}; grant this permission to rhio's NATS user", .0.text)]
     Denied(Denied),
     /// The record can't be said to the server.
-    #[error("a message can't be sent to the local NATS: {0}")]
+    #[error("cannot publish to the destination NATS server: {0}")]
     Unsayable(WriteError),
     /// The connection is gone.
-    #[error("connection to the local NATS was lost: {0}")]
+    #[error("lost the connection to the destination NATS server: {0}")]
     Lost(#[from] Lost),
     /// Another connection writes the same log.
     #[error(
-        "another connection of a rhio with this private key writes the same messages to local stream '{0}'; this one \
-         waits until NATS has closed it. Run one rhio per key, or give each its own key."
+        "another rhio connection with this private key is writing the same messages to destination stream '{0}'; \
+         waiting for NATS to close it; run only one rhio per private key"
     )]
     Occupied(String),
     /// NATS did not answer as it should.
-    #[error("local stream '{stream}': {source}")]
+    #[error("request to destination stream '{stream}' failed: {source}")]
     Nats {
         /// The stream.
         stream: String,
@@ -270,9 +273,9 @@ impl Sink {
             return Err(SinkError::Changes { stream, filter, destination });
         }
         let reasons = [
-            (info.config.sealed, "it is sealed"),
-            (info.config.mirror.is_some(), "it is a mirror"),
-            (info.config.allow_message_counter, "it is a counter (allow_msg_counter)"),
+            (info.config.sealed, "the stream is sealed"),
+            (info.config.mirror.is_some(), "the stream is a mirror"),
+            (info.config.allow_message_counter, "the stream is a counter (allow_msg_counter)"),
         ];
         if let Some((_, reason)) = reasons.into_iter().find(|(applies, _)| *applies) {
             let (stream, reason) = (name.to_owned(), reason.to_owned());
@@ -451,7 +454,8 @@ impl Sink {
         let len = self.block.len() + record.parts.payload.len();
         if let Some(max) = self.max_message.filter(|max| len > *max) {
             // The server would say so too, and take what is sent behind it.
-            let reason = format!("it has {len} bytes with its headers, and max_msg_size of the stream is {max}");
+            let reason =
+                format!("message of {len} bytes, including headers, exceeds the stream's max_msg_size ({max})");
             let fault = ServerFault::Full(Limit::MessageSize);
             return Err(SinkError::Refused { stream: self.name.clone(), fault, reason });
         }

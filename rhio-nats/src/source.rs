@@ -37,10 +37,12 @@ pub(crate) const CONCURRENT_READS: usize = 64;
 #[derive(Debug, Error)]
 pub enum SourceError {
     /// There is no such stream.
-    #[error("stream '{0}' does not exist; create it, rhio goes on by itself")]
+    #[error("stream '{0}' does not exist; create it (rhio retries automatically)")]
     Missing(String),
     /// The stream has no subject under the publication's filter.
-    #[error("stream '{stream}' does not capture '{filter}' (it has {subjects}); add the subject to the stream")]
+    #[error(
+        "source stream '{stream}' does not capture '{filter}' (its subjects: {subjects}); add the subject to the stream"
+    )]
     NotCaptured {
         /// The stream.
         stream: String,
@@ -50,7 +52,10 @@ pub enum SourceError {
         subjects: String,
     },
     /// The stream stores what it captures under the publication's filter under other subjects.
-    #[error("stream '{stream}' stores '{filter}' as '{destination}' (subject_transform); publish that")]
+    #[error(
+        "source stream '{stream}' rewrites '{filter}' to '{destination}' (subject_transform); use the rewritten \
+         subject in the publication"
+    )]
     Changes {
         /// The stream.
         stream: String,
@@ -60,7 +65,7 @@ pub enum SourceError {
         destination: String,
     },
     /// The stream refuses a consumer.
-    #[error("stream '{stream}' refuses a consumer for '{filter}': {reason}")]
+    #[error("failed to create a consumer for '{filter}' on source stream '{stream}': {reason}")]
     Consumer {
         /// The stream.
         stream: String,
@@ -72,7 +77,7 @@ pub enum SourceError {
         reason: String,
     },
     /// Reading failed.
-    #[error("stream '{stream}': {source}")]
+    #[error("request to stream '{stream}' failed: {source}")]
     Nats {
         /// The stream.
         stream: String,
@@ -80,7 +85,7 @@ pub enum SourceError {
         source: async_nats::Error,
     },
     /// Following the stream was interrupted.
-    #[error("following the stream was interrupted: {0}")]
+    #[error("consumer on the source stream was interrupted: {0}")]
     Interrupted(String),
     /// Reading a range of it failed.
     #[error(transparent)]
@@ -247,7 +252,9 @@ impl SourceStream {
         if matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue) {
             // No other consumer may read it. A new one gets everything that is there, in order.
             self.dismiss_worker(consumer).await?;
-            return Err(SourceError::Interrupted("the queue has to deliver a message anew".to_owned()));
+            return Err(SourceError::Interrupted(
+                "recreating it so that the work queue redelivers a message".to_owned(),
+            ));
         }
         let mut reader = StreamReader::open(&self.client, &self.stream, filter, Start::At(from), false).await?;
         let next = tokio::time::timeout(SILENCE, reader.next()).await.map_err(|_| ReadError::Stalled)?;

@@ -65,13 +65,16 @@ pub enum StateError {
         error: AskError,
     },
     /// Another process has appended to the log since this one read it.
-    #[error("another process appended to the log in state stream {stream}")]
+    #[error(
+        "write conflict in state stream {stream}: another process appended to the log; run only one rhio per private \
+         key"
+    )]
     Refused {
         /// The stream's name.
         stream: String,
     },
     /// A message in the stream that rhio did not write, or that was damaged.
-    #[error("state stream {stream}, message {seq}: {reason}")]
+    #[error("state stream {stream}, message {seq} is corrupt: {reason}")]
     Damaged {
         /// The stream's name.
         stream: String,
@@ -81,7 +84,7 @@ pub enum StateError {
         reason: String,
     },
     /// Something that another version of rhio wrote, which this one does not read.
-    #[error("state stream {stream}, message {seq}: written by another version of rhio ({format})")]
+    #[error("state stream {stream}, message {seq}: unsupported format, written by another version of rhio ({format})")]
     Format {
         /// The stream's name.
         stream: String,
@@ -308,7 +311,13 @@ impl StateStore {
                 Ok(_) => {}
                 Err(error @ StateError::Format { .. }) => {
                     if !self.foreign.swap(true, Ordering::Relaxed) {
-                        warn!("{error}; what it describes begins anew in a new log, nothing is written twice");
+                        warn!(
+                            code = "state_format_unsupported",
+                            stream = self.name,
+                            %error,
+                            "skipped a log stored in an unsupported format; replication restarts in a new log \
+                             without duplicates"
+                        );
                     }
                 }
                 Err(error) => return Err(error),

@@ -126,7 +126,7 @@ pub enum AccountError {
     #[error("{0}")]
     Refused(String),
     /// Nothing came that says anything.
-    #[error("no answer")]
+    #[error("no response from JetStream")]
     Silent,
 }
 
@@ -134,7 +134,7 @@ pub enum AccountError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StreamError {
     /// There is no such stream.
-    #[error("it does not exist")]
+    #[error("stream not found")]
     Missing,
     /// JetStream answers, with an error.
     #[error("{1}")]
@@ -200,7 +200,7 @@ impl Survey {
                     _ => Err(StreamError::Silent(words)),
                 }
             }
-            Err(_) => Err(StreamError::Silent("no answer in time".to_owned())),
+            Err(_) => Err(StreamError::Silent("JetStream request timed out".to_owned())),
         }
     }
 

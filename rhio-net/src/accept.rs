@@ -69,7 +69,7 @@ impl Door {
             tokio::spawn(async move {
                 let _slot = slot;
                 if tokio::time::timeout(HANDSHAKE, handshake).await.is_err() {
-                    tracing::debug!("a handshake has taken too long");
+                    tracing::debug!("inbound QUIC handshake timed out");
                 }
             });
         }
@@ -84,7 +84,7 @@ impl Door {
         async move {
             let accepting = match incoming.accept_with(config) {
                 Ok(accepting) => accepting,
-                Err(error) => return tracing::debug!(%error, "a handshake could not begin"),
+                Err(error) => return tracing::debug!(%error, "failed to accept an inbound QUIC connection"),
             };
             match accepting.await {
                 Ok(quic) => {
@@ -92,7 +92,7 @@ impl Door {
                     // Nobody takes it over when the receiver is gone; then it is closed by being dropped.
                     drop(connections.send(Connection::new(quic, flow, version)).await);
                 }
-                Err(error) => tracing::debug!(%error, "a handshake has failed"),
+                Err(error) => tracing::debug!(%error, "inbound QUIC handshake failed"),
             }
         }
     }

@@ -126,7 +126,7 @@ impl Claiming {
         let is_known = |by: &PublicKey, claim: &Claim| self.claims.borrow().has(by, claim.log, &raw);
         let signed = SignedClaim::read_again(raw.clone(), is_known).map_err(|error| match error {
             StatementError::Decode(error) => error,
-            StatementError::Signature(_) => DecodeError::Invalid("the signature of a claim"),
+            StatementError::Signature(_) => DecodeError::Invalid("availability advertisement signature"),
         })?;
         let author = signed.said().author;
         if signed.by() != self.me && (author == self.me || self.shelf.follows(&author)) {

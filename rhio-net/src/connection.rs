@@ -47,7 +47,7 @@ impl fmt::Display for Ended {
             // Also what the library says when a process ends.
             Self::ByPeer(CloseCode::Done) => f.write_str("the peer closed the connection"),
             Self::ByPeer(code) => write!(f, "closed by the peer: {}", code.reason()),
-            Self::Silent => f.write_str("the peer does not answer any more"),
+            Self::Silent => f.write_str("connection timed out: the peer stopped responding"),
             Self::ByUs => f.write_str("closed by this node"),
             Self::Broken(reason) => f.write_str(reason),
         }

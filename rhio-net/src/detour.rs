@@ -74,7 +74,7 @@ impl Detour {
             tokio::spawn(async move {
                 let carried = stop.run_until_cancelled(carry(near, &relays)).await;
                 if let Some(Err(error)) = carried {
-                    tracing::debug!(%error, "a connection to a relay is over");
+                    tracing::debug!(%error, "relay connection ended");
                 }
                 drop(slot);
             });

@@ -116,7 +116,7 @@ impl Discovery {
             let now = now();
             let version = book.next_version(now);
             let said = Whereabouts::new(version, &own.known, self.salt(version), &own.addresses);
-            debug!(addresses = ?said.addresses, "says where this node is");
+            debug!(addresses = ?said.addresses, "advertising this node's addresses");
             book.say(SignedWhereabouts::sign(&self.key, said), now);
         });
     }
@@ -137,7 +137,7 @@ impl Discovery {
         let is_known = |by: &PublicKey, _: &_| self.book.borrow().has(by, &raw);
         let signed = SignedWhereabouts::read_again(raw.clone(), is_known).map_err(|error| match error {
             StatementError::Decode(error) => error,
-            StatementError::Signature(_) => DecodeError::Invalid("the signature of whereabouts"),
+            StatementError::Signature(_) => DecodeError::Invalid("peer record signature"),
         })?;
         let mut heard = Heard::Known;
         self.book.send_if_modified(|book| {
@@ -146,7 +146,7 @@ impl Discovery {
         });
         if heard == Heard::News {
             let (of, addresses) = (signed.by(), &signed.said().addresses);
-            debug!(peer = %of, from = %from, ?addresses, "heard where a node is");
+            debug!(peer = %of, from = %from, ?addresses, "received a peer record");
             self.show();
         }
         Ok(signed)

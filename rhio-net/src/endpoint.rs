@@ -41,7 +41,7 @@ const NO_PROTOCOL: u8 = 120;
 #[derive(Debug, Error)]
 pub enum NetworkError {
     /// Somebody else has the port.
-    #[error("UDP port {port} can't be bound: {reason}; stop what uses it, or choose another with --bind-port")]
+    #[error("cannot bind UDP port {port}: {reason}; free the port or choose another with --bind-port")]
     Port {
         /// The port.
         port: u16,
@@ -49,19 +49,19 @@ pub enum NetworkError {
         reason: std::io::Error,
     },
     /// The library failed.
-    #[error("network: {0}")]
+    #[error("peer network error: {0}")]
     Library(String),
     /// None of the configured names leads anywhere.
-    #[error("none of its addresses can be resolved: {0}")]
+    #[error("cannot resolve any address of the peer: {0}")]
     Unresolved(String),
     /// Nobody answers.
-    #[error("does not answer: no connection within {} s", DIAL.as_secs())]
+    #[error("connection timed out after {} s", DIAL.as_secs())]
     Silent,
     /// Who answers is of another network, or has a version of rhio that speaks another protocol.
-    #[error("it speaks another protocol: its network_id, or its version of rhio, does not fit this one")]
+    #[error("protocol mismatch: the peer has a different network_id or an incompatible rhio version")]
     Foreign,
     /// Anything else, in the library's words.
-    #[error("no connection: {0}")]
+    #[error("QUIC connection failed: {0}")]
     Dial(String),
 }
 
@@ -219,7 +219,7 @@ impl Network {
     /// Closes every connection and the sockets, as far as the peers let that happen in time.
     pub async fn close(&self, within: Duration) {
         if tokio::time::timeout(within, self.inner.close()).await.is_err() {
-            tracing::debug!("not every peer has confirmed that its connection is closed");
+            tracing::debug!("timed out waiting for peers to acknowledge the connection close");
             // The process ends now, and the library's destructor would call that an error.
             std::mem::forget(self.inner.clone());
         }
@@ -279,14 +279,15 @@ pub fn claim(port: u16) -> Result<u16, NetworkError> {
     drop(v4);
     match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, picked)) {
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => return Err(failed(error)),
-        Err(error) => tracing::debug!(%error, "no IPv6"),
+        Err(error) => tracing::debug!(%error, "IPv6 is unavailable"),
         Ok(_) => {}
     }
     Ok(picked)
 }
 
 fn relay_urls(transport: &Transport) -> Result<Vec<RelayUrl>, NetworkError> {
-    let parse = |text: &String| text.parse().map_err(|e| NetworkError::Library(format!("relay {text}: {e}")));
+    let parse =
+        |text: &String| text.parse().map_err(|e| NetworkError::Library(format!("invalid relay URL {text}: {e}")));
     transport.relays.iter().map(parse).collect()
 }
 

@@ -151,10 +151,15 @@ impl Gossip {
                 // It takes no part in this.
                 Err(StreamError::Closed(CloseCode::Unavailable)) => break,
                 Err(error) if error.is_violation() => {
-                    warn!(peer = %peer, %error, "a node broke the protocol; its connection is closed");
+                    warn!(
+                        code = "peer_protocol_violation",
+                        peer = %peer,
+                        %error,
+                        "protocol violation by a peer; closing the connection; check its rhio version"
+                    );
                     close(connection, error.code());
                 }
-                Err(error) => debug!(peer = %peer, %error, "a conversation ended"),
+                Err(error) => debug!(peer = %peer, %error, "gossip stream ended"),
                 Ok(()) => {}
             }
             tokio::select! {

@@ -107,7 +107,7 @@ impl Inviting {
     pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<(), DecodeError> {
         let signed = SignedInvitation::read(raw).map_err(|error| match error {
             StatementError::Decode(error) => error,
-            StatementError::Signature(_) => DecodeError::Invalid("the signature of an invitation"),
+            StatementError::Signature(_) => DecodeError::Invalid("peer introduction signature"),
         })?;
         let author = signed.said().author;
         // Anybody can be an author, and name whom it likes.

@@ -457,15 +457,16 @@ impl Links {
         if !self.admits(&self.read_directory(), &peer) {
             if self.note_refusal(peer, TurnedAway::ByUs) {
                 warn!(
+                    code = "peer_unknown",
                     peer = %peer,
-                    "refused a connection: the node is not known here; to admit it, add its public key to 'nodes'"
+                    "rejected a connection from an unknown peer; to allow it, add its public key to 'nodes'"
                 );
             }
             close(&connection, CloseCode::Refused);
             return;
         }
         if !self.has_room_for(&peer) {
-            debug!(peer = %peer, "refused a connection: enough nodes are here that others have sent");
+            debug!(peer = %peer, "rejected a connection: the limit for introduced peers is reached");
             close(&connection, CloseCode::Unavailable);
             return;
         }
@@ -491,7 +492,12 @@ impl Links {
             let links = live.entry(peer).or_default();
             if count >= MAX_LINKS {
                 if self.note_refusal(peer, TurnedAway::ByUs) {
-                    warn!(peer = %peer, "refused a connection: there are {MAX_LINKS} already");
+                    warn!(
+                        code = "peer_connection_limit",
+                        peer = %peer,
+                        limit = MAX_LINKS,
+                        "rejected a peer connection: this node is at its connection limit"
+                    );
                 }
                 close(&connection, CloseCode::Unavailable);
                 return;
@@ -522,7 +528,12 @@ impl Links {
                 () = &mut exchange => continue,
                 () = &mut taken, if !stands => {
                     stands = true;
-                    info!(peer = %peer, direction = if dialled { "out" } else { "in" }, "connected");
+                    info!(
+                        code = "peer_connected",
+                        peer = %peer,
+                        direction = if dialled { "out" } else { "in" },
+                        "connected to peer"
+                    );
                     continue;
                 }
                 accepted = connection.accept_bi() => accepted,
@@ -539,17 +550,21 @@ impl Links {
                 Ended::ByPeer(CloseCode::Refused) => {
                     let is_due = self.note_refusal(peer, TurnedAway::ByPeer);
                     if self.is_only_named(&peer) {
-                        debug!(peer = %peer, "a node that an author has named does not let us in");
+                        debug!(peer = %peer, "an introduced replica rejected the connection");
                     } else if is_due {
                         let me = self.inner.me;
-                        warn!(peer = %peer, "the node refuses us: our public key {me} must be added to its 'nodes'");
+                        warn!(
+                            code = "peer_rejected_this_node",
+                            peer = %peer,
+                            "peer rejected the connection; add this node's public key {me} to the peer's 'nodes'"
+                        );
                     }
                 }
-                reason if stands => info!(peer = %peer, %reason, "disconnected"),
-                reason => debug!(peer = %peer, %reason, "the node has hung up at once"),
+                reason if stands => info!(code = "peer_disconnected", peer = %peer, %reason, "disconnected from peer"),
+                reason => debug!(peer = %peer, %reason, "connection closed right after the handshake"),
             }
         } else {
-            debug!(peer = %peer, "connection left");
+            debug!(peer = %peer, "stopped serving the connection");
         }
         let why = connection.close_reason();
         self.remove(peer, &connection, why);

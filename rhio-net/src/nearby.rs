@@ -40,7 +40,11 @@ pub async fn run(me: PublicKey, network_id: &str, links: Links, stop: Cancellati
             outcome = listen(me, network, &links) => outcome,
         };
         if let Err(error) = failed {
-            warn!("nodes on the local network can't be looked for now: {error}; trying on");
+            warn!(
+                code = "mdns_failed",
+                %error,
+                "mDNS peer discovery failed; retrying; check that multicast is available"
+            );
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -76,7 +80,7 @@ async fn listen(me: PublicKey, network: [u8; 8], links: &Links) -> io::Result<()
             }
             Ok(Some(Said::Here(node))) if node.network == network && links.known().contains(&node.key) => {
                 if node.key != me && neighbours.hear(&node, Instant::now()) {
-                    debug!(peer = %node.key, addresses = ?node.addresses, "heard of a node on the local network");
+                    debug!(peer = %node.key, addresses = ?node.addresses, "discovered a peer through mDNS");
                     links.learn(Origin::Nearby, neighbours.addresses());
                 }
             }
@@ -110,7 +114,7 @@ fn say(socket: &tokio::net::UdpSocket, own: &Neighbour, question: Option<Bytes>)
         }
         let packets = question.iter().cloned().chain(answer(own));
         if let Err(error) = packets.into_iter().try_for_each(|packet| send(interface, &packet)) {
-            debug!(%interface, %error, "nothing can be said on this network");
+            debug!(%interface, %error, "failed to send an mDNS packet");
         }
     }
     last.filter(|_| !heard).map_or(Ok(()), Err)

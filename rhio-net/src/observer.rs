@@ -32,10 +32,10 @@ const CLOSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Error)]
 pub enum ObserverError {
     /// The port can't be had.
-    #[error("UDP port {0} can't be bound: {1}")]
+    #[error("cannot bind UDP address {0} for QUIC address discovery: {1}")]
     Port(SocketAddr, std::io::Error),
     /// The certificate can't be used for QUIC.
-    #[error("no TLS for QUIC: {0}")]
+    #[error("failed to configure TLS for QUIC address discovery: {0}")]
     Tls(String),
 }
 
@@ -99,6 +99,6 @@ impl Observer {
 async fn answer(incoming: Incoming) {
     match incoming.await {
         Ok(connection) => drop(connection.closed().await),
-        Err(error) => tracing::debug!(%error, "a node that asked for its address did not get through"),
+        Err(error) => tracing::debug!(%error, "QUIC address discovery handshake failed"),
     }
 }

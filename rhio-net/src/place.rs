@@ -49,7 +49,7 @@ impl Place {
         let found = match tokio::time::timeout(RESOLVE, resolve(&self.configured)).await {
             Ok(Ok(found)) => Some(found),
             Ok(Err(error)) => {
-                debug!("where this node is said to be can't be found out now: {error}");
+                debug!("failed to resolve this node's advertised addresses: {error}");
                 None
             }
             Err(_) => None,

@@ -17,7 +17,7 @@ const AWAY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(
 #[derive(Debug, Error)]
 pub enum RelayError {
     /// The certificate is of no use.
-    #[error("{}: {reason}", .path.display())]
+    #[error("cannot load certificates from {}: {reason}", .path.display())]
     Certificate {
         /// The file.
         path: PathBuf,
@@ -34,7 +34,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RelayEr
     let bad = |reason: String| RelayError::Certificate { path: path.to_owned(), reason };
     let found = CertificateDer::pem_file_iter(path).map_err(|e| bad(e.to_string()))?;
     let found: Vec<_> = found.collect::<Result<_, _>>().map_err(|e| bad(e.to_string()))?;
-    if found.is_empty() { Err(bad("there is no certificate in it".to_owned())) } else { Ok(found) }
+    if found.is_empty() { Err(bad("the file contains no PEM certificate".to_owned())) } else { Ok(found) }
 }
 
 /// Others find this node at the relay that it has chosen. When that one is gone, it chooses another. The library would do so by
@@ -45,7 +45,7 @@ pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: Ca
         loop {
             if tokio::time::timeout(wait, endpoint.online()).await.is_ok() {
                 if std::mem::take(&mut is_told) {
-                    tracing::info!("connected with a relay again");
+                    tracing::info!(code = "relay_reconnected", "reconnected to a relay");
                 }
                 wait = AWAY.0;
                 tokio::time::sleep(AWAY.0).await;
@@ -56,7 +56,11 @@ pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: Ca
                 is_told = true;
                 let relays: Vec<_> = relays.iter().map(ToString::to_string).collect();
                 let relays = relays.join(", ");
-                tracing::warn!(relays, "no relay takes this node: is one there, and does it list our public key?");
+                tracing::warn!(
+                    code = "relay_connect_failed",
+                    relays,
+                    "cannot connect to any relay; retrying; check that one is running and allows this node's public key"
+                );
             }
             // It looks at all when the list changes, and takes this for a change.
             if let Some(relay) = relays.first() {

@@ -39,7 +39,7 @@ pub enum StreamError {
     #[error("closed by the peer: {}", .0.reason())]
     Closed(CloseCode),
     /// The peer refused, in its own words.
-    #[error("refused by the peer: {reason}")]
+    #[error("request rejected by the peer: {reason}")]
     Refused {
         /// The code.
         code: CloseCode,
@@ -47,19 +47,19 @@ pub enum StreamError {
         reason: String,
     },
     /// The connection is gone.
-    #[error("connection lost: {0}")]
+    #[error("lost the connection to the peer: {0}")]
     Lost(String),
     /// The peer sent what is no frame.
-    #[error("the peer sent a bad frame: {0}")]
+    #[error("rejected an invalid frame from the peer: {0}")]
     Bad(#[from] DecodeError),
     /// The peer began a frame and did not end it in time.
-    #[error("the peer stopped in the middle of a frame")]
+    #[error("timed out waiting for the peer to send or read a frame")]
     Timeout,
     /// The stream ended in the middle of a frame.
-    #[error("the stream ended in the middle of a frame")]
+    #[error("truncated frame: the peer ended the QUIC stream early")]
     Truncated,
     /// A frame that does not belong here.
-    #[error("the peer sent an unexpected frame")]
+    #[error("rejected an unexpected frame from the peer")]
     Unexpected,
 }
 

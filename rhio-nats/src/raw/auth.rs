@@ -26,13 +26,13 @@ pub enum AuthError {
         reason: String,
     },
     /// The nkey of the settings is none.
-    #[error("nats.credentials.nkey: holds an nkey seed that is none")]
+    #[error("nats.credentials.nkey: invalid nkey seed; expected a user seed (SU...)")]
     Nkey,
     /// The system's CAs can't be had.
-    #[error("the system's CAs cannot be read: {0}")]
+    #[error("failed to load the system CA certificates: {0}; install them or set nats.tls.ca")]
     SystemCas(String),
     /// The TLS library takes no such settings.
-    #[error("TLS is not possible with these settings: {0}")]
+    #[error("invalid NATS TLS configuration: {0}; check nats.tls")]
     Tls(String),
 }
 
@@ -77,10 +77,10 @@ async fn read_creds(path: &Path) -> Result<Creds, AuthError> {
     let owned = path.to_owned();
     let bytes = tokio::task::spawn_blocking(move || read(KEY, &owned)).await;
     let bytes = bytes.map_err(|_| failed("cannot be read"))??;
-    let text = std::str::from_utf8(&bytes).map_err(|_| failed("is no text"))?;
-    let jwt = section(text, "NATS USER JWT").ok_or_else(|| failed("holds no user JWT"))?;
-    let seed = section(text, "USER NKEY SEED").ok_or_else(|| failed("holds no user nkey seed"))?;
-    let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("holds an nkey seed that is none"))?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| failed("is not valid UTF-8"))?;
+    let jwt = section(text, "NATS USER JWT").ok_or_else(|| failed("contains no user JWT"))?;
+    let seed = section(text, "USER NKEY SEED").ok_or_else(|| failed("contains no user nkey seed"))?;
+    let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("contains an invalid nkey seed"))?;
     Ok(Creds { jwt: jwt.to_owned(), key })
 }
 
@@ -98,7 +98,7 @@ pub(super) fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AuthError>
     let unreadable = |error: std::io::Error| failed(format!("cannot be read: {error}"));
     let len = std::fs::metadata(path).map_err(unreadable)?.len();
     if len > MAX_FILE {
-        return Err(failed(format!("is of {len} bytes, which is too much")));
+        return Err(failed(format!("is too large ({len} bytes; the limit is {MAX_FILE})")));
     }
     std::fs::read(path).map_err(unreadable)
 }

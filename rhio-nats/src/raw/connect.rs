@@ -33,14 +33,14 @@ const REACH: Duration = Duration::from_secs(2);
 const MAX_ADDRESSES: usize = 8;
 /// How long each of the server's first word, the TLS handshake and the answer to our first word may take.
 const ANSWER: Duration = Duration::from_secs(5);
-const FIRST_WORD: &str = "its first word";
-const SLOW_HANDSHAKE: &str = "the handshake takes too long";
+const FIRST_WORD: &str = "INFO";
+const SLOW_HANDSHAKE: &str = "TLS handshake timed out";
 
 /// Why there is no connection. Never shows a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConnectError {
     /// The server knows us not.
-    #[error("NATS at {servers} refused our credentials: {reason}")]
+    #[error("failed to authenticate to NATS at {servers}: {reason}")]
     Refused {
         /// The servers' addresses.
         servers: String,
@@ -48,7 +48,7 @@ pub enum ConnectError {
         reason: String,
     },
     /// No agreement on a secure connection.
-    #[error("no TLS connection to NATS at {servers}: {reason}")]
+    #[error("failed to establish TLS with NATS at {servers}: {reason}")]
     Tls {
         /// The servers' addresses.
         servers: String,
@@ -56,7 +56,7 @@ pub enum ConnectError {
         reason: String,
     },
     /// There are as many connections as the server or the account may have.
-    #[error("NATS at {servers} takes no further connection: {reason}")]
+    #[error("NATS at {servers} is at its connection or subscription limit: {reason}")]
     Crowded {
         /// The servers' addresses.
         servers: String,
@@ -64,7 +64,7 @@ pub enum ConnectError {
         reason: String,
     },
     /// Nobody answers.
-    #[error("NATS at {servers} cannot be reached: {reason}")]
+    #[error("cannot connect to NATS at {servers}: {reason}")]
     Unreachable {
         /// The servers' addresses.
         servers: String,
@@ -209,7 +209,7 @@ enum EndpointFailure {
     Crowded(String),
     #[error("{0}")]
     Unreachable(String),
-    #[error("the server closed the connection before {0}")]
+    #[error("the server closed the connection before sending {0}")]
     Closed(&'static str),
     #[error(transparent)]
     Auth(#[from] AuthError),
@@ -217,7 +217,7 @@ enum EndpointFailure {
 
 impl EndpointFailure {
     fn late(what: &str, deadline: Duration) -> Self {
-        Self::Unreachable(format!("{what} did not come within {} s", deadline.as_secs()))
+        Self::Unreachable(format!("timed out after {} s waiting for {what}", deadline.as_secs()))
     }
 
     /// TLS reports what the other side thinks of our certificate when it is read from.
@@ -252,7 +252,7 @@ impl handshake::Failure for EndpointFailure {
 
 impl From<ParseError> for EndpointFailure {
     fn from(error: ParseError) -> Self {
-        Self::Unreachable(format!("the server does not speak NATS: {error}"))
+        Self::Unreachable(format!("not a NATS server: {error}"))
     }
 }
 
@@ -289,11 +289,11 @@ async fn reach(
     servers.hear(&info);
     if !hello.is_secure && !endpoint.is_websocket() && (is_required || info.tls_required) {
         if !info.tls_required && !info.tls_available {
-            return Err(EndpointFailure::Tls("the server offers none".into()));
+            return Err(EndpointFailure::Tls("the server does not offer TLS".into()));
         }
         // What came behind the server's first word came from anybody.
         if !hello.buffer.is_empty() {
-            return Err(EndpointFailure::Tls("the server goes on in clear text".into()));
+            return Err(EndpointFailure::Tls("the server sent plaintext where the TLS handshake was expected".into()));
         }
         hello = Hello::new(secure(servers, endpoint, hello.socket).await?, true);
     }
@@ -347,11 +347,11 @@ async fn secure(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Resul
 /// Where a name leads, in random order: one that takes connections and says nothing must not be the first each time.
 async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailure> {
     let found = timeout(REACH, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await;
-    let found = found.map_err(|_| EndpointFailure::late("the address of its name", REACH))?;
+    let found = found.map_err(|_| EndpointFailure::late("DNS resolution", REACH))?;
     let found = found.map_err(|error| EndpointFailure::Unreachable(error.to_string()))?;
     let mut found: Vec<SocketAddr> = found.collect();
     if found.is_empty() {
-        return Err(EndpointFailure::Unreachable("its name has no address".into()));
+        return Err(EndpointFailure::Unreachable("the host name resolves to no address".into()));
     }
     fastrand::shuffle(&mut found);
     found.truncate(MAX_ADDRESSES);
@@ -359,8 +359,9 @@ async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailu
 }
 
 async fn dial(address: SocketAddr) -> Result<Socket, EndpointFailure> {
-    let socket =
-        timeout(REACH, TcpStream::connect(address)).await.map_err(|_| EndpointFailure::late("an answer", REACH))?;
+    let socket = timeout(REACH, TcpStream::connect(address))
+        .await
+        .map_err(|_| EndpointFailure::late("the TCP connection", REACH))?;
     let socket = socket.map_err(|error| EndpointFailure::io(&error))?;
     // What is written goes out at once: it was gathered before.
     socket.set_nodelay(true).map_err(|error| EndpointFailure::io(&error))?;
@@ -381,7 +382,7 @@ async fn greet(
     hello.send(&mut out).await?;
     let answered = async {
         loop {
-            match hello.next("its answer to our login").await? {
+            match hello.next("a response to CONNECT").await? {
                 ServerOp::Pong => return Ok(()),
                 ServerOp::Ping => {
                     out.pong();
@@ -389,7 +390,7 @@ async fn greet(
                 }
                 ServerOp::Info(json) => {
                     info = ServerInfo::read(&json)
-                        .ok_or_else(|| EndpointFailure::Unreachable("its INFO can't be read".into()))?;
+                        .ok_or_else(|| EndpointFailure::Unreachable("the server sent a malformed INFO".into()))?;
                 }
                 ServerOp::Error(text) => return Err(told(&String::from_utf8_lossy(&text))),
                 ServerOp::Ok | ServerOp::Message(_) => {}
@@ -397,7 +398,7 @@ async fn greet(
         }
     };
     // However much it says: this is for all of it.
-    timeout(ANSWER, answered).await.map_err(|_| EndpointFailure::late("its answer to our login", ANSWER))??;
+    timeout(ANSWER, answered).await.map_err(|_| EndpointFailure::late("a response to CONNECT", ANSWER))??;
     Ok(connection::start(hello.socket, hello.buffer, hello.parser, info, Arc::clone(servers)))
 }
 
@@ -423,7 +424,7 @@ fn told(text: &str) -> EndpointFailure {
     } else if is_crowded(text) {
         EndpointFailure::Crowded(text.into())
     } else {
-        EndpointFailure::Unreachable(format!("the server says: {text}"))
+        EndpointFailure::Unreachable(format!("server error: {text}"))
     }
 }
 
@@ -452,10 +453,10 @@ impl Hello {
         let json = match self.next(FIRST_WORD).await? {
             ServerOp::Info(json) => json,
             ServerOp::Error(text) => return Err(told(&String::from_utf8_lossy(&text))),
-            _ => return Err(EndpointFailure::Unreachable("the server does not speak NATS".into())),
+            _ => return Err(EndpointFailure::Unreachable("not a NATS server: expected INFO".into())),
         };
-        let info =
-            ServerInfo::read(&json).ok_or_else(|| EndpointFailure::Unreachable("its INFO can't be read".into()))?;
+        let info = ServerInfo::read(&json)
+            .ok_or_else(|| EndpointFailure::Unreachable("the server sent a malformed INFO".into()))?;
         Ok((self, info))
     }
 
@@ -482,7 +483,7 @@ impl Hello {
         };
         timeout(ANSWER, write)
             .await
-            .map_err(|_| EndpointFailure::late("its taking of our login", ANSWER))?
+            .map_err(|_| EndpointFailure::late("the server to read CONNECT", ANSWER))?
             .map_err(|error| EndpointFailure::io(&error))?;
         out.clear();
         Ok(())
@@ -500,11 +501,14 @@ mod tests {
         let down = || EndpointFailure::Unreachable("Connection refused".into());
         let error =
             explain(&[(&a, down()), (&b, told("Authorization Violation")), (&c, EndpointFailure::Tls("x".into()))]);
-        assert_eq!(error.to_string(), "NATS at localhost:2 refused our credentials: Authorization Violation");
+        assert_eq!(error.to_string(), "failed to authenticate to NATS at localhost:2: Authorization Violation");
         let error = explain(&[(&a, down()), (&b, down())]);
-        assert_eq!(error.to_string(), "NATS at localhost:1, localhost:2 cannot be reached: Connection refused");
+        assert_eq!(error.to_string(), "cannot connect to NATS at localhost:1, localhost:2: Connection refused");
         let error = explain(&[(&a, told("maximum connections exceeded")), (&a, down()), (&b, down())]);
-        assert_eq!(error.to_string(), "NATS at localhost:1 takes no further connection: maximum connections exceeded");
+        assert_eq!(
+            error.to_string(),
+            "NATS at localhost:1 is at its connection or subscription limit: maximum connections exceeded"
+        );
     }
 
     /// Takes one connection and says this; then it answers a greeting, if it is to.
@@ -553,6 +557,6 @@ mod tests {
             assert_eq!(writer.info().server_id, id);
         }
         let error = connect(&servers, "test").await.expect_err("both are gone").to_string();
-        assert!(error.starts_with(&format!("NATS at {first} cannot be reached: ")), "{error}");
+        assert!(error.starts_with(&format!("cannot connect to NATS at {first}: ")), "{error}");
     }
 }

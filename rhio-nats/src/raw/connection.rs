@@ -45,28 +45,28 @@ const MAX_PORTIONS: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Lost {
     /// The server said why.
-    #[error("the server ended the connection: {0}")]
+    #[error("the server closed the connection with an error: {0}")]
     Server(String),
     /// The server said nothing.
     #[error("the server closed the connection")]
     Closed,
     /// The operating system, or TLS.
-    #[error("the connection broke: {0}")]
+    #[error("I/O error: {0}")]
     Io(String),
     /// No answer to a `PING`.
-    #[error("the server has been silent for {} s", (SILENCE * 2).as_secs())]
+    #[error("read timed out: no data from the server for {} s", (SILENCE * 2).as_secs())]
     Silent,
     /// It takes nothing.
-    #[error("the server has taken nothing of what is sent for {} s", WRITE_DEADLINE.as_secs())]
+    #[error("write timed out: the server accepted no data for {} s", WRITE_DEADLINE.as_secs())]
     Stuck,
     /// It does not keep to the protocol.
-    #[error("the server does not keep to the protocol: {0}")]
+    #[error("NATS protocol error: {0}")]
     Protocol(#[from] ParseError),
     /// Its `INFO` is of no use, or it asks whether we are there without end.
-    #[error("the server does not keep to the protocol: {0}")]
+    #[error("NATS protocol error: {0}")]
     Nonsense(&'static str),
     /// Its owner gave it up.
-    #[error("the connection was given up")]
+    #[error("the connection was closed locally")]
     GivenUp,
 }
 
@@ -97,7 +97,7 @@ pub enum WriteError {
     #[error(transparent)]
     Encode(#[from] EncodeError),
     /// The server would end the connection.
-    #[error("a message of {len} bytes is larger than the NATS server allows ({max})")]
+    #[error("message of {len} bytes exceeds the NATS server's max_payload ({max} bytes)")]
     TooLarge {
         /// With its headers.
         len: usize,
@@ -417,7 +417,7 @@ impl Shared {
         let mut waiting = self.waiting();
         waiting.pongs += 1;
         if waiting.pongs > MAX_PONGS {
-            return Err(Lost::Nonsense("it asks without end whether we are here"));
+            return Err(Lost::Nonsense("the server sent too many PINGs without reading the PONGs"));
         }
         self.add(&mut waiting.outbox, |outbox| {
             outbox.pong();

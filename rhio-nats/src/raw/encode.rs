@@ -17,7 +17,7 @@ const KEEP: usize = 1024 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EncodeError {
     /// It is empty, or has white space in it: it would end early, or be taken for something else.
-    #[error("a subject that is empty or has white space in it can't be sent")]
+    #[error("invalid subject: it is empty or contains whitespace")]
     Subject,
 }
 

@@ -37,16 +37,16 @@ pub enum AskError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The connection is gone.
-    #[error("connection to NATS: {0}")]
+    #[error("lost the connection to NATS: {0}")]
     Lost(#[from] Lost),
     /// The server forbids it.
-    #[error("NATS forbids it: {}", .0.text)]
+    #[error("NATS permission denied: {}", .0.text)]
     Denied(Denied),
     /// It can't be sent.
     #[error(transparent)]
     Write(WriteError),
     /// Nothing came in time.
-    #[error("NATS did not answer within {} ms", .0.as_millis())]
+    #[error("NATS request timed out after {} ms", .0.as_millis())]
     TimedOut(Duration),
 }
 

@@ -263,7 +263,7 @@ pub struct PubAck<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AnswerError {
     /// Nobody listens: no stream captures the subject, or JetStream is not there.
-    #[error("nobody listens there: no stream captures the subject, or JetStream is not available")]
+    #[error("no responders: no stream captures the subject, or JetStream is unavailable")]
     Nobody,
     /// JetStream says no.
     #[error("{description}")]
@@ -276,7 +276,7 @@ pub enum AnswerError {
         description: String,
     },
     /// It is no answer of JetStream's.
-    #[error("the answer can't be read")]
+    #[error("malformed JetStream response")]
     Unreadable,
 }
 

@@ -27,25 +27,25 @@ pub const MAX_MESSAGE: usize = 64 * 1024 * 1024 + 128 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ParseError {
     /// It begins with no word of the protocol.
-    #[error("it sent an unknown word")]
+    #[error("the server sent an unknown protocol operation")]
     UnknownWord,
     /// A line of more than [`MAX_LINE`] bytes, or [`MAX_INFO`].
-    #[error("it sent a line that is too long")]
+    #[error("the server sent a control line that is too long")]
     LongLine,
     /// A line that ends otherwise than with CR LF.
-    #[error("it sent a line without a proper end")]
+    #[error("the server sent a control line that does not end in CRLF")]
     LineEnd,
     /// A `MSG` or `HMSG` line with too few words, too many, or numbers that are none.
-    #[error("it sent a message whose first line can't be read")]
+    #[error("the server sent a malformed MSG or HMSG control line")]
     MessageLine,
     /// A message of more than [`MAX_MESSAGE`] bytes.
-    #[error("it announced a message of {0} bytes, more than NATS allows")]
+    #[error("the server announced a message of {0} bytes, above the NATS maximum")]
     TooLarge(u64),
     /// More headers than message.
-    #[error("it announced a message whose headers are larger than the message")]
+    #[error("the server announced a header size larger than the total message size")]
     HeaderLength,
     /// A message that does not end where its first line said.
-    #[error("it sent a message that is longer than announced")]
+    #[error("the server sent a message longer than its announced size")]
     MessageEnd,
 }
 

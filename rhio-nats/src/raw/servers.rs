@@ -90,9 +90,8 @@ impl Servers {
 
     /// Logs what a server has against us, when that is due. Not all of it is in the way of somebody who would tell.
     pub fn complain(&self, words: &str) {
-        let text = format!("NATS says: {words}");
-        if let Some(again) = self.due(&text) {
-            tracing::warn!(again, "{text}");
+        if let Some(again) = self.due(words) {
+            tracing::warn!(code = "nats_server_error", error = words, again, "NATS server returned an error");
         }
     }
 

@@ -134,7 +134,7 @@ impl ClientFiles {
         let key = PrivateKeyDer::from_pem_slice(&read(KEY, &self.files.key)?).map_err(|_| AuthError::File {
             key: KEY,
             path: self.files.key.clone(),
-            reason: "holds no private key in PEM format".into(),
+            reason: "contains no private key in PEM format".into(),
         })?;
         CertifiedKey::from_der(chain, key, &self.provider).map_err(|error| AuthError::Tls(error.to_string()))
     }
@@ -142,7 +142,14 @@ impl ClientFiles {
 
 impl ResolvesClientCert for ClientFiles {
     fn resolve(&self, _issuers: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let loaded = self.load().inspect_err(|error| tracing::warn!("no client certificate for NATS: {error}"));
+        let loaded = self.load().inspect_err(|error| {
+            tracing::warn!(
+                code = "nats_client_cert_unreadable",
+                %error,
+                "failed to load the NATS client certificate; connecting without it; check nats.tls.cert and \
+                 nats.tls.key"
+            );
+        });
         loaded.ok().map(Arc::new)
     }
 
@@ -159,7 +166,7 @@ fn trusted(path: &Path) -> Result<(Vec<CertificateDer<'static>>, RootCertStore),
         roots.add(certificate.clone()).map_err(|error| AuthError::File {
             key: CA,
             path: path.into(),
-            reason: format!("holds a certificate that can't be used: {error}"),
+            reason: format!("contains an invalid CA certificate: {error}"),
         })?;
     }
     Ok((certificates, roots))
@@ -181,8 +188,8 @@ fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'st
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let failed = |reason: String| AuthError::File { key, path: path.into(), reason };
     match found {
-        Ok(found) if found.is_empty() => Err(failed("holds no certificate in PEM format".into())),
+        Ok(found) if found.is_empty() => Err(failed("contains no certificate in PEM format".into())),
         Ok(found) => Ok(found),
-        Err(error) => Err(failed(format!("holds a certificate that can't be read: {error}"))),
+        Err(error) => Err(failed(format!("contains a malformed PEM certificate: {error}"))),
     }
 }

@@ -259,9 +259,13 @@ impl Puller {
                 self.alone |= fresh;
                 Ok(())
             }
-            Pull::NoConsumer => Err(ReadError::Ended { code: 503, text: "nobody knows the consumer".to_owned() }),
+            Pull::NoConsumer => Err(ReadError::Ended { code: 503, text: "no responders for the consumer".to_owned() }),
             Pull::Failed { code, text } if self.shrink(text) => {
-                tracing::debug!(code, text = %String::from_utf8_lossy(text), "NATS wants smaller requests");
+                tracing::debug!(
+                    status = code,
+                    text = %String::from_utf8_lossy(text),
+                    "pull request exceeds a consumer limit; retrying with a smaller one"
+                );
                 Ok(())
             }
             Pull::Failed { code, text } => {

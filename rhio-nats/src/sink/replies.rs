@@ -97,13 +97,15 @@ impl Sink {
         match outcome {
             Outcome::Stored(local) => Ok(local),
             Outcome::Failed(refusal) => Err(self.refused(refusal)),
-            Outcome::Elsewhere(stream) => Err(self.mapped(self.proof.subject(), format!("one of stream '{stream}'"))),
+            Outcome::Elsewhere(stream) => {
+                Err(self.mapped(self.proof.subject(), format!("a subject of stream '{stream}'")))
+            }
         }
     }
 
     pub(super) fn refused(&self, refusal: AnswerError) -> SinkError {
         let (fault, reason) = match refusal {
-            AnswerError::Nobody => (ServerFault::Missing, "no stream captures its subject".to_owned()),
+            AnswerError::Nobody => (ServerFault::Missing, "no responders (no stream captures the subject)".to_owned()),
             AnswerError::Server { err_code, description, .. } => {
                 (ServerFault::answered(err_code.into(), &description), description)
             }

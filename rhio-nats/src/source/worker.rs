@@ -95,7 +95,12 @@ impl SourceStream {
     async fn dismiss(&self, node: PublicKey, former: impl Iterator<Item = &Filter>) -> Result<(), SourceError> {
         for filter in former {
             if self.dismiss_worker(&name(node, filter)).await? {
-                info!(stream = self.name, "removed the consumer of '{filter}', which is not published any more");
+                info!(
+                    code = "nats_consumer_removed",
+                    stream = self.name,
+                    subject = %filter,
+                    "deleted the durable consumer of a subject filter that is no longer published"
+                );
             }
         }
         Ok(())

@@ -111,7 +111,11 @@ impl StateStore {
                 && self.last_op(&passing)?.through().time >= checkpoint.time
             {
                 self.forget(&old, &subject, None).await?;
-                info!(log = %self.stored_id(old.id()).short(), "purged a superseded format 1 checkpoint");
+                info!(
+                    code = "state_checkpoint_purged",
+                    log = %self.stored_id(old.id()).short(),
+                    "purged a superseded format 1 checkpoint"
+                );
             }
         }
         Ok(())

@@ -37,7 +37,7 @@ impl StateStore {
         let server = self.client.server_id();
         if known.as_ref().is_none_or(|(of, _)| *of != server) {
             let intake = self.try_intake().await?;
-            tracing::debug!(?intake, "tried how many messages NATS lets wait for a stream");
+            tracing::debug!(?intake, "probed the JetStream ingest queue limit");
             *known = Some((server, intake));
         }
         known.as_ref().map(|(_, intake)| *intake)

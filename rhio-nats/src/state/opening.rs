@@ -54,7 +54,11 @@ impl StateStore {
         match self.context.get_stream(&self.name).await {
             Ok(_) => Ok(()),
             Err(error) if is_missing(&error) => {
-                warn!(stream = self.name, "the state stream is gone; it is created again, and nothing of it is known");
+                warn!(
+                    code = "state_stream_recreated",
+                    stream = self.name,
+                    "state stream not found; recreating it empty; its logs and checkpoints are lost"
+                );
                 get_or_create(&self.context, &self.wanted).await.map_err(|e| self.failed(e))?;
                 Ok(())
             }

@@ -36,7 +36,7 @@ async fn refusal(settings: &Nats) -> ConnectError {
 fn assert_refused(error: &ConnectError, address: &str) {
     let text = error.to_string();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
-    assert!(text.starts_with(&format!("NATS at {address} refused our credentials: ")), "{text}");
+    assert!(text.starts_with(&format!("failed to authenticate to NATS at {address}: ")), "{text}");
 }
 
 #[tokio::test]
@@ -88,7 +88,9 @@ async fn with_a_creds_file_which_is_read_for_every_connection() {
     std::fs::write(&path, creds(&KeyPair::new_account(), &KeyPair::new_user())).unwrap();
     assert_refused(&refusal(&settings).await, &server.address());
 
-    for (content, reason) in [("", "holds no user JWT"), ("-----BEGIN NATS USER JWT-----\nx\n", "holds no user nkey")] {
+    for (content, reason) in
+        [("", "contains no user JWT"), ("-----BEGIN NATS USER JWT-----\nx\n", "contains no user nkey")]
+    {
         std::fs::write(&path, content).unwrap();
         let error = refusal(&settings).await.to_string();
         assert!(error.starts_with("nats.credentials.creds_file: ") && error.contains(reason), "{error}");
@@ -159,10 +161,10 @@ async fn files_that_are_of_no_use_are_named() {
     let swapped = ClientCert { cert: certificates.file("client-key.pem"), key: certificates.file("client.pem") };
     let ca = Some(certificates.file("ca.pem"));
     let error = refusal(&with(Tls { ca: ca.clone(), client: Some(swapped) })).await.to_string();
-    assert!(error.starts_with("nats.tls.cert: ") && error.contains("holds no certificate"), "{error}");
+    assert!(error.starts_with("nats.tls.cert: ") && error.contains("contains no certificate"), "{error}");
     let twice = ClientCert { cert: certificates.file("client.pem"), key: certificates.file("client.pem") };
     let error = refusal(&with(Tls { ca, client: Some(twice) })).await.to_string();
-    assert!(error.starts_with("nats.tls.key: ") && error.contains("holds no private key"), "{error}");
+    assert!(error.starts_with("nats.tls.key: ") && error.contains("contains no private key"), "{error}");
 }
 
 /// A port that nobody listens on.
@@ -195,7 +197,10 @@ async fn one_that_takes_connections_and_says_nothing_does_not_hold_up_the_others
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
     settings.endpoint.remove(0);
     let error = refusal(&settings).await;
-    assert!(matches!(&error, ConnectError::Unreachable { reason, .. } if reason.contains("within 5 s")), "{error}");
+    assert!(
+        matches!(&error, ConnectError::Unreachable { reason, .. } if reason.contains("timed out after 5 s")),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -204,5 +209,5 @@ async fn nobody_there_is_said_clearly() {
     assert!(matches!(error, ConnectError::Unreachable { .. }), "{error:?}");
     assert!(error.to_string().contains("refused"), "{error}");
     let error = refusal(&settings("no-such-host.invalid:4222")).await;
-    assert!(error.to_string().starts_with("NATS at no-such-host.invalid:4222 cannot be reached: "), "{error}");
+    assert!(error.to_string().starts_with("cannot connect to NATS at no-such-host.invalid:4222: "), "{error}");
 }

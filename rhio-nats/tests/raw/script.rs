@@ -58,11 +58,11 @@ async fn a_client_says_who_it_is() {
 #[tokio::test]
 async fn no_connection_is_made_to_what_is_no_server() {
     for (text, says) in [
-        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "does not speak NATS"),
-        (b"PONG\r\n", "does not speak NATS"),
-        (b"INFO {\"max_payload\":\"much\"}\r\n", "INFO can't be read"),
-        (b"INFO x\r\n", "INFO can't be read"),
-        (b"\x15\x03\x01\x00\x02\x02\x46", "does not speak NATS"),
+        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "not a NATS server"),
+        (b"PONG\r\n", "not a NATS server"),
+        (b"INFO {\"max_payload\":\"much\"}\r\n", "malformed INFO"),
+        (b"INFO x\r\n", "malformed INFO"),
+        (b"\x15\x03\x01\x00\x02\x02\x46", "not a NATS server"),
     ] {
         let error = Scripted::start().await.refusal(text).await;
         assert!(matches!(&error, ConnectError::Unreachable { reason, .. } if reason.contains(says)), "{error}");
@@ -84,7 +84,7 @@ async fn no_connection_is_made_to_what_is_no_server() {
 async fn a_server_that_wants_tls_and_goes_on_in_clear_text_is_not_believed() {
     let text = "INFO {\"tls_required\":true}\r\nINFO {\"tls_required\":false}\r\n";
     let error = Scripted::start().await.refusal(text.as_bytes()).await;
-    assert!(matches!(&error, ConnectError::Tls { reason, .. } if reason.contains("clear text")), "{error}");
+    assert!(matches!(&error, ConnectError::Tls { reason, .. } if reason.contains("plaintext")), "{error}");
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn every_step_of_connecting_has_a_deadline() {
     let no_handshake = async { Scripted::start().await.refusal(b"INFO {\"tls_required\":true}\r\n").await };
     let (silent, half, no_answer, no_handshake) = tokio::join!(silent, half, no_answer, no_handshake);
     for error in [silent, half, no_answer] {
-        let said = matches!(&error, ConnectError::Unreachable { reason, .. } if reason.contains("within 5 s"));
+        let said = matches!(&error, ConnectError::Unreachable { reason, .. } if reason.contains("timed out after 5 s"));
         assert!(said, "{error}");
     }
     // Without CAs of the system there is none to begin with.
@@ -156,7 +156,7 @@ async fn nonsense_ends_the_connection() {
         (&b"GARBAGE\r\n"[..], Lost::Protocol(ParseError::UnknownWord)),
         (b"MSG a 1 99999999999\r\n", Lost::Protocol(ParseError::TooLarge(99_999_999_999))),
         (b"MSG a 1 1\r\nxyz", Lost::Protocol(ParseError::MessageEnd)),
-        (b"INFO {]\r\n", Lost::Nonsense("its INFO can't be read")),
+        (b"INFO {]\r\n", Lost::Nonsense("the server sent a malformed INFO")),
     ] {
         let (mut client, _writer, mut reader) = Scripted::start().await.connected().await;
         client.say(text).await;

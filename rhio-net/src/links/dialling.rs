@@ -65,7 +65,11 @@ impl Links {
                     }
                     ended = connection.closed() => ended,
                     () = path_probe::until_unacknowledged(&connection) => {
-                        info!(peer = %peer, "no acknowledgement after a path change; reconnecting");
+                        info!(
+                            code = "peer_path_stalled",
+                            peer = %peer,
+                            "no acknowledgement from peer after a network path change; reconnecting"
+                        );
                         close(&connection, CloseCode::Stalled);
                         Ended::Silent
                     }
@@ -109,8 +113,16 @@ impl Links {
             let addresses: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let addresses = addresses.join(", ");
             match purpose {
-                Purpose::Wanted => warn!(peer = %peer, addresses, %error, "can't reach node, trying on"),
-                Purpose::Company => debug!(peer = %peer, addresses, %error, "can't keep company, trying on"),
+                Purpose::Wanted => warn!(
+                    code = "peer_connect_failed",
+                    peer = %peer,
+                    addresses,
+                    %error,
+                    "failed to connect to peer; retrying; check that it is running and reachable over UDP"
+                ),
+                Purpose::Company => {
+                    debug!(peer = %peer, addresses, %error, "failed to connect to peer for gossip; retrying")
+                }
             }
             *logged = Some(Instant::now());
         }

@@ -21,7 +21,12 @@ pub(super) async fn exchange(peer: PublicKey, connection: &Connection) {
             Ok(Some(capabilities)) => connection.set_capabilities(capabilities),
             Ok(None) => {}
             Err(error) => {
-                warn!(peer = %peer, %error, "a node broke the protocol; its connection is closed");
+                warn!(
+                    code = "peer_protocol_violation",
+                    peer = %peer,
+                    %error,
+                    "protocol violation by a peer; closing the connection; check its rhio version"
+                );
                 connection.close(CloseCode::Protocol);
             }
         }
@@ -35,7 +40,7 @@ async fn send(peer: PublicKey, connection: &Connection) {
     let _ = stream.set_priority(i32::MAX);
     // Dropping the stream finishes it.
     if let Err(error) = stream.write_chunk(Capabilities::local().encode()).await {
-        debug!(peer = %peer, %error, "capabilities were not sent");
+        debug!(peer = %peer, %error, "failed to send capabilities");
     }
 }
 

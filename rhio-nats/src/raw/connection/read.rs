@@ -111,7 +111,7 @@ fn take(op: ServerOp, outlet: &mut Outlet, shared: &Shared) -> Result<(), Lost> 
         ServerOp::Pong => shared.pongs.send_modify(|pongs| *pongs = pongs.saturating_add(1)),
         ServerOp::Ok => {}
         ServerOp::Info(json) => {
-            let info = ServerInfo::read(&json).ok_or(Lost::Nonsense("its INFO can't be read"))?;
+            let info = ServerInfo::read(&json).ok_or(Lost::Nonsense("the server sent a malformed INFO"))?;
             shared.servers.hear(&info);
             let info = Arc::new(info);
             shared.info.send_replace(Arc::clone(&info));

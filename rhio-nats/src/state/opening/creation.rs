@@ -62,9 +62,10 @@ async fn create_limited(context: &Context, wanted: &StreamConfig) -> Result<Stre
         match context.create_stream(config).await.map_err(async_nats::Error::from) {
             Ok(stream) => {
                 info!(
+                    code = "state_stream_size_limited",
                     stream = wanted.name,
                     max_bytes = bytes,
-                    "the account requires a size limit for the state stream"
+                    "created the state stream with a size limit because the account requires max_bytes"
                 );
                 return Ok(stream);
             }
