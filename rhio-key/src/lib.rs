@@ -31,7 +31,7 @@ pub enum IdentityError {
     )]
     Exists(PathBuf),
     /// The file does not hold a key.
-    #[error("invalid private key file {}: expected 64 hex digits, {found}", .path.display())]
+    #[error("{} contains no private key: expected 64 hex digits, {found}", .path.display())]
     Content {
         /// The file.
         path: PathBuf,
