@@ -189,7 +189,7 @@ impl Offer {
     }
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match Kind::read(reader, "kind of offer")? {
+        Ok(match Kind::read(reader, "publication kind")? {
             Kind::Messages => {
                 let stream = reader.string16(MAX_STREAM_NAME_LEN, "stream name")?;
                 let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
@@ -272,10 +272,10 @@ impl Admission {
     }
 
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        match reader.u8("who may read")? {
+        match reader.u8("access rule")? {
             0 => return Ok(Self::Anyone),
             1 => {}
-            _ => return Err(DecodeError::Invalid("who may read")),
+            _ => return Err(DecodeError::Invalid("access rule")),
         }
         let salt = read_mark(reader, "salt")?;
         let count = usize::from(reader.u16("reader count")?);

@@ -10,10 +10,10 @@ use thiserror::Error;
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum DecodeError {
     /// The bytes end before the field does.
-    #[error("ends in the middle of {0}")]
+    #[error("is truncated at field '{0}'")]
     Truncated(&'static str),
     /// A length or count above what the format allows.
-    #[error("{what} is {got}, at most {max} is allowed")]
+    #[error("exceeds a limit: {what} is {got}, maximum is {max}")]
     TooLarge {
         /// The field.
         what: &'static str,
@@ -23,10 +23,10 @@ pub enum DecodeError {
         max: u64,
     },
     /// A value that the format does not know.
-    #[error("{0} has a value that is not allowed")]
+    #[error("has an invalid value in field '{0}'")]
     Invalid(&'static str),
     /// A format version that this program does not know.
-    #[error("{what} has format version {got}, this program knows {known}")]
+    #[error("has unsupported {what} format version {got}; this build supports version {known}")]
     Version {
         /// The format.
         what: &'static str,
@@ -36,7 +36,7 @@ pub enum DecodeError {
         known: u8,
     },
     /// Bytes after the end.
-    #[error("has {0} bytes too many")]
+    #[error("has {0} unexpected trailing bytes")]
     Trailing(usize),
 }
 

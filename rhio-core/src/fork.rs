@@ -37,7 +37,7 @@ pub enum ForkError {
     #[error(transparent)]
     Operation(#[from] OperationError),
     /// Both can be in one log.
-    #[error("the two operations do not contradict each other")]
+    #[error("invalid fork proof: the two operations do not conflict")]
     Harmless,
 }
 

@@ -49,16 +49,16 @@ const TRANSFER: &str = "aws-chunked";
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ObjectError {
     /// Empty, or too long.
-    #[error("an object's key has 1 to {MAX_KEY_LEN} bytes, this one has {0}")]
+    #[error("object key must be 1 to {MAX_KEY_LEN} bytes long, got {0}")]
     KeyLength(usize),
     /// More than an object can carry.
-    #[error("an object's attributes have at most {MAX_ATTRIBUTES} names and {MAX_ATTRIBUTES_LEN} bytes")]
+    #[error("object metadata exceeds the limit of {MAX_ATTRIBUTES} attributes or {MAX_ATTRIBUTES_LEN} bytes")]
     Attributes,
     /// Not one that travels.
-    #[error("'{0}' is no attribute that travels with an object")]
+    #[error("'{0}' is not a replicable object attribute")]
     Name(String),
     /// A value with control characters, or not trimmed.
-    #[error("the value of attribute '{0}' can't be an HTTP header's")]
+    #[error("value of attribute '{0}' is not a valid HTTP header value")]
     Value(String),
 }
 

@@ -35,10 +35,10 @@ pub enum RecordError {
     #[error("subject {0}")]
     Subject(#[from] SubjectError),
     /// Headers above [`MAX_HEADERS_LEN`].
-    #[error("headers take more than {MAX_HEADERS_LEN} bytes")]
+    #[error("headers exceed {MAX_HEADERS_LEN} bytes")]
     Headers,
     /// A payload above [`MAX_MESSAGE_LEN`].
-    #[error("payload takes more than {MAX_MESSAGE_LEN} bytes")]
+    #[error("payload exceeds {MAX_MESSAGE_LEN} bytes")]
     Payload,
 }
 

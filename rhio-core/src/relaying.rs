@@ -38,10 +38,10 @@ const KEY_LEN: usize = 32;
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Nonsense {
     /// Not of this protocol, or not now.
-    #[error("not a message of the relay protocol")]
+    #[error("invalid relay protocol message")]
     Message,
     /// The signature is not the key's.
-    #[error("the signature is not the key's")]
+    #[error("relay handshake signature does not match the public key")]
     Signature,
 }
 

@@ -83,16 +83,16 @@ pub enum Unsignable {
     #[error("the subject {0}")]
     Subject(#[from] SubjectError),
     /// Some clients see only one of them.
-    #[error("the header '{0}' is there more than once, which a signature can't cover")]
+    #[error("cannot sign a message with duplicate header '{0}'")]
     Repeated(String),
     /// It has [`HEADER`].
-    #[error("the message is signed already")]
+    #[error("the message is already signed")]
     Signed,
     /// A message goes to one subject.
-    #[error("the subject '{0}' has a wildcard in it: a message goes to one subject")]
+    #[error("cannot publish to wildcard subject '{0}'; use a literal subject")]
     Wildcard(String),
     /// It has the header by which rhio knows what came through it.
-    #[error("the header '{PUBLIC_KEY}' is rhio's own: a message that has it is not replicated")]
+    #[error("header '{PUBLIC_KEY}' is reserved for rhio; messages that carry it are not replicated")]
     Replicated,
 }
 
@@ -110,22 +110,22 @@ pub struct Invalid {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Flaw {
     /// More than one [`HEADER`].
-    #[error("it has more than one signature")]
+    #[error("multiple signatures")]
     Signatures,
     /// The value is no header of this kind, in its one encoding.
-    #[error("its signature can't be read")]
+    #[error("malformed signature")]
     Unreadable,
     /// Nobody has signed that.
-    #[error("its signature is wrong")]
+    #[error("signature verification failed")]
     Signature,
     /// It was signed for another subject.
-    #[error("it was signed for the subject '{0}'")]
+    #[error("signed for a different subject, '{0}'")]
     Subject(String),
     /// Headers were changed, added or taken away.
-    #[error("its headers are not those that were signed")]
+    #[error("headers do not match the signature")]
     Headers,
     /// The payload was changed.
-    #[error("its payload is not the one that was signed")]
+    #[error("payload does not match the signature")]
     Payload,
 }
 

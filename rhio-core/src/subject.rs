@@ -20,13 +20,13 @@ pub enum SubjectError {
     #[error("is longer than {MAX_SUBJECT_LEN} bytes")]
     TooLong,
     /// Two dots in a row, or a dot at an end.
-    #[error("has an empty token (a dot at an end, or two in a row)")]
+    #[error("has an empty token (a leading, trailing or doubled dot)")]
     EmptyToken,
     /// White space or a control character.
-    #[error("has white space or a control character in it")]
+    #[error("contains whitespace or a control character")]
     Whitespace,
     /// `>` before the last token.
-    #[error("has '>' before the end; it may only be the last token")]
+    #[error("has '>' before the end; '>' must be the last token")]
     FullWildcardNotLast,
 }
 

@@ -44,7 +44,7 @@ pub struct StreamEnd {
 
 /// A record was dropped, and a later one was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the local stream dropped a message and stored a later one")]
+#[error("messages stored out of order: the destination stream dropped a message but stored a later one")]
 pub struct OutOfPlace;
 
 /// How much a burst may be.

@@ -14,7 +14,7 @@ pub enum Violation {
     #[error(transparent)]
     Operation(#[from] OperationError),
     /// A batch without exactly one slot per record.
-    #[error("batch of operation {seq} has {got} slots for {expected} records")]
+    #[error("batch for operation {seq} has {got} record slots, expected {expected}")]
     Slots {
         /// The operation.
         seq: OpSeq,
@@ -24,7 +24,7 @@ pub enum Violation {
         got: usize,
     },
     /// A record that is not what the author signed.
-    #[error("record {index} of operation {seq} does not match its digest")]
+    #[error("record {index} of operation {seq} does not match its signed digest")]
     Digest {
         /// The operation.
         seq: OpSeq,
@@ -32,7 +32,7 @@ pub enum Violation {
         index: usize,
     },
     /// A record outside of what was asked for.
-    #[error("record {index} of operation {seq} was not asked for")]
+    #[error("record {index} of operation {seq} was not requested")]
     Unasked {
         /// The operation.
         seq: OpSeq,
@@ -40,7 +40,7 @@ pub enum Violation {
         index: usize,
     },
     /// A record that was asked for and left out.
-    #[error("record {index} of operation {seq} was left out")]
+    #[error("record {index} of operation {seq} was requested but omitted")]
     Withheld {
         /// The operation.
         seq: OpSeq,
@@ -48,7 +48,7 @@ pub enum Violation {
         index: usize,
     },
     /// The log is said to begin before where it was, or in a place that was applied.
-    #[error("log is said to begin at operation {got}, but {expected} comes next")]
+    #[error("peer reports the log as pruned up to operation {got}, but the next expected operation is {expected}")]
     Pruned {
         /// The next operation.
         expected: OpSeq,
@@ -57,7 +57,7 @@ pub enum Violation {
     },
     /// No breach: a holder lacks something that its author may still have. Another one is to be asked.
     #[error(
-        "the node does not have operations {from} to {until} whole, and their author has not said that this is gone"
+        "replica lacks all or part of operations {from} to {until}, and the publisher has not declared them pruned"
     )]
     Lacking {
         /// The first operation that is not there whole.
@@ -66,7 +66,7 @@ pub enum Violation {
         until: OpSeq,
     },
     /// A peer that does not wait.
-    #[error("more was sent than was asked for")]
+    #[error("peer sent more data than requested")]
     Flood,
     /// A frame that does not belong here.
     #[error("unexpected frame: {0}")]

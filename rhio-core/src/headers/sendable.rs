@@ -9,13 +9,13 @@ use crate::id::BlobHash;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Unsendable {
     /// Its name.
-    #[error("{0:?} is no name of a header: it must be of visible ASCII characters without a colon")]
+    #[error("invalid header name {0:?}: use printable ASCII characters without spaces or colons")]
     Name(String),
     /// Its value.
-    #[error("the value of the header '{0}' has a control character in it")]
+    #[error("invalid value for header '{0}': control characters are not allowed")]
     Value(String),
     /// It announces no blob.
-    #[error("the header '{BLOB}' must have the hash of a blob, 64 hex digits")]
+    #[error("invalid value for header '{BLOB}': expected a blob hash (64 hex digits)")]
     Blob,
 }
 

@@ -40,10 +40,10 @@ pub enum OperationError {
     #[error("operation header is not a canonical p2panda header")]
     Header,
     /// p2panda's own checks: signature, version, payload hash.
-    #[error("operation is not valid: {0}")]
+    #[error("invalid operation: {0}")]
     Invalid(String),
     /// Not the number that comes next.
-    #[error("operation has number {got}, expected {expected}")]
+    #[error("operation has sequence number {got}, expected {expected}")]
     Sequence {
         /// What comes next.
         expected: OpSeq,
@@ -51,7 +51,7 @@ pub enum OperationError {
         got: OpSeq,
     },
     /// Not chained to the operation before it.
-    #[error("operation {0} does not link to the one before it")]
+    #[error("backlink of operation {0} does not match the previous operation")]
     Backlink(OpSeq),
     /// Another author's.
     #[error("operation is signed by {got}, expected {expected}")]
@@ -62,13 +62,13 @@ pub enum OperationError {
         got: PublicKey,
     },
     /// Another log's.
-    #[error("operation belongs to another log")]
+    #[error("operation belongs to a different log")]
     Log,
     /// Not about what its log is about.
-    #[error("operation is of another kind than its log")]
+    #[error("operation kind does not match the kind of its log")]
     Kind,
     /// Its totals or positions go back behind the operation before it.
-    #[error("operation {0} goes back behind the one before it")]
+    #[error("position or totals of operation {0} do not follow from the previous operation")]
     Backwards(OpSeq),
 }
 

@@ -21,10 +21,10 @@ pub enum Signatures {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Inadmissible {
     /// It should be signed.
-    #[error("its app has not signed it, and 'signatures' requires that")]
+    #[error("the message is unsigned, but 'signatures' requires an application signature")]
     Unsigned,
     /// Somebody else has sent it, or changed it.
-    #[error("it is not what its app has signed: {0}")]
+    #[error("invalid application signature: {0}")]
     Invalid(#[from] Flaw),
 }
 

@@ -7,7 +7,7 @@ use crate::log::operation::Head;
 
 /// Two programs have signed with one key under one subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("another program publishes with this key under this subject")]
+#[error("another process is publishing to this subject with the same key")]
 pub struct Forked;
 
 /// What comes next: behind what was noted, or behind what the stream holds, whatever is further.

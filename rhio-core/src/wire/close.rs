@@ -56,16 +56,16 @@ impl CloseCode {
     pub fn reason(self) -> &'static str {
         match self {
             Self::Done => "done",
-            Self::Protocol => "protocol violated",
-            Self::Refused => "access refused",
+            Self::Protocol => "protocol violation",
+            Self::Refused => "access denied",
             Self::Unverified => "data failed verification",
             Self::Shutdown => "node is shutting down",
-            Self::Unavailable => "not available now",
-            Self::Stalled => "no progress for too long",
+            Self::Unavailable => "temporarily unavailable",
+            Self::Stalled => "timed out without progress",
             Self::Superseded => "replaced by a newer connection",
             Self::Diverged => "logs diverged",
-            Self::Crowded => "others serve this as well",
-            Self::Unread => "the object can't be read now",
+            Self::Crowded => "publisher at capacity; use a replica",
+            Self::Unread => "object temporarily unreadable",
         }
     }
 }

@@ -77,18 +77,18 @@ pub fn pack(frame: &Bytes, effort: Effort) -> Option<Bytes> {
 /// When it claims more than is allowed, which is found out before anything is unpacked, or is not what it says.
 pub(super) fn unpack(mut payload: Bytes, max: usize) -> Result<Bytes, DecodeError> {
     if payload.len() < LENGTH {
-        return Err(DecodeError::Truncated("packed length"));
+        return Err(DecodeError::Truncated("uncompressed length"));
     }
     let len = payload.get_u32() as usize;
     if len > max || !is_allowed(len, payload.len()) {
         let max = max.min(FREE.max(payload.len().saturating_mul(MAX_RATIO)));
-        return Err(DecodeError::TooLarge { what: "packed payload", got: len as u64, max: max as u64 });
+        return Err(DecodeError::TooLarge { what: "compressed payload", got: len as u64, max: max as u64 });
     }
-    let bad = |_| DecodeError::Invalid("packed payload");
+    let bad = |_| DecodeError::Invalid("compressed payload");
     let mut out = BytesMut::zeroed(len);
     let unpacked = Decompressor::new().and_then(|mut zstd| zstd.decompress_to_buffer(&payload, &mut out[..]));
     if unpacked.map_err(bad)? != len {
-        return Err(DecodeError::Invalid("packed length"));
+        return Err(DecodeError::Invalid("uncompressed length"));
     }
     Ok(out.freeze())
 }
@@ -153,7 +153,7 @@ mod tests {
             assert!(matches!(refused, DecodeError::TooLarge { .. }), "{refused}");
         }
         // It claims little and holds much.
-        assert_eq!(decode(&packed(1000, &zeros)), Err(DecodeError::Invalid("packed payload")));
+        assert_eq!(decode(&packed(1000, &zeros)), Err(DecodeError::Invalid("compressed payload")));
     }
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
             assert!(decode(&cut.into()).is_err(), "cut to {len} bytes");
         }
         let content = good.slice(HEADER_LEN + LENGTH..);
-        assert_eq!(decode(&packed(plain.len(), &content)), Err(DecodeError::Invalid("packed length")));
+        assert_eq!(decode(&packed(plain.len(), &content)), Err(DecodeError::Invalid("uncompressed length")));
         let mut other = good.to_vec();
         other[1] = 2 | PACKED;
         assert!(decode(&other.into()).is_err(), "only batches are packed");
