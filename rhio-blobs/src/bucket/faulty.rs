@@ -147,7 +147,7 @@ fn cut(content: Content, at: u64) -> Content {
     let body = futures_util::stream::unfold((Some(content.body), at), |(body, left)| async move {
         let mut body = body?;
         if left == 0 {
-            return Some((Err(BodyError("cut by plan".into())), (None, 0)));
+            return Some((Err(BodyError("connection cut by fault injection".into())), (None, 0)));
         }
         match body.next().await? {
             Ok(chunk) => {

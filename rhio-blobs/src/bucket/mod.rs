@@ -22,7 +22,7 @@ pub enum BucketError {
     #[error("bucket '{0}' does not exist")]
     Missing(String),
     /// Credentials are wrong, or may not do this.
-    #[error("bucket '{bucket}' refuses access{}: {reason}", .why.words())]
+    #[error("access to bucket '{bucket}' denied{}: {reason}", .why.words())]
     Forbidden {
         /// The bucket.
         bucket: String,
@@ -32,25 +32,25 @@ pub enum BucketError {
         reason: String,
     },
     /// The object is not there any more, or is another version than the one named.
-    #[error("the object has changed")]
+    #[error("the object was modified or deleted during the operation")]
     Changed,
     /// A condition of the request does not hold: somebody else's object is there, or ours is not the one we thought.
-    #[error("another object has this key")]
+    #[error("precondition failed: a different object exists under this key")]
     Conflict,
     /// The upload is not there any more.
-    #[error("the upload is not there any more")]
+    #[error("the multipart upload no longer exists")]
     NoUpload,
     /// The object is there, and its content is put away: it must be restored before anybody can read it.
-    #[error("the object is archived: {0}")]
+    #[error("the object is archived and must be restored before it can be read: {0}")]
     Archived(String),
     /// This key can't be stored here, ever.
-    #[error("can't be stored here: {0}")]
+    #[error("the bucket cannot store this object: {0}")]
     Unsuitable(String),
     /// An object under this key must stay as it is for now.
-    #[error("the object that is there must not be changed: {0}")]
+    #[error("the existing object is locked against changes: {0}")]
     Retained(String),
     /// It can't be written, or copied, with one request; in parts it may be.
-    #[error("not in one request: {0}")]
+    #[error("cannot write the object in a single request, a multipart upload is needed: {0}")]
     NotAtOnce(String),
     /// There is no room for it.
     #[error("bucket '{bucket}' is full: {reason}")]
@@ -61,10 +61,10 @@ pub enum BucketError {
         reason: String,
     },
     /// The bucket does not have what it has confirmed.
-    #[error("the bucket does not have what it was sent: {0}")]
+    #[error("the bucket did not store the data it acknowledged: {0}")]
     NotKept(String),
     /// The data that was to be written ended or failed; nothing of it is stored.
-    #[error("the data failed: {0}")]
+    #[error("failed to read the data to upload: {0}")]
     Body(String),
     /// The server can't be reached, or failed; worth trying again.
     #[error("bucket '{bucket}': {reason}")]
@@ -97,11 +97,11 @@ impl Denied {
     /// The same in words, to be put behind "refuses access".
     pub fn words(self) -> &'static str {
         match self {
-            Self::Credentials => ", the S3 credentials are wrong",
-            Self::Permission => ", permission is missing",
-            Self::Clock => ", the clocks differ",
-            Self::Region => ", the region may be wrong",
-            Self::Unsigned => ", there are no S3 credentials to show",
+            Self::Credentials => " (invalid S3 credentials)",
+            Self::Permission => " (missing permission)",
+            Self::Clock => " (clock skew between this host and the server)",
+            Self::Region => " (possibly the wrong region)",
+            Self::Unsigned => " (no S3 credentials found)",
             Self::Unknown => "",
         }
     }
@@ -335,13 +335,13 @@ impl Content {
         while let Some(chunk) = body.next().await {
             let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
             if (whole.len() + chunk.len()) as u64 > len {
-                return Err(BucketError::Body(format!("more came than the {len} bytes announced")));
+                return Err(BucketError::Body(format!("body is longer than the declared {len} bytes")));
             }
             whole.extend_from_slice(&chunk);
         }
         match len - whole.len() as u64 {
             0 => Ok(whole.freeze()),
-            missing => Err(BucketError::Body(format!("{missing} of {len} bytes never came"))),
+            missing => Err(BucketError::Body(format!("body is truncated: {missing} of {len} bytes are missing"))),
         }
     }
 }

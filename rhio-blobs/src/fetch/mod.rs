@@ -29,13 +29,13 @@ const PIECE: usize = 64 * 1024;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum FetchError {
     /// The peer sent what the blob does not have. Nobody else's fault: the stream is authenticated.
-    #[error("the peer sent wrong bytes at {offset}")]
+    #[error("rejected data from the peer: hash mismatch at byte offset {offset}")]
     Violation {
         /// Where in the blob; for a wrong parent, where the next content was expected.
         offset: u64,
     },
     /// The peer says that the blob has another size than we were told.
-    #[error("the peer has the blob with {claimed} bytes, not {expected}")]
+    #[error("rejected data from the peer: it reports a blob size of {claimed} bytes, expected {expected}")]
     Size {
         /// By the peer.
         claimed: u64,
@@ -43,22 +43,22 @@ pub enum FetchError {
         expected: u64,
     },
     /// The peer sent more than the response.
-    #[error("the peer sent more than it was asked for")]
+    #[error("rejected data from the peer: it sent more bytes than requested")]
     Excess,
     /// The response ends early. With nothing received, the peer does not have the blob.
-    #[error("the response ends early, at {offset}")]
+    #[error("the peer's response is truncated at byte offset {offset}")]
     Ended {
         /// Where in the blob.
         offset: u64,
     },
     /// The peer has given up the stream.
-    #[error("the peer has reset the stream (code {code})")]
+    #[error("the peer reset the QUIC stream (code {code})")]
     Reset {
         /// Its reason.
         code: u64,
     },
     /// The connection is gone, or the stream is of no use.
-    #[error("the connection is lost: {reason}")]
+    #[error("connection to the peer lost: {reason}")]
     Lost {
         /// The code that the peer closed the connection with.
         code: Option<u64>,
@@ -66,7 +66,7 @@ pub enum FetchError {
         reason: String,
     },
     /// The range is not one that can be asked for. The caller's mistake.
-    #[error("no such range of {size} bytes: {start} to {end}")]
+    #[error("invalid byte range {start}..{end} for a blob of {size} bytes")]
     Range {
         /// Its begin.
         start: u64,

@@ -76,7 +76,7 @@ impl<W: io::Write> Hasher<W> {
     /// As [`Hasher::update`].
     pub fn update_on(&mut self, threads: NonZero<usize>, mut data: &[u8]) -> io::Result<()> {
         if self.size().saturating_add(data.len() as u64) > MAX_SIZE {
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "content is longer than any object can be"));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "content exceeds the maximum object size"));
         }
         if !self.group.is_empty() {
             let (head, rest) = data.split_at(data.len().min(GROUP - self.group.len()));

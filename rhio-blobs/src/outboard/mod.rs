@@ -158,7 +158,7 @@ impl Folder {
 /// Bytes of the outboard of content of this length.
 fn outboard_len(size: u64) -> io::Result<u64> {
     if size > MAX_SIZE {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "no object has this size"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "size exceeds the maximum object size"));
     }
     Ok(tree::tree(size).outboard_size())
 }
@@ -188,14 +188,14 @@ impl OutboardDraft {
     /// When it can't be written, or has not the length that an outboard of this size must have.
     pub fn keep(mut self, hash: BlobHash, size: u64) -> io::Result<Outboard> {
         if outboard_len(size)? != self.written + self.buffer.len() as u64 {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the outboard of another size"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "hash tree length does not match the object size"));
         }
         if size <= GROUP as u64 {
             return Ok(Outboard { hash, size, file: None });
         }
         self.flush()?;
         let Some((file, draft)) = self.file.take() else {
-            return Err(io::Error::other("an outboard without a file"));
+            return Err(io::Error::other("hash tree has no backing file; this is a bug; please report it"));
         };
         let path = self.folder.path(hash);
         let moved = fs::rename(&draft, &path).or_else(|error| match path.parent() {
@@ -292,7 +292,7 @@ impl Outboard {
     /// # Errors
     /// When the file can't be read, or the tree has no such parent.
     pub(crate) fn pair(&self, node: TreeNode, read: &mut ReadPairs) -> io::Result<(Cv, Cv)> {
-        let unknown = || io::Error::new(io::ErrorKind::InvalidInput, "the tree has no such parent");
+        let unknown = || io::Error::new(io::ErrorKind::InvalidInput, "hash tree has no such parent node");
         let (file, offset) = self.file.as_ref().zip(self.tree().post_order_offset(node)).ok_or_else(unknown)?;
         let index = offset.value() % NEIGHBOURS;
         let start = (offset.value() - index) * 64;

@@ -69,19 +69,19 @@ pub struct Sent {
 #[derive(Debug, Error)]
 pub enum ServeError {
     /// The request could not be read.
-    #[error("the request does not arrive: {0}")]
+    #[error("failed to receive the blob request: {0}")]
     Receive(io::Error),
     /// The peer asks for what it may not ask for.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The source is another blob than the request's. The caller's mistake.
-    #[error("the request is for another blob")]
+    #[error("rejected a request for a different blob")]
     OtherBlob,
     /// The outboard can't be read or is damaged. It is to be removed and made anew.
-    #[error("the outboard is of no use: {0}")]
+    #[error("cannot use the cached hash tree: {0}")]
     Outboard(String),
     /// The object's content is not what was hashed, though its version says so.
-    #[error("the content from byte {offset} on is not what was hashed")]
+    #[error("the object no longer matches its hash at byte offset {offset}")]
     Content {
         /// Where the group begins that is wrong.
         offset: u64,
@@ -90,10 +90,10 @@ pub enum ServeError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     /// The bucket did not give all of the content.
-    #[error("reading the content: {0}")]
+    #[error("failed to read the object: {0}")]
     Body(BodyError),
     /// The peer does not take the response.
-    #[error("the response can't be sent: {0}")]
+    #[error("failed to send the blob response: {0}")]
     Send(io::Error),
 }
 
@@ -207,7 +207,7 @@ impl Response<'_> {
                 let pair = self.outboard.pair(node, &mut self.neighbours);
                 let pair = pair.map_err(|error| ServeError::Outboard(error.to_string()))?;
                 if tree::parent(&pair.0, &pair.1, is_root) != expected {
-                    return Err(ServeError::Outboard(format!("parent {node} is damaged")));
+                    return Err(ServeError::Outboard(format!("parent node {node} is corrupt")));
                 }
                 self.add_parent(&pair, left, right);
             }

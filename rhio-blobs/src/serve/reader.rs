@@ -59,7 +59,7 @@ impl RangeReader {
             Pieces::Read { pieces, .. } => pieces.recv().await,
             Pieces::Held(pieces) => pieces.next().map(Ok),
         };
-        piece.ok_or_else(|| body("the content ends early"))?
+        piece.ok_or_else(|| body("the object's content is truncated"))?
     }
 
     /// Appends exactly the next `len` bytes.
@@ -84,17 +84,19 @@ async fn read(
     let len = range.end - range.start;
     let mut content = source.bucket.read(&source.key, &source.etag, range).await?;
     if content.len != len {
-        return Err(body("the bucket answers with another length than it was asked for"));
+        return Err(body("the bucket returned a different length than requested"));
     }
     let mut left = len;
     while let Some(piece) = content.body.next().await {
         let piece = piece.map_err(ServeError::Body)?;
-        left = left.checked_sub(piece.len() as u64).ok_or_else(|| body("the bucket sends more than it announced"))?;
+        left = left
+            .checked_sub(piece.len() as u64)
+            .ok_or_else(|| body("the bucket returned more bytes than it declared"))?;
         if !piece.is_empty() && sender.send(Ok(piece)).await.is_err() {
             return Ok(());
         }
     }
-    if left > 0 { Err(body("the content ends early")) } else { Ok(()) }
+    if left > 0 { Err(body("the object's content is truncated")) } else { Ok(()) }
 }
 
 fn body(text: &str) -> ServeError {

@@ -27,19 +27,19 @@ pub struct BlobRequest {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum RequestError {
     /// Longer than [`MAX_REQUEST_LEN`].
-    #[error("the request is longer than {MAX_REQUEST_LEN} bytes")]
+    #[error("blob request exceeds {MAX_REQUEST_LEN} bytes")]
     TooLong,
     /// It ends early, has bytes too many, or numbers that make no sense.
-    #[error("the request is malformed")]
+    #[error("malformed blob request")]
     Malformed,
     /// A request that others answer: for collections, several blobs, or to store something.
-    #[error("requests for {0} are not answered here")]
+    #[error("unsupported blob request type: {0}")]
     Unsupported(&'static str),
     /// More than [`MAX_RANGES`].
-    #[error("the request has more than {MAX_RANGES} ranges")]
+    #[error("blob request has more than {MAX_RANGES} ranges")]
     TooManyRanges,
     /// It asks for nothing.
-    #[error("the request asks for nothing")]
+    #[error("blob request has no ranges")]
     Empty,
 }
 
@@ -54,9 +54,9 @@ pub fn decode_request(bytes: &[u8]) -> Result<BlobRequest, RequestError> {
     let mut reader = Parser(bytes);
     match reader.byte()? {
         0 => {}
-        1 => return Err(RequestError::Unsupported("what is there")),
-        8 => return Err(RequestError::Unsupported("storing")),
-        9 => return Err(RequestError::Unsupported("several blobs")),
+        1 => return Err(RequestError::Unsupported("observe")),
+        8 => return Err(RequestError::Unsupported("push")),
+        9 => return Err(RequestError::Unsupported("get-many")),
         _ => return Err(RequestError::Malformed),
     }
     let hash = BlobHash::from_bytes(reader.hash()?);

@@ -130,7 +130,7 @@ async fn files_that_change_are_read_again() {
     write(S3_SECRET_KEY);
     eventually!(Duration::from_secs(20), "the new secret to be used", bucket.list(None).await);
     assert_eq!(keys(&bucket).await, Vec::<String>::new());
-    assert_eq!(connected.signed_with().await, Ok(Some("the shared files")));
+    assert_eq!(connected.signed_with().await, Ok(Some("the shared AWS config files")));
 }
 
 /// A time as these services write it.

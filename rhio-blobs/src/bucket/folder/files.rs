@@ -86,7 +86,7 @@ impl Place {
             Ok(_) => Ok(None),
             // Nothing is there for certain only in a bucket that is there.
             Err(e) if is_absent(&e) => self.check().map(|()| None),
-            Err(e) => Err(self.error("look at the file", &e)),
+            Err(e) => Err(self.error("stat the file", &e)),
         }
     }
 
@@ -99,7 +99,7 @@ impl Place {
                 Ok(found) if found.is_symlink() => return Ok(Some(path)),
                 Ok(_) => {}
                 Err(e) if is_absent(&e) => {}
-                Err(e) => return Err(self.error("look at the folder", &e)),
+                Err(e) => return Err(self.error("stat the directory", &e)),
             }
         }
         Ok(None)
@@ -109,7 +109,7 @@ impl Place {
     pub(super) fn link_to(&self, key: &ObjectKey) -> Result<Option<String>, BucketError> {
         let (path, bucket) = (self.object(key), self.folder());
         let link = self.link_among(path.ancestors())?.map(|link| link.strip_prefix(&bucket).unwrap_or(link).display());
-        Ok(link.map(|name| format!("'{name}' is a symbolic link, which is not followed")))
+        Ok(link.map(|name| format!("'{name}' is a symbolic link; rhio does not follow links")))
     }
 
     pub(super) fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
@@ -142,7 +142,7 @@ impl Place {
             Err(e) if is_absent(&e) => return Err(BucketError::Changed),
             Err(e) => return Err(self.error("open the file", &e)),
         };
-        let opened = file.metadata().map_err(|e| self.error("look at the file", &e))?;
+        let opened = file.metadata().map_err(|e| self.error("stat the file", &e))?;
         // A link that took its place meanwhile leads to another file.
         let same = opened.ino() == found.ino() && opened.dev() == found.dev();
         if same && etag(&opened) == *version { Ok(file) } else { Err(BucketError::Changed) }
@@ -151,7 +151,7 @@ impl Place {
     pub(super) fn open(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
         let mut file = self.file(key, version)?;
         let len = range.end.saturating_sub(range.start);
-        let size = file.metadata().map_err(|e| self.error("look at the file", &e))?.size();
+        let size = file.metadata().map_err(|e| self.error("stat the file", &e))?.size();
         if range.end > size && len > 0 {
             return Err(BucketError::Changed);
         }
@@ -183,7 +183,7 @@ fn chunk(mut file: File, version: &Etag, left: u64) -> io::Result<(Bytes, File)>
     // One that has lost its name has changed by that, and not its content.
     let same = etag(&now) == *version || (now.nlink() == 0 && version.0.starts_with(&format!("{}-", mark(&now))));
     if bytes.is_empty() || !same {
-        return Err(io::Error::other("the file was changed while it was read"));
+        return Err(io::Error::other("the file changed while it was being read"));
     }
     Ok((bytes.into(), file))
 }

@@ -48,7 +48,7 @@ impl Place {
             if !self.step(&mut walk, &mut page)? {
                 // An empty folder that took the bucket's place is not what was listed.
                 if self.inode()? != walk.inode {
-                    return Err(self.over("the bucket was replaced while it was listed"));
+                    return Err(self.over("the bucket directory was replaced during the listing"));
                 }
                 return Ok(page);
             }
@@ -59,7 +59,7 @@ impl Place {
 
     fn inode(&self) -> Result<(u64, u64), BucketError> {
         self.check()?;
-        let found = fs::metadata(self.folder()).map_err(|e| self.error("look at the bucket", &e))?;
+        let found = fs::metadata(self.folder()).map_err(|e| self.error("stat the bucket directory", &e))?;
         Ok((found.dev(), found.ino()))
     }
 
@@ -72,8 +72,9 @@ impl Place {
     fn resume_walk(&self, token: &str) -> Result<Walk, BucketError> {
         let mut walks = self.root.walks.lock().unwrap_or_else(PoisonError::into_inner);
         let found = walks.0.iter().position(|(of, walk)| of == token && walk.bucket == self.name);
-        let (_, walk) =
-            found.and_then(|index| walks.0.remove(index)).ok_or_else(|| self.over("the listing was given up"))?;
+        let (_, walk) = found
+            .and_then(|index| walks.0.remove(index))
+            .ok_or_else(|| self.over("the listing's continuation token has expired"))?;
         Ok(walk)
     }
 

@@ -48,7 +48,7 @@ const MAX_PUT: u64 = i64::MAX.unsigned_abs();
 
 /// No folder can have this name.
 #[derive(Debug, Error)]
-#[error("'{0}' can't be a bucket's name here")]
+#[error("invalid bucket name '{0}'")]
 pub struct BadName(String);
 
 /// A folder whose folders are buckets. Clones are the same one; it should be opened once.
@@ -136,7 +136,7 @@ impl Place {
             Ok(found) if found.is_dir() => Ok(()),
             Ok(_) => Err(BucketError::Missing(self.name.clone())),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(BucketError::Missing(self.name.clone())),
-            Err(e) => Err(self.error("look at the bucket", &e)),
+            Err(e) => Err(self.error("stat the bucket directory", &e)),
         }
     }
 
@@ -156,13 +156,13 @@ impl Place {
     fn take(&self) -> Result<(), BucketError> {
         let Some(born) = self.born() else { return Ok(()) };
         let noted = self.make_own("born").and_then(|folder| fs::write(folder.join(&self.name), born));
-        noted.map_err(|error| self.error("note a bucket's age", &error))
+        noted.map_err(|error| self.error("record the bucket's creation time", &error))
     }
 
     /// What an error of the file system means.
     fn error(&self, doing: &str, error: &io::Error) -> BucketError {
         let bucket = self.name.clone();
-        let reason = format!("cannot {doing}: {error}");
+        let reason = format!("failed to {doing}: {error}");
         match error.kind() {
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
                 BucketError::Forbidden { bucket, why: Denied::Permission, reason }
@@ -172,7 +172,9 @@ impl Place {
             }
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => BucketError::Full { bucket, reason },
             io::ErrorKind::CrossesDevices => {
-                let reason = format!("the bucket is on another file system than {OWN} beside it, so {reason}");
+                let reason = format!(
+                    "{reason}; put the bucket directory and the {OWN} directory next to it on the same file system"
+                );
                 BucketError::Unavailable { bucket, reason }
             }
             _ => BucketError::Unavailable { bucket, reason },
@@ -194,7 +196,10 @@ impl FolderBucket {
         let place = self.place.clone();
         let done = tokio::task::spawn_blocking(move || work(&place)).await;
         done.unwrap_or_else(|e| {
-            Err(BucketError::Unavailable { bucket: self.place.name.clone(), reason: format!("cut short: {e}") })
+            Err(BucketError::Unavailable {
+                bucket: self.place.name.clone(),
+                reason: format!("file system task was interrupted: {e}"),
+            })
         })
     }
 }
@@ -217,7 +222,9 @@ impl Bucket for FolderBucket {
     async fn check(&self) -> Result<(), BucketError> {
         self.block(|place| {
             place.check()?;
-            std::fs::read_dir(place.folder()).map(|_| ()).map_err(|error| place.error("read the bucket", &error))
+            std::fs::read_dir(place.folder())
+                .map(|_| ())
+                .map_err(|error| place.error("read the bucket directory", &error))
         })
         .await
     }
@@ -239,7 +246,7 @@ impl Bucket for FolderBucket {
 
     async fn is_taken(&self) {
         if let Err(error) = self.block(Place::take).await {
-            tracing::debug!(bucket = self.place.name, %error, "it is looked at once more whether the bucket is new");
+            tracing::debug!(bucket = self.place.name, %error, "failed to record the bucket's creation time; it will be checked again");
         }
     }
 

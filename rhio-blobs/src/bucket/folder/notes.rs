@@ -78,7 +78,7 @@ impl Place {
         let text = match text {
             Ok(text) => text,
             Err(e) if is_absent(&e) => return Ok(self.inherit_note(key, file)),
-            Err(e) => return Err(self.error("read a note", &e)),
+            Err(e) => return Err(self.error("read the object's metadata file", &e)),
         };
         // One that can't be read any more tells nothing.
         let Ok(note) = serde_json::from_slice::<Note>(&text) else { return Ok(None) };
@@ -143,7 +143,7 @@ impl Place {
             // The folder itself may be new, and the one above it.
             folder.ancestors().take(3).try_for_each(sync_folder)
         };
-        write().map_err(|e| self.error("write a note", &e))
+        write().map_err(|e| self.error("write the object's metadata file", &e))
     }
 
     /// Binds a note to its file as that is now. Where that fails, or does not get to the disk, the content decides later.

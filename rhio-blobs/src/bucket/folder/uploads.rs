@@ -61,7 +61,7 @@ impl Place {
             write_json(&folder, ABOUT, &about)?;
             folder.ancestors().skip(1).take(2).try_for_each(sync_folder)
         };
-        write().map_err(|e| self.error("begin an upload", &e))?;
+        write().map_err(|e| self.error("create a multipart upload", &e))?;
         Ok(Upload { key: key.clone(), id })
     }
 
@@ -71,7 +71,7 @@ impl Place {
         let Ok(file) = fs::OpenOptions::new().write(true).open(data) else { return Ok(()) };
         match fallocate(&file, FallocateFlags::empty(), 0, size) {
             Err(error @ (Errno::NOSPC | Errno::DQUOT)) => {
-                Err(self.error("make room for the object", &io::Error::from(error)))
+                Err(self.error("allocate disk space for the object", &io::Error::from(error)))
             }
             _ => Ok(()),
         }
@@ -86,12 +86,14 @@ impl Place {
     ) -> Result<Part, BucketError> {
         let size = content.len;
         if !(1..=MAX_PARTS).contains(&number) || offset.checked_add(size).is_none_or(|end| end > MAX_PUT) {
-            return Err(BucketError::Unsuitable(format!("no part {number} of {size} bytes at {offset}")));
+            return Err(BucketError::Unsuitable(format!(
+                "part {number} ({size} bytes at offset {offset}) is outside the multipart upload limits"
+            )));
         }
         let folder = self.upload(upload)?;
         let failed = |e: &io::Error| match is_absent(e) {
             true => BucketError::NoUpload,
-            false => self.error("write a part", e),
+            false => self.error("write an upload part", e),
         };
         // What was there counts no more from the first byte on.
         match tokio::fs::remove_file(folder.join(number.to_string())).await {
@@ -136,7 +138,9 @@ impl Place {
             markers.sort_by_key(|(number, _)| *number);
             Ok(markers)
         };
-        read().map_err(|e: io::Error| if is_absent(&e) { BucketError::NoUpload } else { self.error("list parts", &e) })
+        read().map_err(
+            |e: io::Error| if is_absent(&e) { BucketError::NoUpload } else { self.error("list upload parts", &e) },
+        )
     }
 
     pub(super) fn complete(&self, upload: &Upload, parts: &[Part], condition: &Condition) -> Result<Etag, BucketError> {
@@ -149,12 +153,12 @@ impl Place {
             let found = stored.iter().find(|(number, _)| *number == part.number);
             let same = found.filter(|(_, m)| m.etag == part.etag.0 && m.size == part.size && m.offset == end);
             if same.is_none() {
-                let reason = format!("part {} is not there as it should be", part.number);
+                let reason = format!("upload part {} is missing or differs from the uploaded part", part.number);
                 return Err(BucketError::NotKept(reason));
             }
             end += part.size;
         }
-        let failed = |e: &io::Error| self.error("finish an upload", e);
+        let failed = |e: &io::Error| self.error("complete a multipart upload", e);
         let about: About = match read_json(&folder.join(ABOUT)) {
             Ok(Some(about)) => about,
             Ok(None) => return Err(BucketError::NoUpload),
@@ -182,7 +186,7 @@ impl Place {
     pub(super) fn abort(&self, upload: &Upload) -> Result<(), BucketError> {
         let Ok(folder) = self.upload(upload) else { return Ok(()) };
         match fs::remove_dir_all(folder) {
-            Err(e) if !is_absent(&e) => Err(self.error("remove an upload", &e)),
+            Err(e) if !is_absent(&e) => Err(self.error("abort a multipart upload", &e)),
             _ => Ok(()),
         }
     }
@@ -203,7 +207,7 @@ impl Place {
         };
         match list() {
             Err(e) if is_absent(&e) => Ok(Vec::new()),
-            listed => listed.map_err(|e: io::Error| self.error("list uploads", &e)),
+            listed => listed.map_err(|e: io::Error| self.error("list multipart uploads", &e)),
         }
     }
 }

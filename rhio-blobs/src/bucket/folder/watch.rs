@@ -120,7 +120,7 @@ impl Watch {
     /// Waits for changes, and for those that come with them.
     async fn gather(&mut self) -> io::Result<()> {
         if self.folders.is_empty() {
-            return Err(io::Error::other("the bucket is gone"));
+            return Err(io::Error::other("the bucket directory no longer exists"));
         }
         let system = Arc::clone(&self.system);
         system.readable().await?.retain_ready();

@@ -65,13 +65,13 @@ pub(super) async fn write_content(
     let mut missing = content.len;
     while let Some(chunk) = content.body.next().await {
         let chunk = chunk.map_err(|e| BucketError::Body(e.0))?;
-        let too_many = || BucketError::Body(format!("more came than the {} bytes announced", content.len));
+        let too_many = || BucketError::Body(format!("body is longer than the declared {} bytes", content.len));
         missing = missing.checked_sub(chunk.len() as u64).ok_or_else(too_many)?;
         see(&chunk);
         file.write_all(&chunk).await.map_err(|e| place.error("write", &e))?;
     }
     if missing > 0 {
-        return Err(BucketError::Body(format!("{missing} of {} bytes never came", content.len)));
+        return Err(BucketError::Body(format!("body is truncated: {missing} of {} bytes are missing", content.len)));
     }
     file.flush().await.map_err(|e| place.error("write", &e))?;
     file.sync_all().await.map_err(|e| place.error("write", &e))
@@ -143,7 +143,7 @@ impl Place {
     ) -> Result<Etag, BucketError> {
         self.check()?;
         let looked = set_time(file, labels).and_then(|()| fs::symlink_metadata(file));
-        let new = looked.map_err(|e| self.error("look at the file", &e))?;
+        let new = looked.map_err(|e| self.error("stat the file", &e))?;
         self.write_note(key, &new, labels)?;
         let path = self.object(key);
         let mut made = 0;
@@ -165,7 +165,7 @@ impl Place {
             .skip(1)
             .take(made + 1)
             .try_for_each(sync_folder)
-            .map_err(|e| self.error("write the folder", &e))?;
+            .map_err(|e| self.error("fsync the directory", &e))?;
         // Moving it has changed it. Where somebody was faster, what is there is not ours to name.
         let there = fs::symlink_metadata(&path).ok().filter(|there| mark(there) == mark(&new)).unwrap_or(new);
         self.seal_note(key, &there);
@@ -174,11 +174,15 @@ impl Place {
 
     fn move_to(&self, file: &Path, path: &Path, condition: &Condition) -> Result<(), BucketError> {
         let there = match fs::symlink_metadata(path) {
-            Ok(there) if there.is_dir() => return Err(BucketError::Unsuitable("a folder has this name".into())),
-            Ok(there) if !there.is_file() => return Err(BucketError::Unsuitable("a link has this name".into())),
+            Ok(there) if there.is_dir() => {
+                return Err(BucketError::Unsuitable("a directory exists at this path".into()));
+            }
+            Ok(there) if !there.is_file() => {
+                return Err(BucketError::Unsuitable("a symbolic link or special file exists at this path".into()));
+            }
             Ok(there) => Some(there),
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
-            Err(e) => return Err(self.error("look at the file", &e)),
+            Err(e) => return Err(self.error("stat the file", &e)),
         };
         let version = |there: &Metadata| Condition::Is(etag(there));
         let holds = match condition {
@@ -198,7 +202,7 @@ impl Place {
                 Err(_) => {}
             }
         }
-        fs::rename(file, path).map_err(|e| self.error("move the file into place", &e))
+        fs::rename(file, path).map_err(|e| self.error("rename the temporary file", &e))
     }
 
     /// Creates the folders above a file, and counts those that were missing.
@@ -210,13 +214,13 @@ impl Place {
                 Ok(found) if found.is_dir() => {}
                 Ok(_) => {
                     let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                    return Err(BucketError::Unsuitable(format!("'{name}' is no folder, so nothing can be below it")));
+                    return Err(BucketError::Unsuitable(format!("parent path '{name}' is not a directory")));
                 }
                 Err(e) if is_absent(&e) => {
-                    fs::create_dir(folder).map_err(|e| self.error("create a folder", &e))?;
+                    fs::create_dir(folder).map_err(|e| self.error("create a directory", &e))?;
                     *made += 1;
                 }
-                Err(e) => return Err(self.error("look at the folder", &e)),
+                Err(e) => return Err(self.error("stat the directory", &e)),
             }
         }
         Ok(())
@@ -242,7 +246,7 @@ impl Place {
         }
         self.tidy_notes(key, None);
         let left = self.remove_empty_folders(&path, usize::MAX);
-        sync_folder(&left).map_err(|e| self.error("write the folder", &e))
+        sync_folder(&left).map_err(|e| self.error("fsync the directory", &e))
     }
 
     /// Removes at most so many folders above a file, as far as they are empty, and yields the first that stays.

@@ -123,7 +123,7 @@ impl S3Bucket {
             true => Ok(()),
             false => {
                 let other = plain(key.as_str());
-                Err(BucketError::Unsuitable(format!("the server takes this key for '{other}'")))
+                Err(BucketError::Unsuitable(format!("the server normalizes this key to '{other}'")))
             }
         }
     }
@@ -150,7 +150,7 @@ impl S3Bucket {
                 _ => {}
             }
         }
-        Err(self.unavailable(format!("it does not keep what is written under '{probe}'")))
+        Err(self.unavailable(format!("probe object '{probe}' was not stored as written")))
     }
 
     /// Writes one byte.
@@ -167,7 +167,7 @@ impl S3Bucket {
     /// Where nothing may be deleted, it stays.
     pub(super) async fn remove_probe(&self, probe: &ObjectKey) {
         if let Err(error) = self.delete(probe).await {
-            tracing::debug!(bucket = self.name, key = %probe, %error, "a probe stays");
+            tracing::debug!(bucket = self.name, key = %probe, %error, "failed to delete probe object");
         }
     }
 }

@@ -121,7 +121,7 @@ impl Stream for Outgoing {
             match std::task::ready!(body.as_mut().poll_next(context)) {
                 Some(Err(error)) => return this.fail(error),
                 Some(Ok(chunk)) if chunk.len() as u64 > this.missing => {
-                    return this.fail(BodyError(format!("more came than the {} bytes announced", this.len)));
+                    return this.fail(BodyError(format!("body is longer than the declared {} bytes", this.len)));
                 }
                 Some(Ok(chunk)) if chunk.is_empty() => {}
                 Some(Ok(chunk)) => {
@@ -129,7 +129,10 @@ impl Stream for Outgoing {
                     if this.missing == 0 { this.held = chunk } else { this.ready = chunk }
                 }
                 None if this.missing > 0 => {
-                    return this.fail(BodyError(format!("{} of {} bytes never came", this.missing, this.len)));
+                    return this.fail(BodyError(format!(
+                        "body is truncated: {} of {} bytes are missing",
+                        this.missing, this.len
+                    )));
                 }
                 None => {
                     this.body = None;
@@ -149,11 +152,11 @@ pub(super) fn incoming(answer: Response, len: u64, stall: Duration) -> Content {
                 let missing = missing - chunk.len() as u64;
                 return Some((Ok(chunk), (Some(answer), missing)));
             }
-            Ok(Ok(Some(_))) => "the server sends more than it announced".to_owned(),
+            Ok(Ok(Some(_))) => "the response body is longer than its Content-Length".to_owned(),
             Ok(Ok(None)) if missing == 0 => return None,
-            Ok(Ok(None)) => format!("the server sent {missing} bytes less than it announced"),
+            Ok(Ok(None)) => format!("the response body is truncated: {missing} bytes are missing"),
             Ok(Err(error)) => words(&error.without_url()),
-            Err(_) => format!("the server sent nothing for {} s", stall.as_secs_f64()),
+            Err(_) => format!("read timeout: the server sent nothing for {}s", stall.as_secs_f64()),
         };
         Some((Err(BodyError(error)), (None, 0)))
     });

@@ -33,7 +33,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 const MAX_LEN: u64 = 1 << 20;
 
 /// The last place: the machine's own service for what runs on it.
-pub(super) const INSTANCE: &str = "the instance";
+pub(super) const INSTANCE: &str = "the instance metadata service";
 
 /// What a search found.
 #[derive(Debug)]
@@ -105,24 +105,28 @@ impl Chain {
     /// Which place is set up and gives nothing, and why.
     pub(super) async fn search(&self) -> Result<Option<Found>, String> {
         if let Some(missing) = self.half {
-            return Err(format!("the environment: {missing} is not set, and the other half is"));
+            return Err(format!(
+                "the environment: {missing} is not set; set both the access key ID and the secret access key"
+            ));
         }
         let environment = EnvCredentialProvider::new();
         if let Some(found) = ask("the environment", environment.provide_credential(&self.context)).await? {
             return Ok(Some(found));
         }
-        if let Some(found) = ask("the web identity", self.roles.provide_credential(&self.context)).await? {
+        if let Some(found) = ask("the web identity token", self.roles.provide_credential(&self.context)).await? {
             return Ok(Some(found));
         }
-        if let Some(found) = ask("the shared files", self.files.provide_credential(&self.context)).await? {
+        if let Some(found) = ask("the shared AWS config files", self.files.provide_credential(&self.context)).await? {
             return Ok(Some(found));
         }
         if let Some(profile) = &self.profile {
             return Err(format!(
-                "the shared files: they have no credentials for the profile '{profile}' (AWS_PROFILE)"
+                "the shared AWS config files: no credentials for profile '{profile}'; add them or unset AWS_PROFILE"
             ));
         }
-        if let Some(found) = ask("the container", self.container.provide_credential(&self.context)).await? {
+        if let Some(found) =
+            ask("the container credentials endpoint", self.container.provide_credential(&self.context)).await?
+        {
             return Ok(Some(found));
         }
         // Nobody has to set it up, so that one which does not answer is none.
@@ -205,7 +209,7 @@ impl Services {
         let mut bytes = BytesMut::new();
         while let Some(chunk) = answer.chunk().await.map_err(failed)? {
             if (bytes.len() + chunk.len()) as u64 > MAX_LEN {
-                return Err("the answer is too long".to_owned());
+                return Err("the response exceeds the size limit".to_owned());
             }
             bytes.extend_from_slice(&chunk);
         }
@@ -245,5 +249,5 @@ impl CryptoProvider for Ring {
 }
 
 fn fixed<const N: usize>(bytes: &[u8]) -> reqsign_core::Result<[u8; N]> {
-    bytes.try_into().map_err(|_| Error::unexpected("a sum of another length"))
+    bytes.try_into().map_err(|_| Error::unexpected("unexpected digest length; this is a bug; please report it"))
 }

@@ -31,15 +31,15 @@ pub(super) fn object(key: &ObjectKey, headers: &HeaderMap) -> Result<Object, Str
         .filter_map(|(name, value)| Some((name.as_str().to_owned(), String::from_utf8(value.as_bytes().into()).ok()?)));
     let attributes = Attributes::keep(pairs);
     let noted = noted(headers);
-    let etag = etag(headers).ok_or("the server does not name an object's version")?;
+    let etag = etag(headers).ok_or("the server's response has no valid ETag header")?;
     let meant = noted.as_ref().map(|noted| noted.attributes);
     Ok(Object {
-        size: size.ok_or("the server does not say how long an object is")?,
+        size: size.ok_or("the server's response has no valid object size")?,
         is_encrypted: headers.contains_key(OWN_KEY)
             || headers.get(ENCRYPTION).is_some_and(|how| how.as_bytes().starts_with(b"aws:kms")),
         is_as_written: noted.as_ref().and_then(|noted| noted.is_called(&etag)),
         etag,
-        modified: modified.map(millis).ok_or("the server does not say when an object was written")?,
+        modified: modified.map(millis).ok_or("the server's response has no valid Last-Modified header")?,
         origin: origin(headers, meant.unwrap_or_else(|| attributes.digest())),
         is_elsewhere: noted.is_some_and(|noted| noted.key != key_sum(key)),
         attributes,

@@ -112,30 +112,38 @@ impl Keyring {
             }
         };
         let found = tokio::time::timeout(SEARCH, chain.search()).await;
-        let found = found.unwrap_or_else(|_| Err(format!("nothing came within {} s", SEARCH.as_secs())));
+        let found = found.unwrap_or_else(|_| Err(format!("credential lookup timed out after {}s", SEARCH.as_secs())));
         let (new, wait) = match (found, held) {
             (Ok(Some(found)), old) => {
                 if !matches!(&old, Some(Brought::Keys(_, place)) if *place == found.place) {
-                    info!("S3 requests are signed with credentials from {}", found.place);
+                    info!(code = "s3_credentials_loaded", source = found.place, "loaded S3 credentials");
                 }
                 (Brought::Keys(Arc::new(found.credentials), found.place), wait(found.until))
             }
             // Its services do not answer, but they have been there.
             (Ok(None), Some(old @ Brought::Keys(_, INSTANCE))) => {
-                warn!("S3 credentials can't be renewed: {INSTANCE} gives none any more");
+                warn!(
+                    code = "s3_credentials_withdrawn",
+                    source = INSTANCE,
+                    "failed to refresh S3 credentials: the source returned none; keeping the current ones and retrying"
+                );
                 (old, LOOK_AGAIN)
             }
             (Ok(None), old) => {
                 if !matches!(old, Some(Brought::Nothing)) {
                     info!(
-                        "S3 requests are not signed: no credentials in the configuration, and none from the environment, \
-                         a web identity, shared files, the container or the instance"
+                        code = "s3_credentials_none",
+                        "no S3 credentials found in the configuration or the AWS credential chain; sending anonymous requests"
                     );
                 }
                 (Brought::Nothing, LOOK_AGAIN)
             }
             (Err(reason), Some(old @ Brought::Keys(..))) => {
-                warn!("S3 credentials can't be renewed: {reason}");
+                warn!(
+                    code = "s3_credentials_refresh_failed",
+                    error = %reason,
+                    "failed to refresh S3 credentials; keeping the current ones and retrying"
+                );
                 (old, LOOK_AGAIN)
             }
             (Err(reason), _) => (Brought::Failed(reason), FAILED),

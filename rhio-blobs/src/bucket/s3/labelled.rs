@@ -34,7 +34,7 @@ impl Learned {
         match answer.await {
             Ok(stay) => *stay,
             Err(error) => {
-                tracing::debug!(bucket = bucket.name, %error, "it can't be found out now whether labels stay");
+                tracing::debug!(bucket = bucket.name, %error, "failed to probe whether the bucket preserves metadata");
                 true
             }
         }
@@ -63,5 +63,5 @@ async fn probe(bucket: &S3Bucket, folder: &str) -> Result<bool, BucketError> {
             return Ok(object.attributes.get(MARK).is_some());
         }
     }
-    Err(bucket.unavailable(format!("it does not keep what is written under '{probe}'")))
+    Err(bucket.unavailable(format!("probe object '{probe}' was not stored as written")))
 }

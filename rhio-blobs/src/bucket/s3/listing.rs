@@ -37,11 +37,11 @@ impl Course {
         let begin = page.objects.first().map_or((None, &**token), |object| (Some(&object.key), ""));
         let begin = blake3::hash(format!("{begin:?}").as_bytes()).to_hex()[..16].to_owned();
         if begin == self.mark {
-            return Err("the server's listing goes round in a circle");
+            return Err("the server's listing does not advance: it repeats an earlier page");
         }
         let empty = if page.objects.is_empty() { self.empty + 1 } else { 0 };
         if empty > MOST_EMPTY {
-            return Err("the server's listing goes on and on without any object");
+            return Err("the server's listing returned too many consecutive empty pages");
         }
         let pages = self.pages + 1;
         let mark = if pages.is_power_of_two() { begin } else { self.mark };

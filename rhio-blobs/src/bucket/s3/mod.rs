@@ -97,7 +97,8 @@ impl Bucket for S3Bucket {
             Request::new(Method::GET).query("list-type", "2").query("encoding-type", "url").query("max-keys", "1000");
         let mut course = Course::default();
         if let Some(from) = from {
-            let (before, token) = Course::read(from).ok_or_else(|| self.unavailable("no page is named so"))?;
+            let (before, token) =
+                Course::read(from).ok_or_else(|| self.unavailable("invalid listing continuation token"))?;
             course = before;
             request = request.query("continuation-token", token);
         }
@@ -165,7 +166,7 @@ impl Bucket for S3Bucket {
         let whole = answer.status() == StatusCode::OK && range.start == 0;
         let part = answer.status() == StatusCode::PARTIAL_CONTENT && headers::is_range(answer.headers(), &range);
         if !whole && !part || answer.content_length().is_some_and(|got| got != len) {
-            return Err(self.unavailable("the server answers with another range than it was asked for"));
+            return Err(self.unavailable("the server returned a different byte range than requested"));
         }
         Ok(body::incoming(answer, len, self.server.config.stall))
     }
@@ -178,7 +179,10 @@ impl Bucket for S3Bucket {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         if content.len > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!("{} bytes are too many for one request", content.len)));
+            return Err(BucketError::Unsuitable(format!(
+                "{} bytes exceed the size limit of a single PutObject request",
+                content.len
+            )));
         }
         self.check_apart(key, content.len).await?;
         self.put_plainly(key, content, labels, condition).await
@@ -194,7 +198,10 @@ impl Bucket for S3Bucket {
         // Not every server knows the condition on the source.
         let from = self.head(source.0).await?.filter(|object| object.etag == *source.1).ok_or(BucketError::Changed)?;
         if from.size > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!("{} bytes are too many for one copy", from.size)));
+            return Err(BucketError::Unsuitable(format!(
+                "{} bytes exceed the size limit of a single CopyObject request",
+                from.size
+            )));
         }
         self.check_apart(key, from.size).await?;
         let request = Request::new(Method::PUT)
@@ -290,7 +297,7 @@ impl Bucket for S3Bucket {
         let text = self.whole(answer).await?;
         let id = xml::upload_id(&text).map_err(|reason| self.unavailable(reason))?;
         if id.is_empty() || id.len() > MAX_UPLOAD_ID {
-            return Err(self.unavailable("the server gives an upload no id that can be used"));
+            return Err(self.unavailable("the server returned an empty or oversized multipart upload ID"));
         }
         Ok(Upload { key: key.clone(), id })
     }
@@ -303,7 +310,10 @@ impl Bucket for S3Bucket {
         content: Content,
     ) -> Result<Written<Part>, BucketError> {
         if !(1..=MAX_PARTS).contains(&number) || content.len > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!("no part {number} of {} bytes", content.len)));
+            return Err(BucketError::Unsuitable(format!(
+                "part {number} ({} bytes) is outside the multipart upload limits",
+                content.len
+            )));
         }
         let size = content.len;
         let request = Request::of_upload(Method::PUT, upload).query("partNumber", number.to_string());
@@ -324,7 +334,7 @@ impl Bucket for S3Bucket {
             // Anything else would never end.
             let sound = |(part, _): &(Part, u64)| (1..=MAX_PARTS).contains(&part.number);
             if !page.iter().all(sound) || next.is_some_and(|next| next <= marker || next > MAX_PARTS) {
-                return Err(self.unavailable("the server lists parts that can't be"));
+                return Err(self.unavailable("the server's ListParts response has invalid part numbers"));
             }
             parts.extend(page);
             match next {
@@ -472,6 +482,6 @@ impl S3Bucket {
     }
 
     fn etag_of(&self, answer: &reqwest::Response) -> Result<Etag, BucketError> {
-        headers::etag(answer.headers()).ok_or_else(|| self.unavailable("the server names no version of what it stored"))
+        headers::etag(answer.headers()).ok_or_else(|| self.unavailable("the server returned no ETag for the write"))
     }
 }

@@ -26,7 +26,9 @@ impl Learned {
         let Some(other) = in_the_way(bucket, key).await? else { return Ok(()) };
         // That the probe has failed matters only now.
         answer?;
-        Err(BucketError::Unsuitable(format!("'{other}' is there, and the server would list only one of the two")))
+        Err(BucketError::Unsuitable(format!(
+            "its key conflicts with existing key '{other}'; the server would list only one of the two"
+        )))
     }
 }
 

@@ -30,12 +30,12 @@ enum Part {
 impl Part {
     fn words(self) -> &'static str {
         match self {
-            Self::Tags => "its tags",
-            Self::LongMetadata => "what is more metadata than it takes",
-            Self::Metadata => "its user-defined metadata",
-            Self::Expiry => "when its content expires",
-            Self::Others => "how its content is to be read",
-            Self::Spaces => "attributes with unusual spaces",
+            Self::Tags => "tags",
+            Self::LongMetadata => "metadata over the server's size limit",
+            Self::Metadata => "user-defined metadata",
+            Self::Expiry => "the Expires header",
+            Self::Others => "content headers",
+            Self::Spaces => "metadata with unusual whitespace",
         }
     }
 
@@ -70,9 +70,15 @@ impl Told {
     /// The tags of an object can't be read.
     pub(super) fn unreadable(&self, bucket: &str, key: &ObjectKey, error: &BucketError) {
         if self.is_news(UNREADABLE) {
-            warn!(bucket, %key, "an object is published without its tags: {error}. Others are not told of");
+            warn!(
+                code = "s3_tags_unreadable",
+                bucket,
+                %key,
+                %error,
+                "failed to read object tags; publishing without them (logged once); check s3:GetObjectTagging"
+            );
         } else {
-            debug!(bucket, %key, "published without its tags: {error}");
+            debug!(bucket, %key, %error, "failed to read object tags; publishing without them");
         }
     }
 
@@ -83,10 +89,17 @@ impl Told {
         }
         let named = names.get(..NAMED).unwrap_or(names).join(", ");
         if self.is_news(LACKING) {
-            let rule = "only text travels, 8 KiB of it, with names of letters, digits, '-', '_' and '.'";
-            warn!(bucket, %key, "an object is published without {named}: {rule}. Others are not told of");
+            let rule = "text only, 8 KiB in total, names of letters, digits, '-', '_' and '.'";
+            warn!(
+                code = "s3_metadata_unsupported",
+                bucket,
+                %key,
+                attributes = named,
+                limits = rule,
+                "publishing object without the attributes that exceed the replication limits (logged once)"
+            );
         } else {
-            debug!(bucket, %key, "published without {named}");
+            debug!(bucket, %key, attributes = named, "publishing object without unsupported attributes");
         }
     }
 }
@@ -174,9 +187,16 @@ impl<'a> Offer<'a> {
         for (part, reason) in &self.left_out {
             let (bucket, key, what, bit) = (self.bucket, self.key, part.words(), 1 << *part as u8);
             if told.is_news(bit) {
-                warn!(bucket, %key, "an object is here without {what}: the server says {reason}. Others are not told of");
+                warn!(
+                    code = "s3_metadata_rejected",
+                    bucket,
+                    %key,
+                    omitted = what,
+                    error = %reason,
+                    "the server rejected some object attributes; stored the object without them (logged once)"
+                );
             } else {
-                debug!(bucket, %key, "here without {what}: {reason}");
+                debug!(bucket, %key, omitted = what, error = %reason, "stored object without rejected attributes");
             }
         }
     }

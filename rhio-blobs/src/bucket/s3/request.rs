@@ -102,7 +102,7 @@ impl Request {
             let bad = || BucketError::Forbidden {
                 bucket: bucket.to_owned(),
                 why: Denied::Credentials,
-                reason: "the S3 credentials can't be sent as headers".into(),
+                reason: "the S3 credentials contain characters that are invalid in an HTTP header".into(),
             };
             sign(&mut headers, &asked, credentials).ok_or_else(bad)?;
         }
@@ -116,7 +116,9 @@ impl Request {
             url.set_path(&path);
             // URLs take `.` and `..` as steps, also when they are encoded; the object would be another one.
             if url.path() != path {
-                return Err(BucketError::Unsuitable("a part of its name is '.' or '..', which no URL can have".into()));
+                return Err(BucketError::Unsuitable(
+                    "the key has a '.' or '..' path segment, which a URL cannot address".into(),
+                ));
             }
         }
         if !self.query.is_empty() {
@@ -130,7 +132,7 @@ impl Request {
     fn header_map(&self) -> Result<HeaderMap, BucketError> {
         let mut map = HeaderMap::with_capacity(self.headers.len());
         for (name, value) in &self.headers {
-            let bad = || BucketError::Unsuitable(format!("'{name}' can't be sent as a header"));
+            let bad = || BucketError::Unsuitable(format!("attribute '{name}' is not a valid HTTP header"));
             let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| bad())?;
             map.insert(header, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| bad())?);
         }

@@ -31,7 +31,7 @@ impl S3Bucket {
         let now = millis((self.server.config.clock)().into());
         let until = |time: OffsetDateTime| {
             let text = time.format(&Rfc3339).ok().filter(|_| millis(time) > now)?;
-            Some(format!("it is kept until {text}"))
+            Some(format!("Object Lock retention: kept until {text}"))
         };
         if let Some(text) = ask(of_object(), "retention").await
             && let Some(words) = xml::retained_until(&text).and_then(until)
@@ -39,7 +39,7 @@ impl S3Bucket {
             return Some(words);
         }
         if ask(of_object(), "legal-hold").await.is_some_and(|text| xml::is_on_hold(&text)) {
-            return Some("it is on legal hold".to_owned());
+            return Some("Object Lock legal hold is on".to_owned());
         }
         // Not every server tells of an object what the bucket's rule makes of it.
         let days = xml::default_retention(&ask(Request::new(Method::GET), "object-lock").await?)?;

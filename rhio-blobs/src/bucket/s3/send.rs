@@ -142,7 +142,7 @@ impl Refused {
             _ if status == StatusCode::INSUFFICIENT_STORAGE => BucketError::Full { bucket, reason },
             code if let Some(why) = access(code, status) => BucketError::Forbidden { bucket, why, reason },
             _ if status.is_redirection() => {
-                let reason = format!("the endpoint or region is not this bucket's, the server redirects: {reason}");
+                let reason = format!("the server redirected the request: {reason}; check s3.endpoint and s3.region");
                 BucketError::Unavailable { bucket, reason }
             }
             _ => BucketError::Unavailable { bucket, reason },
@@ -316,7 +316,7 @@ impl S3Bucket {
 
     async fn body_text(&self, answer: Response, most: usize) -> Result<String, BucketError> {
         let bytes = self.body(answer, most).await?;
-        String::from_utf8(bytes).map_err(|_| self.unavailable("the server's answer is no text"))
+        String::from_utf8(bytes).map_err(|_| self.unavailable("the server's response is not valid UTF-8"))
     }
 
     async fn body(&self, mut answer: Response, most: usize) -> Result<Vec<u8>, BucketError> {
@@ -327,7 +327,7 @@ impl S3Bucket {
             let chunk = chunk.map_err(|_| self.unavailable(SendError::Stalled(stall).words()))?;
             match chunk.map_err(|e| self.unavailable(words(&e.without_url())))? {
                 Some(chunk) if bytes.len() + chunk.len() > most => {
-                    return Err(self.unavailable(format!("the server's answer is longer than {most} bytes")));
+                    return Err(self.unavailable(format!("the server's response exceeds {most} bytes")));
                 }
                 Some(chunk) => bytes.extend_from_slice(&chunk),
                 None => return Ok(bytes),
@@ -359,7 +359,7 @@ impl SendError {
     fn words(self) -> String {
         match self {
             Self::Failed(error) => words(&error.without_url()),
-            Self::Stalled(time) => format!("no byte moved for {} s", time.as_secs_f64()),
+            Self::Stalled(time) => format!("request timeout: no bytes transferred for {}s", time.as_secs_f64()),
         }
     }
 }

@@ -67,13 +67,15 @@ impl fmt::Debug for S3Credentials {
 #[derive(Debug, Error)]
 pub enum S3Error {
     /// The endpoint is no URL that names a host over HTTP.
-    #[error("the endpoint must be http://host:port or https://host:port, without user, query and fragment")]
+    #[error(
+        "invalid S3 endpoint: expected http://host:port or https://host:port, without credentials, query or fragment"
+    )]
     Endpoint,
     /// The certificates are not readable, or TLS does not work here.
-    #[error("cannot use TLS: {0}")]
+    #[error("failed to set up TLS for S3: {0}")]
     Tls(String),
     /// It can't be part of a host's name.
-    #[error("'{0}' can't be a bucket's name here")]
+    #[error("invalid bucket name '{0}'")]
     Name(String),
 }
 

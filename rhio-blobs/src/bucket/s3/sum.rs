@@ -85,14 +85,14 @@ impl Held {
             let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
             missing = missing
                 .checked_sub(chunk.len() as u64)
-                .ok_or_else(|| BucketError::Body(format!("more came than the {len} bytes announced")))?;
+                .ok_or_else(|| BucketError::Body(format!("body is longer than the declared {len} bytes")))?;
             if !chunk.is_empty() {
                 chunks.push(chunk);
             }
         }
         match missing {
             0 => Ok(Self(chunks)),
-            missing => Err(BucketError::Body(format!("{missing} of {len} bytes never came"))),
+            missing => Err(BucketError::Body(format!("body is truncated: {missing} of {len} bytes are missing"))),
         }
     }
 

@@ -44,15 +44,15 @@ impl Contents {
     fn listed(&self, encoding: Option<&str>) -> Result<Listed, Skipped> {
         let name = decoded(&self.key, encoding);
         let unfit = |why| Skipped::new(name.as_deref().unwrap_or(&self.key), why);
-        let unreadable = |what| unfit(Unfit::Unreadable(format!("the server lists it without {what}")));
+        let unreadable = |what| unfit(Unfit::Unreadable(format!("the server's listing has no valid {what} for it")));
         // Without a version it can't be told whether it has changed.
         let etag = unquoted(&self.etag).ok_or_else(|| unfit(Unfit::Version))?;
         let key = name.as_deref().and_then(|name| ObjectKey::new(name).ok());
         let key = key.filter(|key| can_be_asked_for(key.as_str())).ok_or_else(|| unfit(Unfit::Name))?;
-        let size = self.size.trim().parse().map_err(|_| unreadable("its size"))?;
+        let size = self.size.trim().parse().map_err(|_| unreadable("Size"))?;
         // An object's own answer has whole seconds (a date of HTTP), while MinIO and others list milliseconds. The two
         // must be the same, or the object would look changed in every listing.
-        let modified = time_of(&self.modified).ok_or_else(|| unreadable("the time of its last change"))? / 1000 * 1000;
+        let modified = time_of(&self.modified).ok_or_else(|| unreadable("LastModified"))? / 1000 * 1000;
         Ok(Listed { key, size, etag, modified })
     }
 }
@@ -66,7 +66,7 @@ pub(super) fn page_of(answer: &[u8]) -> Result<Page, String> {
         let is_odd = |name: &str| name.contains(char::REPLACEMENT_CHARACTER);
         if page.next.as_deref().is_some_and(is_odd) {
             // Who asks so for the rest gets something else.
-            return Err("the server's listing goes on behind a name that is no text".to_owned());
+            return Err("cannot continue the listing: the server's continuation token is not valid text".to_owned());
         }
         let odd = page.objects.extract_if(.., |object| is_odd(object.key.as_str()));
         page.skipped.extend(odd.map(|object| Skipped::new(object.key.as_str(), Unfit::Name)));
@@ -85,7 +85,7 @@ fn page(text: &str) -> Result<Page, String> {
     }
     if result.truncated {
         let next = result.next.filter(|next| !next.is_empty());
-        page.next = Some(next.ok_or("the server ends a listing in the middle")?);
+        page.next = Some(next.ok_or("the server's listing is truncated but has no continuation token")?);
     }
     Ok(page)
 }
@@ -131,13 +131,15 @@ pub(super) fn parts(text: &str) -> Result<(Vec<Written>, Option<u32>), String> {
     let result: ListPartsResult = parse(text, "ListPartsResult")?;
     let mut parts = Vec::with_capacity(result.parts.len());
     for part in result.parts {
-        let etag = unquoted(&part.etag).ok_or("the server lists a part without version")?;
+        let etag = unquoted(&part.etag).ok_or("the server's ListParts response has a part without an ETag")?;
         let modified = part.modified.as_deref().and_then(time_of).unwrap_or(0);
         parts.push((Part { number: part.number, size: part.size, etag }, modified));
     }
     let next = result.next.filter(|next| *next > 0);
     match result.truncated {
-        true => Ok((parts, Some(next.ok_or("the server ends a list of parts in the middle")?))),
+        true => {
+            Ok((parts, Some(next.ok_or("the server's ListParts response is truncated but has no next part marker")?)))
+        }
         false => Ok((parts, None)),
     }
 }
@@ -270,7 +272,7 @@ struct Stored {
 /// The version that a copy or a completed upload has.
 pub(super) fn etag(text: &str) -> Result<Etag, String> {
     let stored: Stored = from_str(text).map_err(|_| not(text, "CopyObjectResult or CompleteMultipartUploadResult"))?;
-    unquoted(&stored.etag).ok_or_else(|| "the server names no version of what it stored".into())
+    unquoted(&stored.etag).ok_or_else(|| "the server returned no ETag for the write".into())
 }
 
 #[derive(Deserialize)]
@@ -318,12 +320,12 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, name: &str) -> Result<T, String>
     if root(text) != Some(name) {
         return Err(not(text, name));
     }
-    from_str(text).map_err(|e| format!("the server's {name} can't be read: {e}"))
+    from_str(text).map_err(|e| format!("failed to parse the server's {name} response: {e}"))
 }
 
 fn not(text: &str, name: &str) -> String {
-    let got: String = root(text).unwrap_or("something else").chars().take(50).collect();
-    format!("the server answers with {got} instead of {name}")
+    let got: String = root(text).unwrap_or("an unrecognized body").chars().take(50).collect();
+    format!("unexpected response from the server: expected {name}, got {got}")
 }
 
 /// The name of the outermost element.
@@ -386,8 +388,8 @@ mod tests {
     #[test]
     fn an_odd_object_is_told_and_the_others_are_listed() {
         let (etag, time) = ("<ETag>&quot;e&quot;</ETag>", "<LastModified>2020-12-01T20:43:11.794Z</LastModified>");
-        let without = |what| Unfit::Unreadable(format!("the server lists it without {what}"));
-        let (size, change) = (without("its size"), without("the time of its last change"));
+        let without = |what| Unfit::Unreadable(format!("the server's listing has no valid {what} for it"));
+        let (size, change) = (without("Size"), without("LastModified"));
         for (part, other, why) in [
             (etag, "", Unfit::Version),
             (etag, "<ETag>&quot;&quot;</ETag>", Unfit::Version),
