@@ -23,16 +23,16 @@ pub enum ImportError {
     #[error(transparent)]
     Nats(#[from] AskError),
     /// The path can't be told.
-    #[error("the path is no text")]
+    #[error("cannot import: the path is not valid UTF-8")]
     Path,
     /// There is no rhio at this NATS that imports files.
-    #[error("no rhio answers at 'rhio.import': is one connected to this NATS?")]
+    #[error("no responders on 'rhio.import'; check that a rhio node is connected to this NATS server")]
     Nobody,
     /// rhio refused, in its own words; or it did not answer.
     #[error("{0}")]
     Refused(String),
     /// The answer is no hash.
-    #[error("the answer is no hash")]
+    #[error("invalid import response: expected a blob hash")]
     Unreadable,
 }
 

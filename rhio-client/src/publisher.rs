@@ -44,7 +44,7 @@ pub enum PublishError {
     #[error(transparent)]
     Unsignable(#[from] Unsignable),
     /// The server takes none as large.
-    #[error("a message of {len} bytes with its headers is larger than NATS takes under its subject ({max})")]
+    #[error("message of {len} bytes (with headers) exceeds the NATS size limit of {max} bytes for this subject")]
     TooLarge {
         /// With headers and signature.
         len: usize,
@@ -52,10 +52,10 @@ pub enum PublishError {
         max: u64,
     },
     /// The stream has refused it.
-    #[error("the message was not stored: {0}")]
+    #[error("JetStream did not store the message: {0}")]
     Refused(AnswerError),
     /// The stream has a message with the same `Nats-Msg-Id`, which the app has given. It was not stored once more.
-    #[error("the message was not stored: stream '{stream}' has one with its Nats-Msg-Id already, as number {seq}")]
+    #[error("duplicate message not stored: stream '{stream}' already has this Nats-Msg-Id at sequence {seq}")]
     Repeated {
         /// The stream.
         stream: String,
@@ -64,7 +64,7 @@ pub enum PublishError {
     },
     /// Another program signs with this key under this subject: whoever verifies the messages finds two of one number.
     #[error(
-        "another program publishes with this key under '{0}'; give each its own key, or let them share the folder for state"
+        "another process is publishing to '{0}' with this key; give each process its own key, or share one state directory"
     )]
     Forked(String),
     /// It can't be found out how far the log is.

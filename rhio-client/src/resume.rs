@@ -27,7 +27,7 @@ const LOOKS: usize = 10;
 
 /// The end of a log can't be found, for this reason.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("cannot look up in the stream what was signed last: {0}")]
+#[error("failed to read the last signed message from the stream: {0}")]
 pub struct LookError(pub String);
 
 impl LookError {

@@ -16,7 +16,7 @@ use rhio_core::signed::{self, Forked, HEADER, MessageRef, Order, Place, Proof};
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 
-create_exception!(rhio_client, ForkedError, PyRuntimeError, "Another program publishes with the same key.");
+create_exception!(rhio_client, ForkedError, PyRuntimeError, "Another process is publishing with the same key.");
 
 type Headers = HashMap<String, String>;
 /// Number and hash of a message in its log.
@@ -28,7 +28,7 @@ fn link(head: Head) -> Link {
 
 fn head(link: Option<Link>) -> PyResult<Option<Head>> {
     let read = |(number, hash): Link| {
-        let hash = hash.parse().map_err(|error| PyValueError::new_err(format!("the hash: {error}")))?;
+        let hash = hash.parse().map_err(|error| PyValueError::new_err(format!("invalid hash: {error}")))?;
         Ok(Head { seq: OpSeq(number), hash })
     };
     link.map(read).transpose()

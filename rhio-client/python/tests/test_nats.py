@@ -62,7 +62,7 @@ def test_what_is_published_arrives_verified(server, tmp_path):
                 assert message.verdict.signer == key.public_key
                 assert message.verdict.place == ["first", "next"][number]
         await nc.publish("s.a", b"6", headers=stored.msg.headers)
-        assert (await anext_of(messages)).verdict.reason == "its payload is not the one that was signed"
+        assert (await anext_of(messages)).verdict.reason == "payload does not match the signature"
         await nc.publish("s.a", b"plain")
         assert (await anext_of(messages)).verdict.state == "unsigned"
         await nc.close()

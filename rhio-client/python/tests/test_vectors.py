@@ -45,7 +45,7 @@ def test_an_unsigned_message_is_no_error():
 
 def test_what_cannot_be_signed_is_refused(tmp_path):
     key = rhio_client.Key(tmp_path / "key.txt")
-    with pytest.raises(ValueError, match="white space"):
+    with pytest.raises(ValueError, match="whitespace"):
         key.sign("a b", b"")
     with pytest.raises(OSError, match="no private key"):
         (tmp_path / "odd.txt").write_text("odd")

@@ -66,7 +66,7 @@ async fn lines_of_standard_input_are_published_as_they_are() {
     assert_eq!(by(text(&id.stdout).trim()).status.code(), Some(0));
     let others = by("8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c");
     assert_eq!(others.status.code(), Some(1));
-    assert!(text(&others.stdout).contains("4 not by who must have signed them"), "{}", text(&others.stdout));
+    assert!(text(&others.stdout).contains("4 not signed by a required signer"), "{}", text(&others.stdout));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,7 +77,7 @@ async fn what_arrives_is_printed_with_its_verdict_and_steers_no_terminal() {
     let mut child = Listening(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut said = String::new();
     BufReader::new(child.0.stderr.take().unwrap()).read_line(&mut said).unwrap();
-    assert_eq!(said, "listens to s.>\n");
+    assert_eq!(said, "subscribed to s.>\n");
     let mut lines = BufReader::new(child.0.stdout.take().unwrap()).lines().map(Result::unwrap);
 
     let sent = run(&home, &server, &["pub", "-s", "s.a", "--header", "Unit: kWh", "5"], b"");
@@ -92,7 +92,7 @@ async fn what_arrives_is_printed_with_its_verdict_and_steers_no_terminal() {
     let mut headers: HeaderMap = stream.get_raw_message(1).await.unwrap().headers;
     headers.insert("Nats-Msg-Id", "other");
     client.publish_with_headers("s.a", headers, "6".into()).await.unwrap();
-    let expected = format!("INVALID: its payload is not the one that was signed {id} s.a 6");
+    let expected = format!("INVALID: payload does not match the signature {id} s.a 6");
     assert_eq!(lines.next().unwrap(), expected);
 
     eventually!(Duration::from_secs(10), "the stream to have three messages", {
@@ -118,7 +118,7 @@ async fn wrong_calls_are_told_from_failures() {
     let (status, why) = said(&["verify", "--stream", "None"], b"");
     assert!(status == Some(1) && why.contains("'None': it does not exist"), "{why}");
     let (status, why) = said(&["-s", "a b"], b"x\n");
-    assert!(status == Some(1) && why.contains("white space"), "{why}");
+    assert!(status == Some(1) && why.contains("whitespace"), "{why}");
     let made = run(&home, &server, &["keygen", "-k", &home.path().join("new.txt").to_string_lossy()], b"");
     assert_eq!((made.status.code(), made.stdout.len()), (Some(0), 65));
     assert!(text(&run(&home, &server, &["completions", "bash"], b"").stdout).contains("rhio-client"));

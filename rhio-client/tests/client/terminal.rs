@@ -42,12 +42,12 @@ async fn what_is_typed_is_published_with_editing_and_history() {
     };
     type_and_see(b"", "s.a> ").await;
     // A letter too many is taken back.
-    type_and_see(b"hellox\x7f\r", "sent as number 0, stored in S as 1").await;
+    type_and_see(b"hellox\x7f\r", "sent as number 0, stored in stream S at sequence 1").await;
     // The line before, with something behind it.
-    type_and_see(b"\x1b[A again\r", "sent as number 1, stored in S as 2").await;
+    type_and_see(b"\x1b[A again\r", "sent as number 1, stored in stream S at sequence 2").await;
     // What is pasted, or typed before the last one is sent.
-    type_and_see(b"one\rtwo\rthree\r", "sent as number 4, stored in S as 5").await;
-    type_and_see(b"/hlep\r", "there is no command /hlep").await;
+    type_and_see(b"one\rtwo\rthree\r", "sent as number 4, stored in stream S at sequence 5").await;
+    type_and_see(b"/hlep\r", "unknown command /hlep").await;
     type_and_see(b"blob xyz\r", "blob <64 hex digits>").await;
     type_and_see(b"/help\r", "blob <hash>").await;
     type_and_see(b"/quit\r", "/quit").await;

@@ -112,7 +112,7 @@ class Publisher:
             raise
         if ack.duplicate and is_named:
             log.end(False)
-            raise RepeatedError(f"stream {ack.stream!r} has a message with this {_MSG_ID} already, as number {ack.seq}")
+            raise RepeatedError(f"duplicate message: stream {ack.stream!r} has this {_MSG_ID} at sequence {ack.seq}")
         log.end(True)
         return Receipt(signature.number, ack.stream, ack.seq)
 
@@ -123,7 +123,7 @@ class Publisher:
             if log is not None:
                 return log
             if time.monotonic() > deadline:
-                raise TimeoutError(f"another program has been publishing with this key under {subject!r} for {_TURN} s")
+                raise TimeoutError(f"timed out after {_TURN}s: another process holds this key's lock for {subject!r}")
             await asyncio.sleep(_ASK)
 
     async def _stream(self, subject: str, log: Log) -> Optional[str]:

@@ -13,34 +13,33 @@ use rhio_key::redact;
 
 // No line is longer than a terminal is wide: clap would break it.
 const AFTER_HELP: &str = "\
-Without a command it publishes: in a terminal what you type, else each line of
-standard input. The payload is what you give; the signature travels in the
-header P2panda-Header. A line `blob <hash>` announces a blob: rhio nodes that
-read the subject fetch it.
+Without a command, rhio-client publishes each line of standard input, or prompts
+for messages in a terminal. The payload is sent unchanged, with the signature in
+the P2panda-Header header. A line `blob <hash>` announces a blob, which rhio
+nodes that subscribe to the subject then fetch.
 
 Examples:
-  rhio-client --subject foo.bar                  type messages; /help says more
-  sensor | rhio-client --subject foo.bar         each line is a message
-  rhio-client sub --subject 'foo.>'              what arrives, verified
-  rhio-client verify --stream energy             is everything there as signed?
-  rhio-client verify --stream energy --signer K  and all of it by the key K?
-  rhio-client import /import/report.pdf          a file into a published bucket
+  rhio-client --subject foo.bar                  publish interactively
+  sensor | rhio-client --subject foo.bar         publish one message per line
+  rhio-client sub --subject 'foo.>'              subscribe and verify
+  rhio-client verify --stream energy             verify a whole stream
+  rhio-client verify --stream energy --signer K  also require signer K
+  rhio-client import /import/report.pdf          import a file into a bucket
 
-Logins: --creds or --nkey; user and password, or a token, in the address
-(nats://user:password@host), or as for rhio in RHIO_NATS__CREDENTIALS__USERNAME
-and __PASSWORD, __TOKEN or __NKEY, which other users of this machine can't read.
-RHIO_NATS__ENDPOINT is the address unless --endpoint gives one.
+Authentication: use --creds or --nkey, or put a user and password or a token in
+the URL (nats://user:password@host). To keep secrets out of the process list,
+set RHIO_NATS__CREDENTIALS__USERNAME and __PASSWORD, __TOKEN or __NKEY instead.
+RHIO_NATS__ENDPOINT sets the default for --endpoint.
 
 Exit status:
-  0 ended as asked; 1 failed, or `verify` found something; 2 the command line is
-  wrong";
+  0 success; 1 failure, or `verify` found a problem; 2 usage error";
 
 /// `rhio-client`'s command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "rhio-client",
     version,
-    about = "Publishes messages that are signed with your own key, and verifies them",
+    about = "Publish NATS messages signed with your own key, and verify them",
     after_help = AFTER_HELP,
     max_term_width = 100
 )]
@@ -56,44 +55,44 @@ pub struct Cli {
 /// Options that every command takes.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// The subject; `sub` and `verify` take wildcards
+    /// NATS subject; `sub` and `verify` accept wildcards
     #[arg(short, long, value_name = "SUBJECT", global = true)]
     pub subject: Option<String>,
 
-    /// Where NATS is: host:port, nats://, tls://, ws:// or wss://, several with commas between them [default: localhost:4222]
+    /// NATS server URLs, comma-separated: host:port, nats://, tls://, ws:// or wss:// [default: localhost:4222]
     #[arg(short, long, value_name = "ADDRESS", global = true)]
     pub endpoint: Option<String>,
 
-    /// File with your private key, 64 hex digits; generated when missing
-    /// [default: rhio/client-key.txt in your configuration folder]
+    /// Private key file (64 hex digits); generated if missing
+    /// [default: rhio/client-key.txt in your configuration directory]
     #[arg(short = 'k', long, visible_alias = "private-key", value_name = "PATH", global = true, value_parser = path())]
     pub private_key_path: Option<PathBuf>,
 
-    /// Folder that remembers how far your key has signed [default: the key's path with .state behind it]
+    /// Directory for the key's signing state [default: the key path plus .state]
     #[arg(long, value_name = "PATH", global = true, value_parser = path())]
     pub state: Option<PathBuf>,
 
-    /// File with a NATS user's JWT and seed
+    /// NATS credentials file (user JWT and seed)
     #[arg(long, value_name = "PATH", global = true, conflicts_with = "nkey", value_parser = path())]
     pub creds: Option<PathBuf>,
 
-    /// File with the seed of a NATS user's nkey
+    /// NATS NKey seed file
     #[arg(long, value_name = "PATH", global = true, value_parser = path())]
     pub nkey: Option<PathBuf>,
 
-    /// File with the CA of NATS's certificate, or with that certificate; TLS is required then
+    /// CA certificate, or the NATS server's own certificate, to trust; makes TLS mandatory
     #[arg(long, value_name = "PATH", global = true, value_parser = path())]
     pub tls_ca: Option<PathBuf>,
 
-    /// File with your certificate for NATS
+    /// TLS client certificate file
     #[arg(long, value_name = "PATH", global = true, requires = "tls_key", value_parser = path())]
     pub tls_cert: Option<PathBuf>,
 
-    /// File with the private key of that certificate
+    /// Private key file for --tls-cert
     #[arg(long, value_name = "PATH", global = true, requires = "tls_cert", value_parser = path())]
     pub tls_key: Option<PathBuf>,
 
-    /// Start with the TLS handshake, for NATS with handshake_first; saves the time to detect that
+    /// Start with the TLS handshake, for servers with handshake_first; skips autodetection
     #[arg(long, global = true)]
     pub tls_first: bool,
 
@@ -101,11 +100,11 @@ pub struct Options {
     #[arg(long, value_name = "NAME", global = true)]
     pub domain: Option<String>,
 
-    /// What the subjects of answers begin with [default: _INBOX]
+    /// Prefix for reply subjects [default: _INBOX]
     #[arg(long, value_name = "SUBJECT", global = true)]
     pub inbox_prefix: Option<String>,
 
-    /// One JSON object for each thing that is told
+    /// Print one JSON object per line
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -113,50 +112,50 @@ pub struct Options {
 /// What there is besides publishing lines.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Publish: one message that is given here, or lines as without a command
+    /// Publish one message, or each line of standard input if none is given
     Pub {
-        /// The payload
+        /// Message payload
         message: Option<String>,
-        /// A header, `Name: value`; may be given several times
+        /// Message header as `Name: value`; repeatable
         #[arg(short = 'H', long, value_name = "HEADER", requires = "message")]
         header: Vec<String>,
     },
-    /// Print what arrives, each line with `verified`, `unsigned` or `INVALID: <why>` and the signer's key
+    /// Subscribe and print each message with `verified`, `unsigned` or `INVALID: <reason>` and the signer's key
     Sub,
-    /// Check all that a stream holds: signatures, order, what is missing, repeated or forked
+    /// Verify a stream: check signatures and order, and detect gaps, duplicates and forks
     Verify {
-        /// The stream
+        /// JetStream stream name
         #[arg(long, value_name = "NAME")]
         stream: String,
-        /// The key that must have signed everything there; may be given several times
+        /// Require every message to be signed by this key; repeat to allow several keys
         #[arg(long, value_name = "PUBLIC KEY")]
         signer: Vec<PublicKey>,
     },
-    /// Have rhio take a file into a published bucket, and print its hash
+    /// Ask rhio to import a file into a published bucket, and print its hash
     Import {
-        /// The file, as rhio sees it: below one of its `import.dirs`
+        /// File path on the rhio node, under one of its `import.dirs`
         path: PathBuf,
-        /// The bucket [default: rhio's `import.bucket`]
+        /// Destination bucket [default: rhio's `import.bucket`]
         #[arg(long)]
         bucket: Option<String>,
-        /// The object's key [default: the file's name]
+        /// Object key [default: the file name]
         #[arg(long)]
         key: Option<String>,
-        /// Seconds to wait for it
+        /// Import timeout in seconds
         #[arg(long, value_name = "SECONDS", default_value = "3600", value_parser = clap::value_parser!(u64).range(1..=604_800))]
         timeout: u64,
     },
-    /// Make a new private key and print its public key
+    /// Generate a private key and print its public key
     Keygen {
-        /// Where to write it; never overwrites a file [default: --private-key-path]
+        /// Output file; never overwritten if it exists [default: --private-key-path]
         #[arg(value_parser = path())]
         path: Option<PathBuf>,
     },
     /// Print the public key of your private key
     Id,
-    /// Print the completions for a shell
+    /// Print a shell completion script
     Completions {
-        /// Which one
+        /// Target shell
         shell: Shell,
     },
 }
@@ -181,7 +180,7 @@ impl Options {
     pub fn nats(&self) -> Result<Nats, String> {
         let given = self.endpoint.clone().or_else(|| variable("RHIO_NATS__ENDPOINT"));
         let address = given.unwrap_or_else(|| "localhost:4222".to_owned());
-        let mut nats = rhio_client::nats(&address).map_err(|why| format!("the address of NATS {why}"))?;
+        let mut nats = rhio_client::nats(&address).map_err(|why| format!("the NATS address {why}"))?;
         nats.credentials = self.credentials()?.or(nats.credentials);
         if self.tls_ca.is_some() || self.tls_cert.is_some() {
             let pair = self.tls_cert.clone().zip(self.tls_key.clone());
@@ -202,7 +201,8 @@ impl Options {
             return Ok(Some(Credentials::CredsFile(path.clone())));
         }
         if let Some(path) = &self.nkey {
-            let seed = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let seed = std::fs::read_to_string(path)
+                .map_err(|error| format!("failed to read NKey file {}: {error}", path.display()))?;
             return Ok(Some(Credentials::Nkey(Secret::new(seed.trim()))));
         }
         let variable = |name: &str| variable(&format!("RHIO_NATS__CREDENTIALS__{name}"));

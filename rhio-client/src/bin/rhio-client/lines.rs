@@ -37,11 +37,11 @@ pub enum Said {
 }
 
 /// What can be typed.
-pub const HELP: &str = "  any text       is published as a message; //text for one that begins with a slash
-  blob <hash>    tells whoever listens of a blob (64 hex digits)
-  /id            your public key
-  /help          this
-  /quit          ends, as Ctrl-D does";
+pub const HELP: &str = "  <text>         publish a message; use //text if it starts with a slash
+  blob <hash>    announce a blob (64 hex digits)
+  /id            print your public key
+  /help          show this help
+  /quit          exit (or press Ctrl-D)";
 
 /// The message of a line.
 pub fn message(subject: &str, line: Vec<u8>) -> Message {
@@ -65,10 +65,10 @@ pub fn read_typed(subject: &str, line: &str) -> Said {
         (Some("/quit"), None, _) => Said::Quit,
         // A path is none.
         (Some(word), ..) if word.strip_prefix('/').is_some_and(|name| !name.contains('/')) => {
-            Said::Wrong(format!("there is no command {word}; /help shows what there is"))
+            Said::Wrong(format!("unknown command {word}; type /help to list the commands"))
         }
         (Some("blob"), hash, None) if hash.is_none_or(|hash| hash.parse::<BlobHash>().is_err()) => {
-            Said::Wrong("a blob is named by its hash: blob <64 hex digits>".to_owned())
+            Said::Wrong("invalid blob hash; usage: blob <64 hex digits>".to_owned())
         }
         (Some("blob"), Some(_), None) => Said::Message(message(subject, line.trim().into())),
         _ => Said::Message(Message::new(subject, line.to_owned())),
@@ -101,7 +101,7 @@ fn some_lines<R: Read>(input: &mut BufReader<R>) -> io::Result<Vec<Vec<u8>>> {
         let mut line = Vec::new();
         input.by_ref().take(MAX_LINE + 1).read_until(b'\n', &mut line)?;
         if line.len() as u64 > MAX_LINE {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a line is longer than 64 MiB"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "input line exceeds 64 MiB"));
         }
         if line.is_empty() {
             return Ok(lines);

@@ -71,7 +71,9 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         }
         Some(Command::Id) => {
             let key = rhio_key::load(&options.key_path()).map_err(|error| match &error {
-                IdentityError::Missing(path) => format!("{error}; `rhio-client keygen {}` makes one", path.display()),
+                IdentityError::Missing(path) => {
+                    format!("{error}; create one with `rhio-client keygen {}`", path.display())
+                }
                 _ => error.to_string(),
             })?;
             warn(&key);
@@ -96,7 +98,7 @@ fn nats(options: &Options) -> Result<rhio_client::Nats, Failure> {
 }
 
 fn subject(options: &Options) -> Result<&str, Failure> {
-    options.subject.as_deref().ok_or_else(|| Failure("which subject? Give one with --subject".to_owned(), 2))
+    options.subject.as_deref().ok_or_else(|| Failure("no subject given; pass --subject".to_owned(), 2))
 }
 
 fn warn(key: &Identity) {
@@ -110,7 +112,7 @@ async fn publisher(options: &Options) -> Result<Publisher, Failure> {
     let key = rhio_client::key(options.key_path())?;
     warn(&key);
     if key.generated {
-        show::note(&format!("made a new private key: {}", key.path.display()));
+        show::note(&format!("generated a new private key: {}", key.path.display()));
     }
     Ok(Publisher::connect(nats, &key, Some(options.state_path())).await?)
 }
@@ -119,8 +121,9 @@ async fn publish_one(options: &Options, text: String, headers: Vec<String>) -> O
     let mut message = Message::new(subject(options)?, text);
     for (number, header) in (1..).zip(headers) {
         // The header is not quoted: it may hold a token.
-        let (name, value) =
-            header.split_once(':').ok_or_else(|| Failure(format!("header {number} has no colon"), 2))?;
+        let (name, value) = header
+            .split_once(':')
+            .ok_or_else(|| Failure(format!("header {number} has no colon; use 'Name: value'"), 2))?;
         message = message.header(name, value.trim());
     }
     let published = publisher(options).await?.publish(message).await?;
@@ -156,10 +159,7 @@ async fn publish_lines(options: &Options) -> Outcome {
 
 /// Publishes what is typed.
 async fn talk(publisher: &Publisher, subject: &str, options: &Options) -> Outcome {
-    show::line(&format!(
-        "publishes to {subject}, signed by {}; /help shows what else there is",
-        publisher.public_key()
-    ))?;
+    show::line(&format!("publishing to {subject}, signing as {}; type /help for commands", publisher.public_key()))?;
     let mut typed = Typed::begin(format!("{}> ", visible(subject.as_bytes())), options.state_path().join("history"));
     while let Some(line) = typed.next().await {
         match lines::read_typed(subject, &line?) {
@@ -180,7 +180,7 @@ async fn listen(options: &Options) -> Outcome {
     let mut messages = Subscription::open(nats(options)?, subject).await?;
     // One for all turns of the loop: a signal may come between two of them.
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-    show::note(&format!("listens to {subject}"));
+    show::note(&format!("subscribed to {subject}"));
     loop {
         let event = tokio::select! {
             biased;
@@ -194,7 +194,7 @@ async fn listen(options: &Options) -> Outcome {
                 }
             }
             Event::Interrupted(reason) => {
-                show::note(&format!("{reason}; connects again, and misses what is published meanwhile"));
+                show::note(&format!("{reason}; reconnecting; messages published in the meantime are missed"));
             }
         }
     }

@@ -74,10 +74,10 @@ fn remark(place: Place) -> Option<String> {
         Place::First(_) | Place::Next => return None,
         Place::Gap(1) => "1 message is missing before it".to_owned(),
         Place::Gap(missing) => format!("{missing} messages are missing before it"),
-        Place::Late => "it comes too late".to_owned(),
-        Place::Repeated => "REPEATED: it was there before".to_owned(),
-        Place::Forked => "FORKED: another message has its place; two programs use this key".to_owned(),
-        Place::Unfollowed => "too many logs to tell whether it is in order".to_owned(),
+        Place::Late => "out of order".to_owned(),
+        Place::Repeated => "REPEATED: duplicate of an earlier message".to_owned(),
+        Place::Forked => "FORKED: a different message has the same number; two processes sign with this key".to_owned(),
+        Place::Unfollowed => "order not checked: too many logs to track".to_owned(),
     })
 }
 
@@ -127,8 +127,8 @@ pub fn report(report: &Report, signers: &Signers, as_json: bool) -> String {
         (late, "late"),
         (repeated, "REPEATED"),
         (forked, "FORKED"),
-        (unfollowed, "not followed"),
-        (signers.others, "not by who must have signed them"),
+        (unfollowed, "not checked for order"),
+        (signers.others, "not signed by a required signer"),
     ];
     let found = found.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}"));
     let mut text =
@@ -150,7 +150,10 @@ pub fn published(result: &Result<Receipt, PublishError>, as_json: bool) -> Strin
         }
         (Err(error), true) => visible_json(&json!({ "error": error.to_string() }).to_string()),
         (Ok(receipt), false) => {
-            let place = receipt.kept.as_ref().map(|kept| format!(", stored in {} as {}", kept.stream, kept.seq));
+            let place = receipt
+                .kept
+                .as_ref()
+                .map(|kept| format!(", stored in stream {} at sequence {}", kept.stream, kept.seq));
             format!("sent as number {}{}", receipt.number, place.unwrap_or_default())
         }
         (Err(error), false) => format!("error: {error}"),
