@@ -253,7 +253,7 @@ def notes(chart, work):
     template = f"kind: Notes\nmetadata: {{ name: notes }}\ntext: {text}\n"
     (copy / "templates" / "notes.yaml").write_text(template)
     for name, expected in {
-        "default": "inside of this cluster",
+        "default": "inside this cluster",
         "nodeport": "nodePort",
         "loadbalancer": "loadBalancer",
         "minimal": "rhio id",

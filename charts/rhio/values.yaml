@@ -1,17 +1,17 @@
-# Every value is explained in README.md. values.schema.json refuses values that do not exist.
+# README.md documents every value. values.schema.json rejects unknown values.
 
 # ---- rhio's configuration ---------------------------------------------------------------------------------------------
 
-# The whole config.yaml, with the keys that config.example.yaml in rhio's repository explains. It becomes a ConfigMap.
-# Changes of nodes, publish and subscribe reach the running rhio; changes of anything else restart it.
+# The contents of config.yaml, rendered into a ConfigMap. See config.example.yaml in the rhio repository for the keys.
+# Changes to nodes, publish and subscribe are reloaded live; any other change restarts the pod.
 #
-# private_key_path and blobs_dir are the chart's: see privateKey and blobs. Secrets given in nats.credentials and
-# s3.credentials go into a Secret, never into the ConfigMap; an existing Secret is better: see nats.auth and s3.auth.
+# The chart manages private_key_path and blobs_dir: see privateKey and blobs. Values in nats.credentials and
+# s3.credentials are stored in a Secret, never in the ConfigMap. Prefer an existing Secret: see nats.auth and s3.auth.
 config:
   bind_port: 9102
   http_bind_port: 3000
   nats:
-    # The service of a release "nats" of the official NATS chart, in the same namespace.
+    # The Service of the official NATS chart, installed as release "nats" in the same namespace.
     endpoint: "nats:4222"
   # nodes:
   #   - public_key: "<the other node's public key>"
@@ -24,21 +24,21 @@ config:
   #     - { subject: "energy.>", stream: "energy", public_key: "<the other node's public key>" }
 
 restart:
-  # Restart rhio on every change of config, also where a reload would do.
+  # Restart rhio on every config change, even if it could be reloaded.
   onEveryChange: false
 
 # ---- Secrets ----------------------------------------------------------------------------------------------------------
 
 # The node's identity: 64 hex digits.
 privateKey:
-  # A Secret that exists. Empty: the chart makes one at the first installation and keeps it.
+  # An existing Secret. Empty: the chart generates one on first install and keeps it.
   existingSecret: ""
   # The key in the Secret.
   key: private-key
 
 nats:
   auth:
-    # A Secret that exists, with what the method needs. Empty: rhio logs in with what config.nats.credentials has.
+    # An existing Secret with the credentials for the method. Empty: use config.nats.credentials.
     existingSecret: ""
     # userPassword, token, nkey or credsFile
     method: userPassword
@@ -50,7 +50,7 @@ nats:
       nkey: nkey
       credsFile: user.creds
   tls:
-    # A Secret that exists, with the CA of the server's certificate and, if NATS asks for one, a client certificate.
+    # An existing Secret with the server's CA certificate and, if NATS requires one, a client certificate.
     existingSecret: ""
     # The keys in the Secret. Empty: not used.
     keys:
@@ -60,15 +60,15 @@ nats:
 
 s3:
   auth:
-    # A Secret that exists. Empty: rhio uses what config.s3.credentials has.
+    # An existing Secret. Empty: use config.s3.credentials.
     existingSecret: ""
-    # The keys in the Secret. sessionToken may be empty: not used.
+    # The keys in the Secret. sessionToken is optional.
     keys:
       accessKey: access_key
       secretKey: secret_key
       sessionToken: ""
   tls:
-    # A Secret that exists, with the CA of the server's certificate.
+    # An existing Secret with the server's CA certificate.
     existingSecret: ""
     keys:
       ca: ca.crt
@@ -79,7 +79,7 @@ image:
   repository: ghcr.io/rhio/rhio
   # Empty: the chart's appVersion.
   tag: ""
-  # sha256:…; wins over the tag.
+  # sha256:…; overrides the tag.
   digest: ""
   pullPolicy: IfNotPresent
 
@@ -93,7 +93,7 @@ commonLabels: {}
 
 # ---- Network ----------------------------------------------------------------------------------------------------------
 
-# The UDP port for other nodes.
+# The UDP Service for peer connections.
 service:
   # ClusterIP, NodePort or LoadBalancer
   type: ClusterIP
@@ -111,7 +111,7 @@ service:
   ipFamilyPolicy: ""
   ipFamilies: []
 
-# Health, metrics, status and the dashboard, inside of the cluster.
+# Health, metrics, status and the dashboard, inside the cluster.
 httpService:
   port: 3000
   annotations: {}
@@ -119,18 +119,18 @@ httpService:
 
 networkPolicy:
   enabled: false
-  # Who may reach the UDP port. Empty: anyone.
+  # Sources allowed to reach the UDP port. Empty: any.
   peersFrom: []
-  # Where other nodes are. Empty: anywhere.
+  # Allowed peer destinations. Empty: any.
   peersTo: []
-  # UDP ports of other nodes. Empty: any.
+  # Allowed peer UDP ports. Empty: any.
   peerPorts: []
-  # Who may reach HTTP: by default the pods of this namespace. Add the namespace that Prometheus runs in.
+  # Sources allowed to reach HTTP. Default: pods in this namespace. Add the Prometheus namespace.
   httpFrom:
     - podSelector: {}
-  # Where DNS is. Empty: anywhere, port 53.
+  # Allowed DNS destinations. Empty: any, on port 53.
   dnsTo: []
-  # Where NATS is: by default the pods of the official NATS chart, in any namespace.
+  # Allowed NATS destinations. Default: the pods of the official NATS chart, in any namespace.
   natsTo:
     - namespaceSelector: {}
       podSelector:
@@ -138,21 +138,21 @@ networkPolicy:
           app.kubernetes.io/name: nats
   # TCP ports of the NATS pods. Empty: those in config.nats.endpoint.
   natsPorts: []
-  # Where S3 is. Empty: anywhere.
+  # Allowed S3 destinations. Empty: any.
   s3To: []
-  # TCP ports of S3. Empty: that in config.s3.endpoint.
+  # TCP ports of S3. Empty: the port in config.s3.endpoint.
   s3Ports: []
-  # Further rules, as in a NetworkPolicy.
+  # Additional NetworkPolicy rules.
   extraIngress: []
   extraEgress: []
 
 # ---- Pod --------------------------------------------------------------------------------------------------------------
 
-# Where rhio keeps hash trees of large objects, 0.4 % of the published content. A cache.
+# Cache for the hash trees of large objects; needs about 0.4% of the published data size.
 blobs:
-  # A PersistentVolumeClaim that exists: objects are not read again after a restart. Empty: an emptyDir.
+  # An existing PersistentVolumeClaim, which avoids rehashing objects after a restart. Empty: an emptyDir.
   existingClaim: ""
-  # For the emptyDir. A pod that outgrows it is evicted and starts with an empty cache.
+  # Size limit of the emptyDir. A pod that exceeds it is evicted and starts with an empty cache.
   sizeLimit: 2Gi
 
 tmp:
@@ -208,7 +208,7 @@ securityContext:
 
 serviceAccount:
   create: true
-  # Empty: made from the release's name; "default" if none is created.
+  # Empty: derived from the release name; "default" if none is created.
   name: ""
   annotations: {}
 
@@ -220,7 +220,7 @@ extraVolumes: []
 extraVolumeMounts: []
 # Containers that run before rhio.
 initContainers: []
-# Containers that run beside rhio.
+# Sidecar containers.
 extraContainers: []
 
 deploymentAnnotations: {}
@@ -238,33 +238,33 @@ revisionHistoryLimit: 3
 
 podDisruptionBudget:
   enabled: false
-  # One of the two. minAvailable: 1 holds up a drain of the node until somebody deletes the pod.
+  # Set one of the two. minAvailable: 1 blocks a node drain until the pod is deleted manually.
   maxUnavailable: 1
   minAvailable: null
   # AlwaysAllow or IfHealthyBudget, for Kubernetes 1.27 and later. Empty: Kubernetes' default.
   unhealthyPodEvictionPolicy: ""
 
-# ---- A relay ----------------------------------------------------------------------------------------------------------
+# ---- Relay ------------------------------------------------------------------------------------------------------------
 
-# `rhio relay` in a pod of its own: where nodes meet that can't reach each other. All of them name it under network.relays.
+# Runs `rhio relay` in a separate pod, for nodes that cannot connect directly. Each node lists it in network.relays.
 relay:
   enabled: false
-  # Public keys of the nodes that may use it, this release's own among them.
+  # Public keys of the nodes allowed to use the relay, including this release's own.
   nodes: []
   tls:
-    # A Secret that exists, of type kubernetes.io/tls, as cert-manager makes it. Empty: plain HTTP, for an ingress.
+    # An existing kubernetes.io/tls Secret, such as cert-manager creates. Empty: plain HTTP, for use behind an ingress.
     existingSecret: ""
     keys:
       cert: tls.crt
       key: tls.key
-  # What each node may send by it, such as 10Mbit/s. Empty: no limit.
+  # Rate limit per node, such as 10Mbit/s. Empty: no limit.
   maxRate: ""
   maxConnections: 1024
   service:
     type: ClusterIP
     port: 443
     annotations: {}
-    # Also UDP 7842, at which nodes ask how they are seen from outside. Not every load balancer takes both protocols.
+    # Also expose UDP 7842 for public address discovery. Not every load balancer supports both TCP and UDP.
     addressPort: true
   resources:
     requests:
@@ -275,35 +275,35 @@ relay:
 
 # ---- Monitoring -------------------------------------------------------------------------------------------------------
 
-# Needs the Prometheus operator's custom resources.
+# Requires the Prometheus Operator CRDs.
 serviceMonitor:
   enabled: false
   # Empty: the release's namespace.
   namespace: ""
   labels: {}
   annotations: {}
-  # Empty: Prometheus' own.
+  # Empty: the Prometheus default.
   interval: 30s
   scrapeTimeout: ""
   relabelings: []
   metricRelabelings: []
 
-# Needs the Prometheus operator's custom resources.
+# Requires the Prometheus Operator CRDs.
 prometheusRule:
   enabled: false
   # Empty: the release's namespace.
   namespace: ""
   labels: {}
   annotations: {}
-  # Labels for every alert, beside severity.
+  # Labels for every alert, in addition to severity.
   alertLabels: {}
-  # Names of alerts to leave out.
+  # Names of alerts to disable.
   disabled: []
-  # In front of #<name of the alert in lower case>.
+  # Runbook base URL; each alert appends #<alert name in lower case>.
   runbookUrl: "https://github.com/rhio/rhio/blob/main/docs/operations.md"
-  # Which series are this release's. Empty: namespace="…",service="…-http", as the ServiceMonitor gives them.
+  # Label selector for this release's series. Empty: namespace="…",service="…-http", as set by the ServiceMonitor.
   selector: ""
-  # A subscription that is further behind than this raises an alert.
+  # Lag threshold for RhioSubscriptionLagging.
   lagSeconds: 300
   # Rules to add to the group, as in a PrometheusRule.
   extraRules: []
@@ -320,5 +320,5 @@ grafanaDashboard:
 # ---- helm test --------------------------------------------------------------------------------------------------------
 
 test:
-  # A pod with rhio's own image that asks the running rhio whether it is ready.
+  # A pod with rhio's own image that checks the node's readiness.
   enabled: true

@@ -13,19 +13,19 @@
   for: 5m
   labels: { severity: critical }
   annotations:
-    summary: rhio does not answer
+    summary: rhio is down
     description: >-
-      Prometheus has reached no rhio in {{ $labels.namespace }} for five minutes. Nothing is replicated from or to this
-      cluster while it is down, and nothing else here can tell how far behind it is.
+      Prometheus has not scraped any rhio instance in {{ $labels.namespace }} for 5 minutes. While rhio is down, nothing
+      replicates to or from this cluster and lag is not reported.
 
 - alert: RhioRestarting
   expr: changes(rhio_start_time_seconds{SELECTOR}[30m]) > 2
   labels: { severity: warning }
   annotations:
-    summary: rhio restarts again and again
+    summary: rhio is restarting repeatedly
     description: >-
-      {{ $labels.instance }} has started {{ $value }} times anew within half an hour. Nothing is lost by it, but it
-      should not happen: look at the last lines of the previous container and at its memory limit.
+      {{ $labels.instance }} restarted {{ $value }} times in 30 minutes. No data is lost. Check the previous container's
+      logs and the memory limit.
 
 - alert: RhioNotReady
   expr: rhio_ready{SELECTOR} == 0
@@ -34,28 +34,28 @@
   annotations:
     summary: rhio is not ready
     description: >-
-      {{ $labels.instance }} has not been ready for ten minutes: NATS, the state stream, the network, or a stream or a
-      bucket of its configuration can't be reached. /readyz names which, and so does rhio_check_ok == 0.
+      {{ $labels.instance }} has not been ready for 10 minutes: NATS, the state stream, the network, or a configured
+      stream or bucket is unavailable. /readyz and rhio_check_ok == 0 show the failing check.
 
 - alert: RhioNatsDisconnected
   expr: rhio_nats_connected{SELECTOR} == 0
   for: 2m
   labels: { severity: critical }
   annotations:
-    summary: rhio has no connection with its NATS
+    summary: rhio is disconnected from NATS
     description: >-
-      {{ $labels.instance }} has had no connection with the local NATS for two minutes. Nothing is replicated until it
-      is back; then rhio goes on by itself.
+      {{ $labels.instance }} has been disconnected from the local NATS server for 2 minutes. Replication is paused and
+      resumes automatically after reconnecting.
 
 - alert: RhioConfigNotApplied
   expr: rhio_problems{SELECTOR,code=~"config-.*"} > 0
   for: 5m
   labels: { severity: warning }
   annotations:
-    summary: rhio does not run with its configuration file
+    summary: rhio has not applied its configuration file
     description: >-
-      {{ $labels.instance }} has refused a reload, or changed keys wait for a restart ({{ $labels.code }}). It runs with the
-      previous settings, access rules included. /health names the error or the keys.
+      {{ $labels.instance }} rejected a reload, or changed keys require a restart ({{ $labels.code }}). The previous
+      settings, including access rules, remain in effect. /health shows the error or the keys.
 
 - alert: RhioMessagesLost
   expr: rhio_problems{SELECTOR,code="messages-lost"} > 0
@@ -63,27 +63,27 @@
   annotations:
     summary: Messages were lost before they were replicated
     description: >-
-      Within the last 15 minutes {{ $labels.instance }} found messages missing from a source stream that were not replicated.
-      /health names the publication or subscription, and the number.
+      In the last 15 minutes {{ $labels.instance }} detected messages that were removed from a source stream before they
+      were replicated. /health shows the publication or subscription and the count.
 
 - alert: RhioObjectsBlocked
   expr: rhio_problems{SELECTOR,code=~"(object|blob)-.*|bucket-full"} > 0
   for: 10m
   labels: { severity: warning }
   annotations:
-    summary: Objects are not replicated
+    summary: Objects cannot be replicated
     description: >-
-      For ten minutes {{ $labels.instance }} has had objects or named blobs that it can't replicate ({{ $labels.code }}).
-      /health names the first one and the remedy; /api/v1/obstacles lists the objects.
+      {{ $labels.instance }} has been unable to replicate some objects or referenced blobs for 10 minutes
+      ({{ $labels.code }}). /health shows the first one and the fix; /api/v1/obstacles lists the objects.
 
 - alert: RhioDegraded
   expr: rhio_health{SELECTOR,status="Degraded"} == 1
   for: 30m
   labels: { severity: warning }
   annotations:
-    summary: rhio has been degraded for half an hour
+    summary: rhio has been degraded for 30 minutes
     description: >-
-      Something on {{ $labels.instance }} needs an operator. /health and rhio status list each problem with its remedy.
+      {{ $labels.instance }} needs operator attention. /health and rhio status list each problem and its fix.
 
 # ---- Publications -----------------------------------------------------------------------------------------------------
 
@@ -92,10 +92,10 @@
   for: 10m
   labels: { severity: warning }
   annotations:
-    summary: A publication of rhio can't go on
+    summary: A rhio publication is blocked
     description: >-
-      The publication of {{ $labels.kind }} {{ $labels.name }} from {{ $labels.local }} has been waiting for ten minutes.
-      rhio's log and /api/v1/publications say for what.
+      The publication of {{ $labels.kind }} {{ $labels.name }} from {{ $labels.local }} has been waiting for 10 minutes.
+      See the log or /api/v1/publications for the cause.
 
 - alert: RhioPublicationStalled
   expr: >-
@@ -112,10 +112,10 @@
   for: 5m
   labels: { severity: critical }
   annotations:
-    summary: A publication of rhio does not move
+    summary: A rhio publication is stalled
     description: >-
-      {{ $value }} messages or changes of {{ $labels.kind }} {{ $labels.name }} ({{ $labels.local }}) wait to be
-      published, and none was for at least ten minutes. Other nodes do not see them, and do not know that they exist.
+      {{ $value }} messages or changes of {{ $labels.kind }} {{ $labels.name }} ({{ $labels.local }}) are pending, and
+      none has been published for at least 10 minutes. Subscribers cannot see them and do not count them as lag.
 
 - alert: RhioUnreplicableMessages
   expr: >-
@@ -123,10 +123,10 @@
     or (rhio_unreplicable_messages_total{SELECTOR} > 0 unless rhio_unreplicable_messages_total{SELECTOR} offset 1h)
   labels: { severity: warning }
   annotations:
-    summary: Messages can't be replicated
+    summary: Messages cannot be replicated
     description: >-
-      Within the last hour {{ $labels.local }} took messages of {{ $labels.name }} that rhio can't replicate. They were
-      skipped. The log names each of them and the reason.
+      In the last hour rhio skipped messages on {{ $labels.name }} in {{ $labels.local }} that it cannot replicate. The
+      log lists each message and the reason.
 
 # ---- Subscriptions ----------------------------------------------------------------------------------------------------
 
@@ -135,30 +135,30 @@
   for: 10m
   labels: { severity: warning }
   annotations:
-    summary: A subscription of rhio can't go on
+    summary: A rhio subscription is blocked
     description: >-
-      The subscription to {{ $labels.kind }} {{ $labels.name }} of {{ $labels.author }} into {{ $labels.local }} has been
-      waiting for ten minutes. rhio's log and /api/v1/subscriptions say for what.
+      The subscription to {{ $labels.kind }} {{ $labels.name }} from {{ $labels.author }} into {{ $labels.local }} has
+      been waiting for 10 minutes. See the log or /api/v1/subscriptions for the cause.
 
 - alert: RhioSubscriptionLagging
   expr: rhio_subscription_lag_seconds{SELECTOR} > LAG_SECONDS
   for: 10m
   labels: { severity: warning }
   annotations:
-    summary: A subscription of rhio lags behind
+    summary: A rhio subscription is lagging
     description: >-
-      {{ $labels.local }} is {{ $value | humanizeDuration }} behind {{ $labels.kind }} {{ $labels.name }} of
-      {{ $labels.author }}. Either it is catching up after an outage, or the author is faster than this side.
+      {{ $labels.local }} is {{ $value | humanizeDuration }} behind {{ $labels.kind }} {{ $labels.name }} from
+      {{ $labels.author }}. It is either catching up after an outage or slower than the publisher.
 
 - alert: RhioSubscriptionLagUnknown
   expr: rhio_subscription_lag_known{SELECTOR} == 0
   for: 15m
   labels: { severity: warning }
   annotations:
-    summary: Nobody knows how far a subscription of rhio is behind
+    summary: The lag of a rhio subscription is unknown
     description: >-
-      For 15 minutes the author {{ $labels.author }} of {{ $labels.kind }} {{ $labels.name }} has not told what it has.
-      {{ $labels.local }} may miss anything since then. That the lag shows nothing does not mean that it is none.
+      Publisher {{ $labels.author }} has not reported its position for {{ $labels.kind }} {{ $labels.name }} for 15
+      minutes. {{ $labels.local }} may be missing newer data: an absent lag metric does not mean zero lag.
 
 - alert: RhioSubscriptionStalled
   expr: >-
@@ -175,29 +175,29 @@
   for: 5m
   labels: { severity: critical }
   annotations:
-    summary: A subscription of rhio does not move
+    summary: A rhio subscription is stalled
     description: >-
-      {{ $labels.local }} lacks {{ $value }} messages or objects of {{ $labels.kind }} {{ $labels.name }} of
-      {{ $labels.author }}, and nothing was stored for at least ten minutes.
+      {{ $labels.local }} is missing {{ $value }} messages or objects of {{ $labels.kind }} {{ $labels.name }} from
+      {{ $labels.author }}, and nothing has been stored for at least 10 minutes.
 
 - alert: RhioSubscriptionRestarts
   expr: increase(rhio_subscription_restarts_total{SELECTOR}[1h]) > 5
   labels: { severity: warning }
   annotations:
-    summary: A subscription of rhio is begun anew again and again
+    summary: A rhio subscription is restarting repeatedly
     description: >-
-      Within an hour the subscription to {{ $labels.kind }} {{ $labels.name }} of {{ $labels.author }} was begun anew
-      {{ $value | humanize }} times, because nothing moved although the author has more. Look at the network between
-      the two: packet loss, MTU, limits on UDP.
+      The subscription to {{ $labels.kind }} {{ $labels.name }} from {{ $labels.author }} restarted
+      {{ $value | humanize }} times in an hour because it made no progress while the publisher had more data. Check the
+      network path for packet loss, MTU problems and UDP rate limits.
 
 - alert: RhioMassDeleteHeld
   expr: rhio_subscription_held_deletes{SELECTOR} == 1
   labels: { severity: warning }
   annotations:
-    summary: A mass delete waits for your word
+    summary: A mass delete is awaiting confirmation
     description: >-
-      The author {{ $labels.author }} deleted many objects of {{ $labels.name }} at once. None is deleted in
-      {{ $labels.local }} until that is confirmed with: nats request rhio.deletes {{ $labels.local }}
+      Publisher {{ $labels.author }} deleted many objects from {{ $labels.name }} at once. rhio deletes nothing from
+      {{ $labels.local }} until you confirm with: nats request rhio.deletes {{ $labels.local }}
 
 # ---- Other nodes ------------------------------------------------------------------------------------------------------
 
@@ -206,28 +206,28 @@
   for: 10m
   labels: { severity: warning }
   annotations:
-    summary: rhio has no connection with a node that it subscribes to
+    summary: rhio is disconnected from a peer it subscribes to
     description: >-
-      {{ $labels.instance }} has had no connection with {{ $labels.peer }} for ten minutes. Nothing of it arrives. Once
-      they are connected, what is missing follows by itself.
+      {{ $labels.instance }} has been disconnected from {{ $labels.peer }} for 10 minutes and receives no data from it.
+      Replication catches up automatically after reconnecting.
 
 - alert: RhioPeerFlapping
   expr: increase(rhio_peer_connects_total{SELECTOR}[30m]) > 10
   labels: { severity: warning }
   annotations:
-    summary: The connection with a node breaks again and again
+    summary: A peer connection is flapping
     description: >-
-      {{ $labels.instance }} has connected with {{ $labels.peer }} {{ $value | humanize }} times within half an hour.
+      {{ $labels.instance }} connected to {{ $labels.peer }} {{ $value | humanize }} times in 30 minutes.
 
 - alert: RhioRefusedByPeer
   expr: increase(rhio_connections_refused_total{SELECTOR,by="peer"}[15m]) > 0
   for: 15m
   labels: { severity: warning }
   annotations:
-    summary: A node refuses this rhio
+    summary: A peer is refusing connections from this node
     description: >-
-      A node has refused {{ $labels.instance }} for 15 minutes, because it does not list it. The log names the node. The
-      public key of this rhio must be added to its nodes.
+      A peer has refused {{ $labels.instance }} for 15 minutes because it does not list this node. The log identifies
+      the peer. Add this node's public key to nodes in the peer's configuration.
 
 - alert: RhioVerificationFailed
   expr: >-
@@ -236,20 +236,20 @@
     unless rhio_refused_total{SELECTOR,reason=~"signature|digest"} offset 15m)
   labels: { severity: critical }
   annotations:
-    summary: A node sent what its author did not sign
+    summary: Data from a peer failed verification
     description: >-
-      Something of {{ $labels.kind }} {{ $labels.name }} of {{ $labels.author }} did not pass the check of its
-      {{ $labels.reason }}. It was not written. A faulty version at the author does this, for messages also a faulty disk,
-      and so does somebody who tampers.
+      Data for {{ $labels.kind }} {{ $labels.name }} from {{ $labels.author }} failed {{ $labels.reason }} verification
+      and was not written. Possible causes are a bug in the publisher's version, disk corruption (for messages) and
+      tampering.
 
 - alert: RhioAuthorForked
   expr: rhio_forks{SELECTOR} > 0
   labels: { severity: critical }
   annotations:
-    summary: An author has signed two versions of one log
+    summary: A publisher signed two conflicting versions of a log
     description: >-
-      {{ $labels.instance }} has proof that {{ $value }} logs have two versions with their authors' signatures. /api/v1/forks
-      shows both. Two rhios with one key do this, a NATS that was set back to an older state, and somebody who has the key.
+      {{ $labels.instance }} has proof of {{ $value }} forked logs; /api/v1/forks shows both versions. Possible causes
+      are two nodes sharing a key, NATS restored to an older state, and a compromised key.
 
 - alert: RhioPeerBreaksProtocol
   expr: >-
@@ -259,10 +259,10 @@
   for: 5m
   labels: { severity: warning }
   annotations:
-    summary: A node breaks the protocol
+    summary: A peer is violating the protocol
     description: >-
-      What {{ $labels.author }} sent for {{ $labels.kind }} {{ $labels.name }} was refused ({{ $labels.reason }}).
-      Nothing of it was written. Compare the versions on both sides.
+      Data from {{ $labels.author }} for {{ $labels.kind }} {{ $labels.name }} was rejected ({{ $labels.reason }}) and
+      not written. Compare the rhio versions on both sides.
 
 # ---- Objects ----------------------------------------------------------------------------------------------------------
 

@@ -175,24 +175,24 @@ and are taken out of the ConfigMap.
 {{- define "rhio.check" -}}
 {{- $config := .Values.config }}
 {{- if hasKey $config "private_key_path" }}
-{{- fail "config.private_key_path is set by the chart. Put the key into a Secret and name it in privateKey.existingSecret." }}
+{{- fail "config.private_key_path is managed by the chart. Store the key in a Secret and set privateKey.existingSecret." }}
 {{- end }}
 {{- if hasKey (get $config "tracing" | default dict) "headers" }}
-{{- fail "config.tracing.headers would put a key into the ConfigMap. Set RHIO_TRACING__HEADERS with extraEnv, from a Secret." }}
+{{- fail "config.tracing.headers would expose credentials in the ConfigMap. Set RHIO_TRACING__HEADERS from a Secret with extraEnv." }}
 {{- end }}
 {{- if hasKey $config "blobs_dir" }}
-{{- fail "config.blobs_dir is set by the chart. See blobs.existingClaim and blobs.sizeLimit for what is mounted there." }}
+{{- fail "config.blobs_dir is managed by the chart. Configure its volume with blobs.existingClaim or blobs.sizeLimit." }}
 {{- end }}
 {{- if regexMatch "^(127[.]|::1$)" (get $config "http_bind_address" | default "") }}
-{{- fail "config.http_bind_address: only the pod itself would reach that, and the probes would fail. Leave it out; networkPolicy.httpFrom says who may ask." }}
+{{- fail "config.http_bind_address is a loopback address, so the probes would fail. Remove it, and restrict access with networkPolicy.httpFrom." }}
 {{- end }}
 {{- $nats := get $config "nats" | default dict }}
 {{- if contains "@" (get $nats "endpoint" | default "" | toString) }}
-{{- fail "config.nats.endpoint has credentials in it, which would be readable in the ConfigMap. Put them into a Secret and name it in nats.auth.existingSecret." }}
+{{- fail "config.nats.endpoint contains credentials, which the ConfigMap would expose. Store them in a Secret and set nats.auth.existingSecret." }}
 {{- end }}
 {{- $s3 := get $config "s3" | default dict }}
 {{- if contains "@" (get $s3 "endpoint" | default "" | toString) }}
-{{- fail "config.s3.endpoint has credentials in it. Put them into a Secret and name it in s3.auth.existingSecret." }}
+{{- fail "config.s3.endpoint contains credentials. Store them in a Secret and set s3.auth.existingSecret." }}
 {{- end }}
 {{- if and .Values.nats.auth.existingSecret (get $nats "credentials") }}
 {{- fail "nats.auth.existingSecret and config.nats.credentials are both set: use one of them." }}
@@ -211,19 +211,19 @@ and are taken out of the ConfigMap.
 {{- fail "s3.tls.existingSecret and config.s3.ca are both set: use one of them." }}
 {{- end }}
 {{- if and (or $s3 .Values.s3.auth.existingSecret .Values.s3.tls.existingSecret) (not (get $s3 "endpoint")) }}
-{{- fail "config.s3 has no endpoint. In a pod rhio's default, localhost, is never right: set config.s3.endpoint." }}
+{{- fail "config.s3.endpoint is required: the default, localhost, would point at rhio's own pod." }}
 {{- end }}
 {{- $publish := get $config "publish" | default dict }}
 {{- $subscribe := get $config "subscribe" | default dict }}
 {{- if and (or (get $publish "s3_buckets") (get $subscribe "s3_buckets")) (not $s3) }}
-{{- fail "config publishes or subscribes buckets, but config.s3 is missing: set config.s3.endpoint." }}
+{{- fail "config publishes or subscribes to buckets, but config.s3 is missing: set config.s3.endpoint." }}
 {{- end }}
 {{- $budget := .Values.podDisruptionBudget }}
 {{- if and $budget.enabled (kindIs "invalid" $budget.minAvailable) (kindIs "invalid" $budget.maxUnavailable) }}
 {{- fail "podDisruptionBudget.enabled needs maxUnavailable or minAvailable." }}
 {{- end }}
 {{- if and .Values.serviceMonitor.enabled (not (include "rhio.http" .)) }}
-{{- fail "serviceMonitor.enabled needs HTTP, which config.http_bind_port: 0 turns off." }}
+{{- fail "serviceMonitor.enabled requires the HTTP server. Set config.http_bind_port to a port other than 0." }}
 {{- end }}
 {{- if and (ne .Values.service.type "LoadBalancer") (or .Values.service.loadBalancerIP .Values.service.loadBalancerClass .Values.service.loadBalancerSourceRanges) }}
 {{- fail "service.loadBalancerIP, loadBalancerClass and loadBalancerSourceRanges need service.type: LoadBalancer." }}
@@ -233,7 +233,7 @@ and are taken out of the ConfigMap.
 {{- end }}
 {{- range .Values.extraEnv }}
 {{- if has .name (list "RHIO_BIND_PORT" "RHIO_HTTP_BIND_PORT" "RHIO_PRIVATE_KEY_PATH" "RHIO_BLOBS_DIR") }}
-{{- fail (printf "extraEnv sets %s, which the Service, the probes and the volumes would not follow: use the chart's values." .name) }}
+{{- fail (printf "extraEnv sets %s, but the Service, probes and volumes would ignore it. Use the corresponding chart value instead." .name) }}
 {{- end }}
 {{- end }}
 {{- end }}
