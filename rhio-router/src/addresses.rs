@@ -30,7 +30,7 @@ pub async fn keep(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: Cance
 }
 
 async fn keep_all(state: &StateStore, discovery: &Discovery) {
-    let mut kept = until_done("where other nodes were can't be read", LONGEST, || load(state, discovery)).await;
+    let mut kept = until_done("failed to load stored peer addresses", LONGEST, || load(state, discovery)).await;
     let mut book = discovery.book();
     loop {
         let known: Vec<_> = book.borrow_and_update().said().cloned().collect();
@@ -40,7 +40,7 @@ async fn keep_all(state: &StateStore, discovery: &Discovery) {
             }
             match state.put_whereabouts(signed).await {
                 Ok(()) => drop(kept.insert(signed.by(), Arc::clone(signed))),
-                Err(error) => debug!("where a node is can't be kept now: {error}"),
+                Err(error) => debug!(%error, "failed to store a peer address; retrying"),
             }
         }
         tokio::time::sleep(PACE).await;

@@ -20,7 +20,7 @@ const ALIVE: u64 = 64 * 1024;
 
 /// A node did not answer, or did not read what it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the other node does not answer, or does not read what it is sent")]
+#[error("timeout: the peer is not responding or not reading")]
 pub struct Silent;
 
 /// Waits so long for something that another node must do.

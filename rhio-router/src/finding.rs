@@ -181,7 +181,12 @@ async fn ask_holders(
         let over = author_is_back(node, wanted.author, providers.author_rests(now_millis()));
         match Watch::seek::<Unserved>(node, &connection, (wanted.author, wanted.interest.clone()), over).await {
             Ok(watch) => {
-                info!(peer = %peer, "{}: asks a node that holds it, for the author is away or serves enough others", wanted.status.name());
+                info!(
+                    parent: wanted.status.span(),
+                    code = "replica_selected",
+                    peer = %peer,
+                    "replicating from a replica because the author is unavailable or at its fan-out limit"
+                );
                 let spares_author = providers.is_crowded(now_millis());
                 let holder =
                     Some(Holder { charters: Arc::clone(&node.charters), agreed: choice.agreed, spares_author });
@@ -191,12 +196,23 @@ async fn ask_holders(
             }
             Err(Unserved::Stream(error)) if error.is_violation() => {
                 wanted.status.refused(Rejection::Protocol, &Trouble::from(&error));
-                warn!(peer = %peer, "{}: refused: {error}", wanted.status.name());
+                warn!(
+                    parent: wanted.status.span(),
+                    code = "peer_data_rejected",
+                    peer = %peer,
+                    %error,
+                    "rejected invalid data from a peer and closed the connection; check that peer's version and log"
+                );
                 stream::close(&connection, error.code());
                 providers.lied(peer, now_millis());
             }
             Err(unserved) => {
-                debug!(peer = %peer, "{}: is not served: {unserved}", wanted.status.name());
+                debug!(
+                    parent: wanted.status.span(),
+                    peer = %peer,
+                    error = %unserved,
+                    "replica cannot serve this subscription"
+                );
                 providers.failed(peer, now_millis());
             }
         }

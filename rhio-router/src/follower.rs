@@ -165,7 +165,7 @@ pub async fn compare(
 async fn examine(node: &Node, status: &EntryStatus, provider: &Provider, held: &HeldLog, told: Option<Head>) {
     if node.forks.examine(&provider.connection, held, told).await {
         let words = format!(
-            "{} has signed two versions of log {}: what proves it is at /api/v1/forks",
+            "author {} signed two conflicting versions of log {}; the evidence is at /api/v1/forks",
             held.descriptor.author,
             held.log.short()
         );
@@ -237,7 +237,13 @@ impl<F: Follower> Following<F> {
         let (refusal, code) = match F::fault(failure) {
             Fault::Stalled => {
                 status.restarted();
-                warn!(peer = %peer, "{}: {failure}", status.name());
+                warn!(
+                    parent: status.span(),
+                    code = "replication_stalled",
+                    peer = %peer,
+                    error = %failure,
+                    "replication stalled; reconnecting; if this repeats, check the network path to the peer"
+                );
                 stream::close(connection, CloseCode::Stalled);
                 return;
             }
@@ -246,7 +252,13 @@ impl<F: Follower> Following<F> {
             _ => return,
         };
         status.refused(refusal, &F::trouble(failure));
-        warn!(peer = %peer, "{}: refused: {failure}", status.name());
+        warn!(
+            parent: status.span(),
+            code = "peer_data_rejected",
+            peer = %peer,
+            error = %failure,
+            "rejected invalid data from a peer and closed the connection; check that peer's version and log"
+        );
         stream::close(connection, code);
     }
 }
@@ -311,8 +323,7 @@ impl<F: Follower> Duty for Following<F> {
             Fault::Anew => Verdict::AtOnce,
             Fault::State(StateError::Refused { .. }) => self.refusals.judge(Trouble::new(
                 Cause::SameKey,
-                "another process with the same private key writes for this subscription; this one stands back. Run one \
-                 rhio per key, or give each its own key",
+                "another process with the same private key is writing this subscription's checkpoint; backing off",
             )),
             _ => Verdict::Trouble(F::trouble(failure)),
         }

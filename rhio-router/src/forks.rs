@@ -48,7 +48,7 @@ impl Forks {
 
     /// Reads what the state stream has.
     pub async fn load(&self, stop: CancellationToken) {
-        let reading = until_done("the forks that are known can't be read", LONGEST, || self.state.forks());
+        let reading = until_done("failed to load recorded log forks", LONGEST, || self.state.forks());
         let Some(stored) = stop.run_until_cancelled(reading).await else { return };
         let forks = stored.into_iter().filter_map(|(found, raw)| Some((found, Fork::read(raw).ok()?)));
         self.known().extend(forks.map(|(found, fork)| (fork.first().log(), (found, Arc::new(fork)))));
@@ -78,7 +78,11 @@ impl Forks {
         let comparing = tokio::time::timeout(ANSWER, self.compare(connection, held, told));
         let Ok(Some(fork)) = comparing.await else { return false };
         if let Err(error) = self.state.put_fork(&fork).await {
-            warn!("the proof of a fork can't be kept, but for this run: {error}");
+            warn!(
+                code = "fork_evidence_not_stored",
+                %error,
+                "failed to store the evidence of a log fork; save it from /api/v1/forks before rhio restarts"
+            );
         }
         self.known().insert(held.log, (now_millis(), Arc::new(fork)));
         true

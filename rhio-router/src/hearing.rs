@@ -137,7 +137,7 @@ impl Watch {
                 Some(Frame::Charter(raw)) => {
                     self.charters.learn(self.author, raw).map_err(|error| match error {
                         StatementError::Decode(error) => error,
-                        StatementError::Signature(_) => DecodeError::Invalid("the signature of a charter"),
+                        StatementError::Signature(_) => DecodeError::Invalid("forwarding grant signature"),
                     })?;
                     if self.holder.as_ref().is_some_and(|holder| !holder.told.is_empty()) {
                         return self.listed();

@@ -46,42 +46,42 @@ impl Metrics {
         let metrics = Self {
             seal_seconds: histogram(
                 "rhio_seal_duration_seconds",
-                "From an operation's signature to the state stream's acknowledgement",
+                "Time from signing a batch to its acknowledgement by the state stream",
                 work.clone(),
             )?,
             apply_seconds: histogram(
                 "rhio_apply_duration_seconds",
-                "From a batch's arrival to its commit in the state stream",
+                "Time from receiving a batch to committing its checkpoint",
                 work,
             )?,
             replication_seconds: histogram(
                 "rhio_replication_latency_seconds",
-                "From a message's time in the author's stream to its commit here, by two clocks",
+                "Time from a message's source timestamp to its commit on this node, including clock skew",
                 age,
             )?,
             transfers: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_transfers_total", "Transfers of contents that ended"),
+                Opts::new("rhio_transfers_total", "Finished object transfers, by direction and outcome"),
                 &["direction", "outcome"],
                 registry
             )?,
             transfer_bytes: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_transfer_bytes_total", "Bytes of contents that were moved"),
+                Opts::new("rhio_transfer_bytes_total", "Object bytes transferred, by direction"),
                 &["direction"],
                 registry
             )?,
             transfer_seconds: register_histogram_vec_with_registry!(
-                HistogramOpts::new("rhio_transfer_duration_seconds", "How long transfers took that ended well")
+                HistogramOpts::new("rhio_transfer_duration_seconds", "Duration of successful object transfers")
                     .buckets(transfer),
                 &["direction"],
                 registry
             )?,
             connections_refused: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_connections_refused_total", "Connections that were refused, by us or by the peer"),
+                Opts::new("rhio_connections_refused_total", "Peer connections refused by this node or by the peer"),
                 &["by"],
                 registry
             )?,
             spans: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_tracing_spans_total", "Spans that were exported, or dropped"),
+                Opts::new("rhio_tracing_spans_total", "Trace spans exported or dropped"),
                 &["outcome"],
                 registry
             )?,

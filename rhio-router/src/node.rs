@@ -90,13 +90,15 @@ impl Node {
     /// Why a peer is out of reach.
     pub fn unreached(&self, peer: &PublicKey, refused: bool) -> Trouble {
         let (cause, words) = if refused {
-            let words = format!("{peer} refuses us: our public key {} must be added to its 'nodes'", self.me);
+            let words = format!(
+                "peer {peer} refused the connection: its 'nodes' does not list this node's public key {}",
+                self.me
+            );
             (Cause::RefusesUs, words)
         } else if self.links.can_dial(peer) {
-            (Cause::NotConnected, format!("not connected to {peer}"))
+            (Cause::NotConnected, format!("not connected to peer {peer}"))
         } else {
-            let words =
-                format!("not connected to {peer}, and no address of it is known; add one to its entry in 'nodes'");
+            let words = format!("not connected to peer {peer}: no address is known for it");
             (Cause::NoAddress, words)
         };
         Trouble::new(cause, words)

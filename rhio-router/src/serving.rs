@@ -181,7 +181,13 @@ pub async fn serve(
             return Err(SessionError::Refused(source.refuse(refusal)));
         }
     };
-    debug!(peer = %peer, log = %asked.log.short(), from = session.next().0, "session begins");
+    debug!(
+        parent: source.status().span(),
+        peer = %peer,
+        log = %asked.log.short(),
+        from = session.next().0,
+        "serving log"
+    );
     let from = session.next();
     let (session, lead) = (Mutex::new(session), Mutex::default());
     let serving = Serving { node, peer, connection, source, session, lead, from, heard: Notify::new() };
@@ -214,12 +220,19 @@ async fn doubt(
     refusal: Mismatch,
 ) -> Result<(), SessionError> {
     let what = match refusal {
-        Mismatch::Behind => "more than this node",
-        Mismatch::Diverged => "another log",
+        Mismatch::Behind => "ahead of this node",
+        Mismatch::Diverged => "conflicting",
     };
-    let words = format!("{}: a subscriber holds {what}, as it says; it is asked to show that", source.status().name());
-    if node.refused.is_news(peer, &words) {
-        warn!(peer = %peer, "{words}");
+    let topic = format!("{}: {what}", source.status().name());
+    if node.refused.is_news(peer, &topic) {
+        warn!(
+            parent: source.status().span(),
+            code = "subscriber_log_mismatch",
+            peer = %peer,
+            reason = what,
+            "subscriber reports a log position that this node does not have; requesting signed proof before \
+             recovering"
+        );
     }
     let Some(last) = asked.next.0.checked_sub(1).map(OpSeq) else { return Ok(()) };
     if let Some(shown) = recovery::shown(node, connection, asked.log, last).await

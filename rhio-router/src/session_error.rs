@@ -27,8 +27,8 @@ pub enum SessionError {
     Silent(#[from] Silent),
     /// The source's stream has another message where a signed one was.
     #[error(
-        "message {} of stream '{stream}' is not what it was when it was signed; readers get nothing of this log from \
-         there on until it is as it was, or is deleted",
+        "message {} in stream '{stream}' changed after it was signed; replication is blocked at this message until \
+         it is restored or deleted",
         .position.seq
     )]
     Altered {
@@ -38,7 +38,7 @@ pub enum SessionError {
         position: Position,
     },
     /// The peer is not served, with the code that it is told.
-    #[error("not served: {}", .0.reason())]
+    #[error("request refused: {}", .0.reason())]
     Refused(CloseCode),
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use rhio_core::apply::Lost;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{Span, debug, info, warn};
 
 use crate::trouble::{Cause, Tally, Trouble};
 
@@ -26,10 +26,15 @@ const MAX_CHANGES: u32 = 5;
 /// How long an altered message degrades health after a subscriber last asked for it. Subscribers retry every few seconds.
 const ALTERED_WINDOW: Duration = Duration::from_secs(15);
 
+fn not_started() -> Trouble {
+    Trouble::new(Cause::NotStarted, "still starting, with no progress for a minute")
+}
+
 /// How one entry is doing. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct EntryStatus {
     name: Arc<str>,
+    span: Span,
     inner: Arc<Mutex<Inner>>,
 }
 
@@ -91,8 +96,7 @@ impl Inner {
         conditions.extend(self.report.last_error.as_ref().filter(is_altered).map(|last| last.trouble.clone()));
         if self.report.state == State::Starting && now.saturating_duration_since(self.made) >= REPEAT && !self.gets_on()
         {
-            conditions
-                .push(Trouble::new(Cause::NotStarted, "it has not started, and has made no progress for a minute"));
+            conditions.push(not_started());
         }
         conditions
     }
@@ -128,8 +132,9 @@ impl Inner {
 }
 
 impl EntryStatus {
-    /// A new entry; `name` begins its log lines.
-    pub fn new(name: String) -> Self {
+    /// A new entry. `name` describes it in health problems, and `span` holds the fields of its log events.
+    /// Create the span with `error_span!`, so that it is enabled at every log level.
+    pub fn new(name: String, span: Span) -> Self {
         let report = Report {
             state: State::Starting,
             done: Count::default(),
@@ -160,7 +165,7 @@ impl EntryStatus {
             troubles: None,
             changes: None,
         };
-        Self { name: name.into(), inner: Arc::new(Mutex::new(inner)) }
+        Self { name: name.into(), span, inner: Arc::new(Mutex::new(inner)) }
     }
 
     fn with<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
@@ -182,6 +187,11 @@ impl EntryStatus {
         &self.name
     }
 
+    /// The parent of the entry's log events.
+    pub fn span(&self) -> &Span {
+        &self.span
+    }
+
     /// It works.
     pub fn active(&self) {
         let (before, changes) = self.with(|inner| {
@@ -190,8 +200,10 @@ impl EntryStatus {
         });
         match before {
             State::Active => {}
-            State::Waiting(_) if changes > MAX_CHANGES => debug!("{}: active", self.name),
-            State::Waiting(_) | State::Starting => info!("{}: active", self.name),
+            State::Waiting(_) if changes > MAX_CHANGES => debug!(parent: self.span(), "replication is active"),
+            State::Waiting(_) | State::Starting => {
+                info!(parent: self.span(), code = "replication_active", "replication is active")
+            }
         }
     }
 
@@ -203,7 +215,6 @@ impl EntryStatus {
 
     /// It waits for something. Logged at once when it is new, and again while it lasts.
     pub fn waiting(&self, trouble: Trouble) {
-        let words = trouble.to_string();
         let log = self.with(|inner| {
             let before = match &inner.report.state {
                 State::Waiting(before) => Some(before),
@@ -215,7 +226,7 @@ impl EntryStatus {
             } else {
                 inner.note_error(&trouble);
             }
-            inner.report.state = State::Waiting(trouble);
+            inner.report.state = State::Waiting(trouble.clone());
             inner.report.lag = Lag::default();
             let due = new && !inner.changes_often() || inner.logged.is_none_or(|at| at.elapsed() > REPEAT);
             if due {
@@ -224,15 +235,19 @@ impl EntryStatus {
             due
         });
         if log {
-            warn!("{}: waiting: {words}", self.name);
+            self.log_waiting(&trouble);
         }
+    }
+
+    fn log_waiting(&self, trouble: &Trouble) {
+        warn!(parent: self.span(), code = trouble.code(), remedy = trouble.remedy(), "waiting: {trouble}");
     }
 
     /// Tells again what it waits for, or that it has not begun, when that was not told for a minute. Whoever calls this
     /// must not wait for what the entry waits for.
     pub fn remind(&self) {
-        if let Some(words) = self.due(Instant::now()) {
-            warn!("{}: waiting: {words}", self.name);
+        if let Some(trouble) = self.due(Instant::now()) {
+            self.log_waiting(&trouble);
         }
         self.tell_losses();
     }
@@ -242,38 +257,57 @@ impl EntryStatus {
         let (lost, Unlogged { skipped, unclear, deletes }) =
             self.with(|inner| inner.losses.take_unlogged(Instant::now()));
         for (messages, why) in reasons(lost) {
-            warn!(messages, "{}: messages are lost: {why}", self.name);
+            warn!(
+                parent: self.span(),
+                code = Cause::MessagesLost.code(),
+                messages,
+                reason = why,
+                "messages were lost; fix the cause (usually the source stream's limits) and republish them if needed"
+            );
         }
         if skipped > 0 {
-            let why = "they had left the source stream before replication began, or it removes them by design";
-            info!(messages = skipped, "{}: messages are skipped: {why}", self.name);
+            info!(
+                parent: self.span(),
+                code = "messages_skipped",
+                messages = skipped,
+                "skipped messages that left the source stream before replication began, or that its retention policy \
+                 replaced or consumed; no action needed"
+            );
         }
         if deletes > 0 {
-            let why =
-                "messages left the source bucket while this node was away, because they were overwritten or compacted";
-            info!(at_most = deletes, "{}: deletes may be missed, so deleted keys may remain here: {why}", self.name);
+            info!(
+                parent: self.span(),
+                code = "kv_deletes_possibly_missed",
+                at_most = deletes,
+                "source KV bucket was overwritten or compacted while this node was offline; keys deleted at the \
+                 source may remain here"
+            );
         }
         for (at_most, why) in reasons(unclear) {
             info!(
+                parent: self.span(),
+                code = "messages_possibly_lost",
                 at_most,
-                "{}: messages may be lost, and nobody can say how many of these were wanted: {why}", self.name
+                reason = why,
+                "messages may have been lost; it is unknown how many of them matched the subject filter; check the \
+                 source stream's limits"
             );
         }
     }
 
     /// What is to be told again at this time.
-    fn due(&self, now: Instant) -> Option<String> {
+    fn due(&self, now: Instant) -> Option<Trouble> {
         self.with(|inner| {
-            let words = match &inner.report.state {
+            let trouble = match &inner.report.state {
                 State::Active => return None,
-                State::Waiting(trouble) => trouble.to_string(),
+                State::Waiting(trouble) => trouble.clone(),
                 State::Starting if inner.gets_on() => return None,
-                State::Starting => "it has not begun yet; its first steps take long".to_owned(),
+                State::Starting => not_started(),
             };
             let told = inner.logged.unwrap_or(inner.made);
             (now.saturating_duration_since(told) >= REPEAT).then(|| {
                 inner.logged = Some(now);
-                words
+                trouble
             })
         })
     }
@@ -282,9 +316,9 @@ impl EntryStatus {
     /// again while it lasts; when there are many, only some are.
     pub fn trouble(&self, trouble: &Trouble) {
         if self.with(|inner| inner.note_trouble(trouble)) {
-            warn!("{}: {trouble}", self.name);
+            warn!(parent: self.span(), code = trouble.code(), remedy = trouble.remedy(), "{trouble}");
         } else {
-            debug!("{}: {trouble}", self.name);
+            debug!(parent: self.span(), code = trouble.code(), "{trouble}");
         }
     }
 
@@ -422,7 +456,7 @@ mod tests {
 
     #[test]
     fn the_age_of_a_lag_is_unknown_until_something_bounds_it() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         assert_eq!(entry.report().lag_age, None);
         entry.set_lag(lag(Some(3)));
         assert_eq!(entry.report().lag_age, None, "how old they are, nobody knows");
@@ -436,11 +470,11 @@ mod tests {
 
     #[test]
     fn what_waits_is_told_again_each_minute_and_so_is_what_does_not_begin() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
         let told = |at: u32| entry.due(begun + at * second);
         assert_eq!(told(50), None);
-        assert!(told(61).is_some_and(|words| words.contains("has not begun")));
+        assert_eq!(told(61).map(|trouble| trouble.cause()), Some(Cause::NotStarted));
         assert_eq!((told(62), told(120)), (None, None));
         assert!(told(122).is_some());
         entry.progress(Count::default());
@@ -449,13 +483,13 @@ mod tests {
         assert_eq!(told(300), None);
         entry.waiting(Trouble::new(Cause::NotConnected, "the author is away"));
         assert_eq!(told(50), None, "it was just said");
-        assert_eq!(told(400).as_deref(), Some("the author is away"));
+        assert_eq!(told(400), Some(Trouble::new(Cause::NotConnected, "the author is away")));
         assert_eq!(told(459), None);
     }
 
     #[test]
     fn what_begins_to_wait_all_the_time_is_told_of_a_few_times_and_then_each_minute() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         let is_told = || {
             let before = entry.with(|inner| inner.logged);
             entry.active();
@@ -463,12 +497,12 @@ mod tests {
             entry.with(|inner| inner.logged) != before
         };
         assert_eq!((0..20).filter(|_| is_told()).count(), MAX_CHANGES as usize);
-        assert_eq!(entry.due(Instant::now() + REPEAT).as_deref(), Some("full"));
+        assert_eq!(entry.due(Instant::now() + REPEAT), Some(Trouble::new(Cause::StreamFullBytes, "full")));
     }
 
     #[test]
     fn what_is_applied_bounds_the_age_of_what_is_missing() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         let end = LogEnd { log: LogId::from_bytes([1; 32]), head: None, total: Count::default(), source: Some(1) };
         entry.set_end(end, Some(SystemTime::now() - Duration::from_secs(3600)));
         entry.set_lag(lag(Some(5)));
@@ -481,7 +515,7 @@ mod tests {
 
     #[test]
     fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         let causes = |after: Duration| {
             let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
             conditions.iter().map(Trouble::cause).collect::<Vec<_>>()
@@ -495,7 +529,7 @@ mod tests {
 
     #[test]
     fn refusals_are_counted_by_reason() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         let trouble = Trouble::new(Cause::Violation, "no");
         entry.refused(Rejection::Digest, &trouble);
         entry.refused_part(Rejection::Other, &trouble);
@@ -504,7 +538,7 @@ mod tests {
 
     #[test]
     fn troubles_are_counted_by_cause_and_one_that_lasts_counts_once() {
-        let entry = EntryStatus::new("e".to_owned());
+        let entry = EntryStatus::new("e".to_owned(), Span::none());
         let away = |words: &str| Trouble::new(Cause::NotConnected, words);
         entry.waiting(away("not connected"));
         entry.waiting(away("not connected, still"));

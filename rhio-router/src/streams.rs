@@ -54,7 +54,14 @@ fn turn_away(node: &Node, mut incoming: Incoming) {
     let peer = incoming.peer;
     if node.refused.is_news(peer, "streams") {
         let (all, each) = MAX_STREAMS;
-        warn!(peer = %peer, "refused a stream: the node has {each} open already, or all nodes together {all}");
+        warn!(
+            code = "peer_stream_limit",
+            peer = %peer,
+            max_per_peer = each,
+            max_total = all,
+            "refused a peer's request: too many QUIC streams are open; if this persists, reduce that peer's \
+             subscriptions"
+        );
     }
     incoming.reader.stop(CloseCode::Unavailable);
     incoming.writer.reset(CloseCode::Unavailable);
@@ -75,7 +82,12 @@ async fn serve_stream(node: &Node, mut incoming: Incoming) {
         Ok(Ok(Some(Frame::Blob))) => match blob_session::serve(node, incoming).await {
             Err(BlobError::Stream(error)) => Err(error.into()),
             Err(error) if error.is_violation() => {
-                warn!(peer = %peer, %error, "a node asked for content in a way that is not allowed; its connection is closed");
+                warn!(
+                    code = "peer_blob_request_invalid",
+                    peer = %peer,
+                    %error,
+                    "rejected an invalid object request and closed the connection; check that peer's version"
+                );
                 stream::close(&connection, CloseCode::Protocol);
                 Ok(())
             }
@@ -90,9 +102,14 @@ async fn serve_stream(node: &Node, mut incoming: Incoming) {
     match outcome {
         Ok(()) => {}
         Err(SessionError::Stream(error)) if error.is_violation() => {
-            warn!(peer = %peer, %error, "a node broke the protocol; its connection is closed");
+            warn!(
+                code = "peer_protocol_violation",
+                peer = %peer,
+                %error,
+                "peer violated the protocol; closed the connection; check that peer's version"
+            );
             stream::close(&connection, error.code());
         }
-        Err(error) => debug!(peer = %peer, %error, "stream ended"),
+        Err(error) => debug!(peer = %peer, %error, "peer request ended"),
     }
 }

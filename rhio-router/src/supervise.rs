@@ -58,9 +58,9 @@ where
             Ok(done) => return done,
             Err(error) if !told && begun.elapsed() >= PASSING => {
                 told = true;
-                warn!("{what}; trying on: {error}");
+                warn!(code = "background_task_failed", %error, "{what}; retrying with backoff");
             }
-            Err(error) => debug!("{what}; trying on: {error}"),
+            Err(error) => debug!(%error, "{what}; retrying with backoff"),
         }
         tokio::time::sleep(waits.next().unwrap_or(longest)).await;
     }
@@ -141,7 +141,7 @@ pub async fn run(mut duty: impl Duty) {
         let (pause, trouble) = pauses.after(begun.elapsed(), duty.judge(&failure));
         match trouble {
             Some(trouble) => status.waiting(trouble),
-            None => debug!("{}: {failure}", status.name()),
+            None => debug!(parent: status.span(), error = %failure, "attempt ended; retrying"),
         }
         tokio::select! {
             () = stop.cancelled() => break,

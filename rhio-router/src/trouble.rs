@@ -14,13 +14,13 @@ use rhio_net::stream::StreamError;
 
 mod nats;
 
-/// Makes the enum and its table of one list, so that no cause can be without a name or a remedy.
+/// Makes the enum and its table of one list, so that no cause can be without a code, a meaning or a remedy.
 macro_rules! causes {
-    ($($(#[$doc:meta])* $cause:ident: $code:literal => $remedy:literal;)*) => {
+    ($($cause:ident: $code:literal => $meaning:literal, $remedy:literal;)*) => {
         /// What is behind a trouble.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Cause {
-            $($(#[$doc])* $cause,)*
+            $(#[doc = $meaning] $cause,)*
         }
 
         impl Cause {
@@ -31,6 +31,13 @@ macro_rules! causes {
             pub fn code(self) -> &'static str {
                 match self {
                     $(Self::$cause => $code,)*
+                }
+            }
+
+            /// What the code means, in one sentence.
+            pub fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$cause => $meaning,)*
                 }
             }
 
@@ -47,290 +54,302 @@ macro_rules! causes {
 causes! {
     // NATS
 
-    /// No NATS server answers at the address.
     NatsUnreachable: "nats-unreachable" =>
-        "is the server running, and is 'nats.endpoint' right?";
-    /// The connection with NATS is gone.
+        "No NATS server accepts a connection at the configured address.",
+        "check that the NATS server is running, and that 'nats.endpoint' is correct and resolves";
     NatsLost: "nats-lost" =>
-        "check that NATS runs and that 'nats.endpoint' leads to it; rhio reconnects by itself";
-    /// NATS does not take our credentials.
+        "The connection to NATS was lost.",
+        "rhio reconnects automatically; if this persists, check the NATS server and 'nats.endpoint'";
     NatsCredentials: "nats-credentials" =>
-        "check 'nats.credentials', and that the user exists on the server";
-    /// No agreement on TLS with NATS.
+        "NATS authentication failed.",
+        "check 'nats.credentials', and that the user exists on the NATS server";
     NatsTls: "nats-tls" =>
-        "check 'nats.tls', and that the server's certificate is for the name in 'nats.endpoint'";
-    /// There are as many connections or subscriptions as there may be.
+        "The TLS handshake with NATS failed.",
+        "check 'nats.tls', and that the server's certificate is valid for the host in 'nats.endpoint'";
     NatsCrowded: "nats-crowded" =>
-        "raise the limit that the NATS server names, for the server, rhio's account or its user; rhio needs a connection for \
-         each publication and subscription, and a few more";
-    /// A file for NATS that the configuration names is of no use.
+        "A NATS connection or subscription limit is reached.",
+        "raise the limit named in the error for the server, account or user; rhio needs one connection per \
+         publication and subscription, plus a few more";
     NatsFile: "nats-file" =>
-        "put the file right that the configuration names";
-    /// NATS does not answer a request.
+        "A NATS credentials or TLS file is unreadable or invalid.",
+        "check the path, permissions and content of the file set in 'nats.credentials' or 'nats.tls'";
     NatsSilent: "nats-silent" =>
-        "look whether the server hangs or is overloaded, and what rhio's user may do there";
-    /// NATS forbids our user something.
+        "A NATS request timed out.",
+        "check the NATS server's health and load, and the permissions of rhio's NATS user";
     NatsPermission: "nats-permission" =>
-        "give rhio's user on the NATS server the permission that it names (docs/reference/permissions.md); if it has other inboxes \
-         or another JetStream domain, set 'nats.inbox_prefix' or 'nats.domain'";
-    /// There is no JetStream.
+        "NATS reported a permission violation.",
+        "grant rhio's NATS user the permission named in the error (docs/reference/permissions.md); if it uses a \
+         custom inbox prefix or JetStream domain, set 'nats.inbox_prefix' or 'nats.domain'";
     JetStreamDisabled: "jetstream-disabled" =>
-        "enable JetStream on the NATS server and for rhio's account, or name the domain that has it in 'nats.domain'";
-    /// The server drops messages, because they come faster than it takes them.
+        "JetStream is not available to rhio's account.",
+        "enable JetStream on the NATS server and for rhio's account, or set 'nats.domain' to a domain that has it";
     NatsOverrun: "nats-overrun" =>
-        "nothing, if it passes: rhio sends fewer at a time; else give the NATS server faster storage, or raise \
+        "The NATS server dropped messages because its ingest queue overflowed.",
+        "rhio lowers its send rate automatically; if this persists, give the NATS server faster storage, or raise \
          max_buffered_msgs and max_buffered_size in its jetstream section";
-    /// The account or the server has no room left.
     NatsStorageFull: "nats-storage-full" =>
-        "the storage of the NATS server or of rhio's account is full: make room, or raise its limit";
-    /// The account has as many streams as it may.
+        "The JetStream storage of the server or account is full.",
+        "free space in JetStream, or raise the storage limit of the NATS server or of rhio's account";
     AccountFullStreams: "account-full-streams" =>
-        "let rhio's account on the NATS server have one more stream, or remove one that nobody needs (nats stream ls)";
+        "The NATS account has reached its stream limit.",
+        "raise the account's max_streams by one, or delete an unused stream (nats stream ls)";
 
     // Streams
 
-    /// There is no such stream.
     StreamMissing: "stream-missing" =>
-        "create it; rhio goes on by itself";
-    /// The stream has nothing under the subject.
+        "The stream does not exist.",
+        "create the stream in rhio's NATS account, or correct 'stream' in the configuration; rhio resumes \
+         automatically";
     NotCaptured: "stream-does-not-capture" =>
+        "The stream's subjects do not include the configured subject.",
         "add the subject to the stream (nats stream edit), or correct 'subject' or 'stream' in the configuration";
-    /// The local stream changes the subjects of what is written to it.
     StreamChanges: "stream-changes-subjects" =>
-        "subscribe into a stream without subject_transform, and under subjects that the account's mappings leave alone; a \
-         stream with other subjects can source from that one";
-    /// Writes to the destination stream also reach the source stream.
+        "A subject transform or mapping rewrites subjects at the destination.",
+        "subscribe into a stream without subject_transform, on subjects that no account mapping rewrites; to change \
+         subjects, source a second stream from that one";
     ReplicationLoop: "replication-loop" =>
-        "stop the NATS link from carrying these subjects back to the source: add them to 'deny_exports' of the leaf node's \
-         remote, or to 'deny_imports' if the source is the leaf node (docs/guides/leaf-nodes.md); rhio resumes by itself";
-    /// The stream has as many messages as it may.
+        "Writes to the destination stream also reach the source stream over a leaf node connection.",
+        "add these subjects to 'deny_exports' of the leaf node's remote, or to 'deny_imports' if the source is the \
+         leaf node (docs/guides/leaf-nodes.md); rhio resumes automatically";
     StreamFullMessages: "stream-full-messages" =>
-        "the local stream is full and refuses new messages: raise its limits, or let it discard old ones";
-    /// The stream has as many messages of one subject as it may.
+        "The destination stream is at its message limit and rejects new messages.",
+        "raise max_msgs on the destination stream, or set its discard policy to old";
     StreamFullPerSubject: "stream-full-per-subject" =>
-        "the local stream is full for a subject: raise its limit per subject, or let it discard old messages";
-    /// The stream has as many bytes as it may.
+        "The destination stream is at its per-subject limit and rejects new messages.",
+        "raise max_msgs_per_subject on the destination stream, or set its discard policy to old";
     StreamFullBytes: "stream-full-bytes" =>
-        "the local stream is full: raise its limits, or let it discard old messages";
-    /// The stream or the account has as many consumers as it may.
+        "The destination stream is at its size limit and rejects new messages.",
+        "raise max_bytes on the destination stream, or set its discard policy to old";
     StreamFullConsumers: "stream-full-consumers" =>
-        "raise max_consumers of the stream or the account by one for each entry that waits, or remove a consumer that nobody needs (nats consumer ls)";
-    /// A subject is longer than the server takes.
+        "The stream or account has reached its consumer limit.",
+        "raise max_consumers on the stream or account by one per waiting publication or subscription, or delete an \
+         unused consumer (nats consumer ls)";
     SubjectTooLong: "subject-too-long" =>
-        "raise max_control_line on the local NATS servers: a subject of the author's is longer than they take";
-    /// A message is larger than the stream or the server allows.
+        "A subject exceeds the destination server's control line limit.",
+        "raise max_control_line on the destination NATS servers";
     MessageTooLarge: "message-too-large" =>
-        "raise max_payload on the local NATS servers, and the stream's largest message";
-    /// The stream is sealed, a mirror or a counter.
+        "A message exceeds the size limit of the destination stream or server.",
+        "raise max_payload on all destination NATS servers, and max_msg_size on the stream";
     StreamReadOnly: "stream-read-only" =>
-        "name another stream: one that is sealed, a mirror or a counter takes no messages from elsewhere";
-    /// Too few of the stream's replicas run.
+        "The destination stream is sealed, a mirror or a counter.",
+        "subscribe into another stream; sealed, mirror and counter streams do not accept replicated messages";
     StreamLeaderless: "stream-without-leader" =>
-        "start the NATS servers that hold the stream's replicas: more than half of them must run (nats stream info)";
-    /// The stream removes our consumer while we are away, and with it what is published then.
+        "The stream has no leader because it has lost quorum.",
+        "start the NATS servers that host the stream's replicas; a majority must be running (nats stream info)";
     StreamForgetsConsumers: "stream-forgets-consumers" =>
-        "take inactive_threshold out of the stream's consumer_limits, or make it longer than rhio is ever away";
-    /// All that a queue may deliver waits for a subscriber.
+        "An interest stream deletes inactive consumers, which loses messages while rhio is down.",
+        "remove inactive_threshold from the stream's consumer_limits, or set it longer than rhio's longest downtime";
     QueueHeldUp: "queue-held-up" =>
-        "let somebody subscribe to all subjects that are published of this queue, or publish only those that are subscribed \
-         to; if its subscribers are away, start them";
-    /// The stream refuses what it is asked.
+        "A queue is blocked because the maximum number of messages is waiting for a subscriber.",
+        "start the subscribers; make sure every published subject of this queue has one, or publish only the \
+         subjects that do";
     StreamRefuses: "stream-refuses" =>
-        "look at the stream with: nats stream info";
-    /// Reading or writing the stream failed.
+        "JetStream rejected a request for the stream.",
+        "check the stream's configuration (nats stream info); on a work queue, check for another consumer on the \
+         same subjects";
     StreamFailed: "stream-failed" =>
-        "look at the stream and the NATS server's log; rhio tries again by itself";
-    /// The local stream was deleted and created again, or somebody else writes to it too.
+        "Reading from or writing to the stream failed.",
+        "rhio retries automatically; if this persists, check the stream and the NATS server's log and disk";
     StreamChanged: "stream-changed" =>
-        "nothing, if that was meant; rhio begins anew by itself";
-    /// The stream has another message where one was signed.
+        "The destination stream was recreated, restored or reconfigured, or has another writer.",
+        "no action needed if the change was intended; rhio resumes automatically";
     StreamAltered: "stream-altered" =>
-        "restore the author's stream, or delete that message from it (nats stream rmm): readers then go on without it";
-    /// A message can't be replicated as it is.
+        "A message in the source stream differs from the one that was signed.",
+        "restore the source stream, or delete that message (nats stream rmm) so that subscribers skip it";
     Unreplicable: "message-not-replicable" =>
-        "look at the message in the author's stream and at what wrote it; the others go on";
-    /// Messages left the source stream before they were replicated.
+        "A message was skipped because it exceeds a limit, or has rejected headers or a rejected signature.",
+        "fix the cause named in the error and republish the message (docs/reference/limits.md); other messages are \
+         not affected";
     MessagesLost: "messages-lost" =>
-        "check the source stream's limits, and whether it was purged or messages were deleted; publish them again if they are \
-         needed. This clears 15 minutes after the last loss";
+        "Messages were removed from the source stream before they were replicated.",
+        "check the source stream's limits, and whether it was purged or messages were deleted; republish them if \
+         needed; this clears 15 minutes after the last loss";
 
     // What rhio keeps in NATS
 
-    /// The state stream does not do what it is asked.
     StateFailed: "state-failed" =>
-        "look at rhio's own stream with: nats stream info RHIO";
-    /// The state stream takes nothing more.
+        "A request to rhio's state stream failed.",
+        "check the state stream (nats stream info RHIO) and the NATS server's log; rhio retries automatically";
     StateFull: "state-full" =>
-        "raise the limit of rhio's own stream (nats stream edit RHIO --max-bytes=…): it needs 40 to 700 bytes for each message \
-         that the streams keep which are published and subscribed to";
-    /// The account takes no stream without a limit, or none with such a large one.
+        "The state stream is full, even after pruning.",
+        "raise the state stream's limit (nats stream edit RHIO --max-bytes=SIZE); it needs 40 to 700 bytes per \
+         message retained in published and subscribed streams (docs/operations/sizing.md)";
     StateMaxBytes: "state-max-bytes" =>
-        "set 'nats.state.max_bytes' in the configuration to what the account allows for one stream, such as 1GiB";
-    /// There can't be a stream with so many replicas.
+        "The account requires a stream size limit, or a lower one than the state stream has.",
+        "set 'nats.state.max_bytes' to a size that the account allows for one stream, such as 1GiB";
     StateReplicas: "state-replicas" =>
-        "set 'nats.state.replicas' to a number that the account allows and that there are NATS servers for";
-    /// Another stream has the state stream's subjects.
+        "The state stream cannot have the configured number of replicas.",
+        "set 'nats.state.replicas' to a number that the account allows and the cluster has servers for";
     StateSubjects: "state-subjects-taken" =>
-        "take $RHIO.> (or >) out of the stream that has it, or name that stream in 'nats.state.stream'";
-    /// What rhio stores is larger than the server or the state stream takes in one message.
+        "Another stream captures the state stream's subjects.",
+        "remove '$RHIO.>' (or '>') from that stream's subjects, or set 'nats.state.stream' to that stream";
     StateMessageSize: "state-message-size" =>
-        "raise 'max_payload' on the NATS servers to 128 KiB or more, and take any limit of a message's size off rhio's own \
-         stream: it stores up to 64 KiB in one";
-    /// The state stream holds what rhio did not write.
+        "A state record exceeds the message size limit of the server or state stream.",
+        "raise max_payload on the NATS servers to at least 128 KiB, and remove max_msg_size from the state stream; \
+         records are up to 64 KiB";
     StateDamaged: "state-damaged" =>
-        "look at the message in rhio's own stream, and restore the stream from a backup if there is one";
-    /// Another process has the same key.
+        "The state stream contains a record that rhio cannot read.",
+        "inspect the message in the state stream and stop other clients from publishing to '$RHIO.>'; restore the \
+         stream from a backup if you have one";
     SameKey: "same-key-twice" =>
-        "run one rhio per private key: stop the other one, or give it its own key";
+        "Another process is using the same private key.",
+        "run one rhio per private key: stop the other process (nats micro info rhio lists them), or give it its own \
+         key";
 
     // Other nodes
 
-    /// There is no connection with the node.
     NotConnected: "peer-not-connected" =>
-        "check that the other rhio runs, that its address in 'nodes' is right, and that its UDP port is open in every \
-         firewall between";
-    /// There is no connection, and no address to make one.
+        "There is no connection to the peer.",
+        "check that the peer is running, that its address in 'nodes' is correct, and that firewalls allow its UDP \
+         port (docs/troubleshooting.md)";
     NoAddress: "peer-no-address" =>
-        "add an address to the node's entry in 'nodes'";
-    /// The node does not know us.
+        "No address is known for the peer.",
+        "add 'endpoints' to the peer's entry in 'nodes', or enable discovery (docs/guides/discovery-and-relays.md)";
     RefusesUs: "peer-refuses-us" =>
-        "add this node's public key (rhio id) to 'nodes' in the other node's configuration";
-    /// The node does not give us what we ask for.
+        "The peer refused the connection because it does not know this node's key.",
+        "add this node's public key (rhio id) to 'nodes' in the peer's configuration";
     NotPublished: "not-published-for-us" =>
-        "ask the other side to publish it, and to add this node's public key to 'nodes' or 'allow'";
-    /// The author has nothing under the filter.
+        "The author does not publish this data, or denies this node access to it.",
+        "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'";
     NothingPublished: "author-publishes-nothing" =>
-        "check the subject here and 'publish' in the other node's configuration, that it may read ('nodes', 'allow'), and that \
-         the publication does not wait for something there (rhio status)";
-    /// The author can't serve it at present.
+        "The author has no matching publication, or that publication is starting or waiting.",
+        "run 'rhio status' on the author: fix the publication if it is waiting; if it is not listed, compare this \
+         'subject' with the author's 'publish'";
     PeerUnavailable: "peer-unavailable" =>
-        "look at the other node's status; rhio tries again by itself";
-    /// The author is away, and nobody who can be asked holds what comes next.
+        "The peer is connected but cannot serve the data now.",
+        "run 'rhio status' on the peer; rhio retries automatically";
     HeldByNobody: "held-by-nobody" =>
-        "start the author's rhio again, or that of a node that has it: look at their status";
-    /// The author has signed two versions of one log.
+        "The author is unavailable and no reachable replica has the next data.",
+        "start the author or a replica that has the data; to continue without the missing messages, set 'missing: \
+         skip' on the subscription";
     Forked: "author-forked" =>
-        "look whether two rhios run with the author's key, or its NATS was set back to an older state: then it has begun a new \
-         log, and this ends a week after it was found; else do not trust that key. /api/v1/forks has the proof";
-    /// The connection went in the middle.
+        "The author signed two conflicting versions of one log.",
+        "check whether two processes use the author's key, or its NATS was restored from a backup; if neither, stop \
+         trusting that key; the evidence is at /api/v1/forks, and this clears after 7 days (docs/operations.md)";
     ConnectionLost: "peer-connection-lost" =>
-        "check the network between the nodes; rhio connects again by itself";
-    /// Nothing moves although there is more.
+        "The connection to the peer was lost.",
+        "rhio reconnects automatically; if this repeats, check the network between the nodes";
     NoProgress: "no-progress" =>
-        "check the network between the nodes; rhio begins anew by itself";
-    /// The peer sent what can't be accepted.
+        "Replication stalled or the peer timed out.",
+        "rhio retries automatically; if this repeats, check the network between the nodes";
     Violation: "peer-violation" =>
-        "look at the other node's log and version; what it sent is not what was signed";
-    /// The UDP port is not there.
+        "The peer sent data that violates the protocol or fails verification.",
+        "the data was rejected; check the peer's version and log (docs/operations.md)";
     NoSocket: "udp-not-bound" =>
-        "check that nothing else uses the UDP port, and restart rhio";
+        "The UDP port for peer connections is not bound.",
+        "check that no other process uses the UDP port, then restart rhio";
 
     // Buckets
 
-    /// There is no such bucket.
     BucketMissing: "bucket-missing" =>
-        "create the bucket; rhio goes on by itself";
-    /// The S3 server does not take our keys.
+        "The bucket does not exist.",
+        "create the bucket; rhio resumes automatically";
     S3Credentials: "s3-credentials" =>
-        "correct the key and the secret in 's3.credentials', or what gives them: the server does not know them, or they \
-         have expired";
-    /// Our keys may not do this.
+        "The S3 server rejected the credentials as unknown, wrong or expired.",
+        "correct the access key and secret in 's3.credentials' and restart rhio, or renew them at their provider; \
+         check that no proxy alters signed requests";
     S3Permission: "s3-permission" =>
-        "let the key of 's3.credentials', or for folders the user that rhio runs as, list, read and write this bucket; where \
-         it is about some objects only, look at the bucket's policy";
-    /// What should give us credentials does not.
+        "Access to the bucket or an object was denied.",
+        "allow rhio's S3 credentials (for a directory, its OS user) to list, read and write this bucket \
+         (docs/reference/permissions.md); if only some objects fail, check the bucket policy";
     S3Unsigned: "s3-no-credentials" =>
-        "put right what gives S3 credentials here (docs/reference/configuration.md), or name them in 's3.credentials'";
-    /// The clocks are too far apart.
+        "The S3 credential provider returned no credentials.",
+        "fix the credential provider (docs/reference/configuration.md), or set 's3.credentials'";
     S3Clock: "s3-clock" =>
-        "set the clock of this machine or of the S3 server: they are too far apart for signatures";
-    /// The signature is for another region.
+        "Clock skew between this host and the S3 server invalidates request signatures.",
+        "synchronize the clocks of this host and the S3 server";
     S3Region: "s3-region" =>
-        "check 's3.region', and that 's3.endpoint' is this bucket's";
-    /// The bucket refuses access and does not say why.
+        "The request was signed for the wrong region.",
+        "set 's3.region' and 's3.endpoint' to the bucket's region and endpoint";
     S3Refuses: "s3-refuses" =>
-        "check 's3.credentials', and what they may do with this bucket";
-    /// The bucket can't be reached, or failed.
+        "The S3 server denied access without giving a reason.",
+        "check 's3.credentials' and the bucket policy";
     BucketUnavailable: "bucket-unavailable" =>
-        "is the S3 server running, and is 's3.endpoint' right?";
-    /// The bucket, or what it is on, has no room left.
+        "The S3 server is unreachable or returned an error.",
+        "check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; rhio \
+         retries automatically";
     BucketFull: "bucket-full" =>
-        "make room in the bucket, or raise its quota; rhio goes on by itself";
-    /// A bucket is named and there is no place for it.
+        "The bucket's quota or disk is full.",
+        "free space in the bucket, or raise its quota; rhio resumes automatically";
     NoS3: "s3-not-configured" =>
-        "add 's3' to the configuration";
-    /// The bucket's name does not fit the place.
+        "A bucket is configured, but the configuration has no 's3' section.",
+        "add an 's3' section to the configuration and restart rhio";
     BucketName: "bucket-name" =>
-        "correct the bucket's name in the configuration";
-    /// A bucket that had objects lists as empty.
+        "The bucket name is not valid for this endpoint.",
+        "correct the bucket name in the configuration";
     BucketEmpty: "bucket-lists-empty" =>
-        "look whether the bucket was meant to be emptied";
-    /// Somebody else's object has the key.
+        "A published bucket that had objects now lists as empty.",
+        "if it was emptied on purpose, put any object into the bucket to publish the deletes; otherwise repair its \
+         storage";
     KeyTaken: "object-key-taken" =>
-        "delete or rename the local object, or subscribe into another bucket";
-    /// The object changes all the while.
+        "The key is used by a destination object that was not replicated from this author.",
+        "delete or rename the object in the destination bucket, or subscribe into another bucket";
     ObjectChanging: "object-changing" =>
-        "wait until nobody writes the object; rhio tries again by itself";
-    /// An object whose content is put away.
+        "The object changed while rhio was reading or writing it.",
+        "no action needed; rhio retries until the object stops changing";
     ObjectArchived: "object-archived" =>
-        "restore the object from its archive (its storage class says which), or delete it; the others go on";
-    /// An object that must stay as it is for now: retention, or a legal hold.
+        "The object is in an archive storage class and cannot be read.",
+        "restore the object from the archive, or delete it; other objects are not affected";
     ObjectRetained: "object-retained" =>
-        "wait until its retention ends, or end that or its legal hold; rhio goes on by itself, and with the others meanwhile";
-    /// An object that this bucket can't have.
+        "A retention period or legal hold prevents changing the object.",
+        "wait for the retention period to end, or lift it or the legal hold; rhio retries automatically, and other \
+         objects are not affected";
     ObjectUnsuitable: "object-unsuitable" =>
-        "rename the object where it comes from, or subscribe into a bucket that takes it";
-    /// Something in a bucket that is no object.
+        "The object's key or metadata is not supported.",
+        "rename the object at the source, or subscribe into a bucket that supports it (docs/reference/s3.md)";
     NotAnObject: "not-an-object" =>
-        "put a regular file in its place if it is to arrive elsewhere";
-    /// An object that can't be read where it comes from.
+        "A directory bucket contains a link, pipe, socket or other special file.",
+        "replace it with a regular file if it should be replicated";
     ObjectUnread: "object-unread" =>
-        "let rhio read it at its author: restore it from the archive, or give rhio's S3 key or user the right to; rhio goes \
-         on by itself";
-    /// The content ended early or could not be read.
+        "The author cannot read the object.",
+        "on the author, grant rhio read access to the object or restore it from the archive; rhio resumes \
+         automatically";
     ContentFailed: "object-content-failed" =>
-        "look at rhio's log; rhio tries again by itself";
-    /// The bucket does not have what it confirmed.
+        "The object's content was truncated or could not be read.",
+        "rhio retries automatically; if this repeats, check the logs of rhio and the S3 server";
     ObjectNotKept: "object-not-kept" =>
-        "look at the S3 server's disks and log: it confirmed an object and has another or none; rhio brings it again";
-    /// A mass delete waits for a word.
+        "The S3 server lost or corrupted an object after confirming the write.",
+        "check the S3 server's disks and log; rhio replicates the object again";
     DeletesHeld: "deletes-held" =>
-        "look whether the deletes were meant; if so, confirm them with that command";
-    /// The folder for rhio's own files can't be used.
+        "A mass delete by the author is waiting for confirmation.",
+        "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
     BlobsDir: "blobs-dir" =>
-        "check that 'blobs_dir' exists, has room, and can be written";
+        "The directory in 'blobs_dir' cannot be used.",
+        "check that 'blobs_dir' exists, is writable and has free space";
 
     // Blobs that messages name
 
-    /// There is no bucket for a named blob.
     BlobNoBucket: "blob-no-bucket" =>
-        "set 'import.bucket' (and 's3') and restart rhio; blobs that were named within the last day are then fetched";
-    /// The import bucket can't take a named blob until somebody acts.
+        "A message references a blob, but there is no bucket to store it in.",
+        "set 'import.bucket' (and 's3') and restart rhio; blobs referenced within the last day are then fetched";
     BlobRefused: "blob-refused" =>
+        "A blob's key is taken, or a published import bucket drops rhio's metadata.",
         "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
-    /// A named blob can't be fetched or stored at present.
     BlobUnavailable: "blob-unavailable" =>
-        "check that a connected node publishes the content in a bucket that this node may read, and that 'import.bucket' \
-         exists; rhio retries for a day";
-    /// Named blobs were given up.
+        "No connected peer serves a referenced blob, or the import bucket is failing.",
+        "check that a connected peer publishes the content in a bucket that this node may read, and that \
+         'import.bucket' exists; rhio retries for a day";
     BlobAbandoned: "blob-abandoned" =>
-        "find the hashes and reasons in the log, and have the messages published again. This clears 15 minutes after the last one";
+        "Referenced blobs were dropped after a day of retries, or because too many were pending.",
+        "find the hashes and reasons in the log, then republish the messages; this clears 15 minutes after the last \
+         occurrence";
 
     // The node
 
-    /// The configuration file has an error, and the previous configuration stays in effect.
     ReloadRefused: "config-reload-refused" =>
-        "correct the configuration file; rhio keeps the previous configuration until then, and would not start with this one";
-    /// Changed keys take effect only at a restart.
+        "The configuration file is invalid, so the previous configuration stays in effect.",
+        "correct the configuration file; rhio keeps the previous configuration until then, and would not start with \
+         this one";
     RestartRequired: "config-restart-required" =>
+        "Changed configuration keys take effect only after a restart.",
         "restart rhio, or revert these keys";
-    /// A publication or subscription takes too long to start.
     NotStarted: "not-started" =>
-        "check that NATS and the S3 server respond, and read rhio's log at level DEBUG";
+        "A publication or subscription is still starting after a minute without progress.",
+        "check that NATS and the S3 server respond; enable debug logging for details";
 
-    /// Something in rhio itself, or what nobody has met yet.
     Internal: "internal" =>
-        "look at rhio's log; rhio tries again by itself";
+        "An unexpected error occurred in rhio.",
+        "rhio retries automatically; if this persists, it is a bug; please report it with the log";
 }
 
 impl Cause {

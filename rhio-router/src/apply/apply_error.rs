@@ -36,21 +36,24 @@ pub enum ApplyError {
     #[error(transparent)]
     Stream(#[from] StreamError),
     /// The provider sent what can't be accepted.
-    #[error("the author's node sent what can't be accepted: {0}")]
+    #[error("rejected invalid data from the peer: {0}")]
     Violation(#[from] Violation),
     /// The provider does not answer, or does not read.
     #[error(transparent)]
     Silent(#[from] Silent),
     /// Nothing moves.
-    #[error("no progress for {} s although the author has more; the connection is made anew", STALL.as_secs())]
+    #[error("replication stalled for {} s although the peer has more messages; reconnecting", STALL.as_secs())]
     Stalled,
     /// There is no log.
-    #[error("the author publishes nothing under this filter (yet)")]
+    #[error(
+        "the author has no active publication for this subject: none is configured, or it is still starting or \
+         waiting (for example for its NATS server or source stream)"
+    )]
     NothingPublished,
     /// A holder does not have what comes next, or not whole.
     #[error(
-        "what the author published behind its message {after} is with nobody who can be asked ({} operations), and the \
-         author has not said that it is gone",
+        "no reachable replica has the messages after source sequence {after} ({} operations), and the author has not \
+         reported them as deleted",
         .gap.until.0.saturating_sub(.gap.from.0)
     )]
     Lacking {
@@ -60,44 +63,47 @@ pub enum ApplyError {
         after: SourceSeq,
     },
     /// A holder has nothing more.
-    #[error("{0} is asked for the author's messages, and has no more of them than there are here")]
+    #[error("replica {0} has no newer messages from the author")]
     Exhausted(PublicKey),
     /// A holder says to have more, and does not bring it.
-    #[error("{0} is asked for the author's messages, and has brought none for long although it says to have more")]
+    #[error("timeout waiting for messages that replica {0} advertises; trying another peer")]
     Slow(PublicKey),
     /// A holder does not keep up with the author, or lacks one of its logs.
-    #[error("{0} is asked for the author's messages, and does not keep up with the author; another node is asked")]
+    #[error("replica {0} is falling behind the author; trying another peer")]
     Behind(PublicKey),
     /// The local stream does not answer.
-    #[error("the local stream did not acknowledge a message within {} s", ACK.as_secs())]
+    #[error("timeout: the destination stream did not acknowledge a message within {} s", ACK.as_secs())]
     Unacknowledged,
     /// The local stream has nobody who takes anything.
-    #[error("the local stream has had no leader for {} s", LEADERLESS.as_secs())]
+    #[error("the destination stream has had no leader for {} s", LEADERLESS.as_secs())]
     Leaderless,
     /// The local stream took a record and not the one before it.
     #[error(transparent)]
     OutOfPlace(#[from] OutOfPlace),
     /// The sequence numbers do not tell whether every record was stored.
-    #[error("somebody else writes to the local stream too; every record is acknowledged by itself from now on")]
+    #[error("another client also writes to the destination stream; switching to per-message acknowledgements")]
     Shared,
     /// The sequence numbers tell that the local stream did not store every record.
-    #[error("the local stream dropped messages that came faster than it takes them")]
+    #[error(
+        "the NATS server dropped messages for the destination stream because its ingest queue overflowed; retrying \
+         at a lower rate"
+    )]
     Dropped,
     /// The author wants back what it forgot, and nothing may be under way while it reads.
-    #[error("the author takes back operations that it lost")]
+    #[error("replication is paused while the author recovers lost log entries from this node")]
     Recalled,
     /// The local stream has other settings, or is led by another server, so that it may have to be written to in another
     /// way.
-    #[error("the local stream was changed")]
+    #[error("the destination stream was reconfigured or replaced; restarting the subscription")]
     Changed,
     /// The local stream is another one now.
-    #[error("the local stream was deleted and created again")]
+    #[error("the destination stream was deleted and recreated; restarting the subscription")]
     Recreated,
     /// Another message has taken the sequence of a committed one.
-    #[error("the local stream was restored from an older backup")]
+    #[error("the destination stream was restored from an older backup; replicating the missing messages again")]
     Overwritten(LocalSeq),
     /// The log has to be compared with the local stream again.
-    #[error("the local stream may already have the log's next messages")]
+    #[error("the destination stream may already contain the next messages; checking for duplicates")]
     Retry(Retry),
 }
 

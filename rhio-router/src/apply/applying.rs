@@ -158,7 +158,8 @@ pub async fn apply(
     }
     let listed = known.borrow().clone();
     disturbed |= cursor::succeed((node, subscription), (&descriptor, id), &listed, &mut sink).await?;
-    let log_filter = descriptor.filter().cloned().ok_or(Violation::Frame("a log that is not about messages"))?;
+    let log_filter =
+        descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     let of = Of { node, subscription, id, earlier: &earlier, descriptor: &descriptor, sink: &sink, destination };
     let state = known.borrow().iter().find(|state| state.descriptor.id() == log).cloned();
     let is_consumed = state.as_ref().is_some_and(|state| state.consumed);
@@ -198,7 +199,7 @@ pub async fn apply(
 
     let pulling = follower::pull::<ApplyError>(&provider.connection, applier.pull(), cursor.head);
     let (writer, reader) = pulling.await?;
-    debug!(log = %log.short(), from = cursor.next().0, "pulls");
+    debug!(parent: subscription.status.span(), log = %log.short(), from = cursor.next().0, "pulling log");
     let mut run = ApplyRun {
         subscription,
         node,
@@ -397,7 +398,7 @@ impl ApplyRun<'_> {
                 }
                 changed = known.changed() => {
                     if changed.is_err() {
-                        return Err(StreamError::Lost("the author's list of logs ended".to_owned()).into());
+                        return Err(StreamError::Lost("the peer stopped sending its log list".to_owned()).into());
                     }
                     let state = known.borrow_and_update().iter().find(|s| s.descriptor.id() == self.log).cloned();
                     if self.is_complete(state.as_ref()) {
@@ -458,7 +459,7 @@ impl ApplyRun<'_> {
         // What may take one record and refuse the next gets few at a time.
         if is_full || matches!(error, ApplyError::Dropped) {
             let limit = self.subscription.overrun(self.local.waiting());
-            debug!(limit, "{}: sends fewer messages at a time", self.subscription.status.name());
+            debug!(parent: self.subscription.status.span(), limit, "reducing the number of messages in flight");
         }
         if let ApplyError::Sink(SinkError::Refused { fault, reason, .. }) = error {
             self.subscription.note_full(&self.local.sink, *fault, reason);

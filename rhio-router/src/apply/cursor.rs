@@ -75,7 +75,12 @@ impl Copies for Of<'_> {
             commits.push(read(state, &stored)?);
         }
         if commits.last().is_some_and(|last| last.cursor.local > LocalSeq(0)) {
-            warn!(log = %log.id().short(), "the local stream lost messages that it had acknowledged; refilling it");
+            warn!(
+                parent: self.subscription.status.span(),
+                code = "destination_lost_messages",
+                log = %log.id().short(),
+                "destination stream lost acknowledged messages; replicating them again"
+            );
         }
         Ok(commits)
     }
@@ -239,12 +244,22 @@ pub async fn load(of: &Of<'_>, disturbed: bool) -> Result<Standing, ApplyError> 
     of.subscription.set_overwritten(of.descriptor.id(), None);
     format1::drop_passed(&of.node.state, of.descriptor, of.id, is_certain).await?;
     if !standing.found.is_empty() {
-        let (name, count) = (of.subscription.status.name(), standing.found.len());
-        info!("{name}: {count} records were written and not committed");
+        info!(
+            parent: of.subscription.status.span(),
+            code = "uncommitted_messages_found",
+            messages = standing.found.len(),
+            "found messages in the destination stream that were written after the last checkpoint; no action needed"
+        );
     }
     if standing.bygone > 0 {
-        let (name, count) = (of.subscription.status.name(), standing.bygone);
-        warn!("{name}: the local stream lost up to {count} messages of a stream that its author has no longer");
+        let count = standing.bygone;
+        warn!(
+            parent: of.subscription.status.span(),
+            code = "destination_loss_unrecoverable",
+            at_most = count,
+            "destination stream lost messages that cannot be replicated again, because the author no longer has \
+             their source stream; restore the destination from a backup if you need them"
+        );
         of.subscription.status.may_have_lost(Lost { unfetched: count, ..Lost::default() });
     }
     Ok(standing)

@@ -123,8 +123,12 @@ pub async fn compare(
     }
     drop(manifests);
     for floor in twins.floors(prefix).await? {
-        let (name, seq) = (of.subscription.status.name(), floor.through.seq.0);
-        info!(through = seq, "{name}: the local stream already has the author's history; resuming after it");
+        info!(
+            parent: of.subscription.status.span(),
+            code = "history_already_present",
+            through = floor.through.seq.0,
+            "destination stream already contains the author's earlier messages; resuming after them"
+        );
         floors.push(floor);
     }
     Ok(Some(guard))

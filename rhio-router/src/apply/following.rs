@@ -205,7 +205,7 @@ async fn next_logs(subscription: &Subscription, watch: &mut Watch) -> Result<Vec
     let ours =
         |state: &LogState| state.descriptor.author == subscription.author && state.descriptor.kind() == Kind::Messages;
     if !logs.iter().all(ours) {
-        return Err(Violation::Frame("a log that was not asked for").into());
+        return Err(Violation::Frame("a log that was not requested").into());
     }
     Ok(logs)
 }

@@ -47,9 +47,11 @@ pub async fn resolve(node: &Node, subscription: &Subscription, sink: &Sink) -> R
         (note, None) => {
             let alias = match recognise(node, sink, known).await? {
                 Some(id) => {
-                    let name = subscription.status.name();
                     info!(
-                        "{name}: the stream's Created time has changed, but its content matches the checkpoint; resuming"
+                        parent: subscription.status.span(),
+                        code = "destination_stream_recognized",
+                        "destination stream has a new creation time, but its content matches the checkpoint; \
+                         resuming"
                     );
                     Alias { id, since: now_nanos() }
                 }

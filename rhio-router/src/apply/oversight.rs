@@ -17,7 +17,7 @@ use super::subscription::Subscription;
 /// Ends when the holder, whose logs are `held`, falls behind the author. Never while the author is away.
 pub(super) async fn falls_behind(node: &Node, subscription: &Subscription, mut held: Known) {
     while let Err(error) = compare(node, subscription, &mut held).await {
-        debug!("{}: the author does not say how far its logs are: {error}", subscription.status.name());
+        debug!(parent: subscription.status.span(), %error, "failed to get the author's log positions; retrying");
         tokio::time::sleep(LONGEST).await;
     }
 }

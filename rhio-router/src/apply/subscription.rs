@@ -15,6 +15,7 @@ use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::error_span;
 
 use crate::publish::readership::Readership;
 use crate::settings::Missing;
@@ -110,8 +111,11 @@ pub struct Subscription {
 impl Subscription {
     /// A subscription that has not begun.
     pub fn new(filter: Filter, stream: String, author: PublicKey, stop: CancellationToken) -> Self {
-        let status =
-            EntryStatus::new(format!("subscription to '{filter}' of {} into stream '{stream}'", author.short()));
+        let id = format!("subscription:subject:{filter}:{stream}:{}", author.short());
+        let span =
+            error_span!(parent: None, "subscription", subscription = %id, %stream, subject = %filter, peer = %author);
+        let name = format!("subscription to '{filter}' from {} into stream '{stream}'", author.short());
+        let status = EntryStatus::new(name, span);
         Self {
             filter,
             stream,

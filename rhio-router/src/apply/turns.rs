@@ -37,8 +37,12 @@ pub async fn apply(
     loop {
         let stream = subscription.stream.clone();
         let (preempted, _shared, _exclusive) = if retry.exclusive {
-            let name = subscription.status.name();
-            info!("{name}: replicating copied history; the stream's other subscriptions wait until it is done");
+            info!(
+                parent: subscription.status.span(),
+                code = "copied_history_replicating",
+                "replicating history that the author copied from another stream; other subscriptions into this \
+                 stream are paused until it completes"
+            );
             (CancellationToken::new(), None, Some(wait(subscription, node.writers.hold(stream)).await))
         } else {
             let (preempted, guard) = wait(subscription, node.writers.enter(stream)).await;
@@ -69,7 +73,11 @@ async fn wait<T>(subscription: &Subscription, access: impl Future<Output = T>) -
         match tokio::time::timeout(REPORT_INTERVAL, &mut access).await {
             Ok(guard) => return guard,
             Err(_) => {
-                info!("{}: waiting for another subscription of the stream to catch up", subscription.status.name())
+                info!(
+                    parent: subscription.status.span(),
+                    code = "subscription_paused",
+                    "waiting for another subscription into the same stream to catch up; no action needed"
+                )
             }
         }
     }

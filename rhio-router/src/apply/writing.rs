@@ -202,15 +202,19 @@ impl<'a> Writing<'a> {
         let mut why = |record: &Outgoing| {
             let is_conditional = keys.decide(record) || metadata::is_metadata(&record.parts.subject);
             if !sink.has_room_for_headers(&stamp, record, is_conditional) {
-                return Some("has more headers than NATS takes together with those that rhio adds".to_owned());
+                return Some(
+                    "exceeds the NATS header size limit once rhio's headers are added; republish it with \
+                     smaller headers"
+                        .to_owned(),
+                );
             }
             let position = record.position;
             if let Some(len) = sink.long_line(&stamp, record).filter(|_| !self.is_consumed) {
                 waits = waits || !(is_passed(position) || subscription.gives_up_on_subject(position, is_new));
                 return (!waits).then(|| {
                     format!(
-                        "needs a control line of {len} bytes for its subject: raise max_control_line of the local NATS \
-                         servers, and have it published again"
+                        "needs a control line of {len} bytes for its subject; raise max_control_line on the \
+                         destination NATS servers, then republish it"
                     )
                 });
             }
@@ -218,8 +222,8 @@ impl<'a> Writing<'a> {
             waits = waits || !(is_passed(position) || subscription.gives_up_above(largest, position, is_new));
             (!waits).then(|| {
                 format!(
-                    "has {len} bytes with its headers, and {largest} are allowed here: raise max_payload of the local NATS \
-                     servers and max_msg_size of the stream, and have it published again"
+                    "is {len} bytes including headers, over the limit of {largest}; raise max_payload on the \
+                     destination NATS servers and max_msg_size on the stream, then republish it"
                 )
             })
         };
@@ -227,7 +231,7 @@ impl<'a> Writing<'a> {
             let Some(why) = why(record) else { return true };
             let (seq, subject) = (record.position.seq.0, String::from_utf8_lossy(&record.parts.subject));
             // Of a long subject the beginning, so that the remedy is seen.
-            let words = format!("message {seq} of the author's stream ('{subject:.200}') {why}");
+            let words = format!("skipped source message {seq} ('{subject:.200}'): it {why}");
             if subscription.leaves_out(&self.log_filter, record.position) {
                 subscription.status.unreplicable(&words);
             }
@@ -291,23 +295,43 @@ impl<'a> Writing<'a> {
     }
 
     async fn take_out(&self, write: &Write) -> Result<(), ApplyError> {
-        let name = self.subscription.status.name();
+        let status = &self.subscription.status;
         if let (Some(first), Some(last)) = (write.delete.last(), write.delete.first()) {
             let (records, first, last) = (write.delete.len(), first.0, last.0);
-            info!(records, first, last, "{name}: takes out records that are out of place, to write them in order");
+            info!(
+                parent: status.span(),
+                code = "messages_reordering",
+                records,
+                first,
+                last,
+                "deleting out-of-order messages from the destination stream to rewrite them in order; no action \
+                 needed"
+            );
         }
         for local in write.delete.iter().copied() {
             self.sink.delete(local).await?;
             failpoint::hit("misplaced-deleted");
         }
         if write.late > 0 {
-            let (records, what) = (write.late, "what was missing comes behind later records, because");
+            let records = write.late;
             if self.sink.denies_deletes() {
-                warn!(records, "{name}: {what} the stream denies deletes");
+                warn!(
+                    parent: status.span(),
+                    code = "out_of_order_deny_delete",
+                    records,
+                    "writing missing messages after newer ones, because deny_delete on the destination stream \
+                     prevents reordering"
+                );
             } else if self.subscription.is_forbidden() {
-                warn!(records, "{name}: {what} it had been forbidden");
+                warn!(
+                    parent: status.span(),
+                    code = "out_of_order_permission",
+                    records,
+                    "writing missing messages after newer ones, because NATS denied permission to publish them \
+                     earlier"
+                );
             } else {
-                debug!(records, "{name}: {what} it was not wanted before");
+                debug!(parent: status.span(), records, "writing newly subscribed messages after newer ones");
             }
         }
         Ok(())

@@ -32,6 +32,8 @@ pub(crate) async fn tell(node: &Node, subject: &str, same: &str, event: &impl Se
     };
     match tokio::time::timeout(TELL, telling).await {
         Ok(told) => told.map_err(|error| StreamError::Lost(error.to_string())),
-        Err(_) => Err(StreamError::Lost(format!("NATS did not take an event within {} s", TELL.as_secs()))),
+        Err(_) => {
+            Err(StreamError::Lost(format!("timeout: failed to publish an event to NATS within {} s", TELL.as_secs())))
+        }
     }
 }

@@ -97,7 +97,7 @@ impl Blobs {
         tasks: TaskTracker,
     ) -> Result<Self> {
         let outboards = OutboardStore::open(blobs_dir)
-            .with_context(|| format!("'blobs_dir' {} can't be used", blobs_dir.display()))?;
+            .with_context(|| format!("cannot use 'blobs_dir' {}", blobs_dir.display()))?;
         let place = s3.map(place).transpose()?;
         Ok(Self {
             place,
@@ -120,7 +120,11 @@ impl Blobs {
     /// A bucket. `None` when there can't be one, which is logged.
     pub fn bucket(&self, name: &str) -> Option<Arc<dyn Bucket>> {
         let found = self.find_bucket(name);
-        found.map_err(|reason| error!(bucket = name, "this bucket can't be used: {reason}")).ok()
+        found
+            .map_err(|reason| {
+                error!(code = reason.code(), bucket = name, remedy = reason.remedy(), "cannot use bucket: {reason}")
+            })
+            .ok()
     }
 
     /// A bucket.
@@ -130,7 +134,7 @@ impl Blobs {
     pub fn find_bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Trouble> {
         let unfit = |words: String| Trouble::new(Cause::BucketName, words);
         match &self.place {
-            None => Err(Trouble::new(Cause::NoS3, "the configuration has no 's3'")),
+            None => Err(Trouble::new(Cause::NoS3, "the configuration has no 's3' section")),
             Some(Place::Server(server)) => match server.bucket(name) {
                 Ok(bucket) => Ok(Arc::new(bucket)),
                 Err(error) => Err(unfit(error.to_string())),
@@ -160,7 +164,7 @@ impl Blobs {
             // It looks at every file.
             self.tasks.spawn_blocking(move || {
                 if let Err(error) = outboards.retain(wanted) {
-                    debug!(%error, "outboards can't be swept");
+                    debug!(%error, "failed to remove unused hash trees");
                 }
             });
         }
@@ -173,7 +177,7 @@ impl Blobs {
         lent.retain(|hash, asked| {
             let is_wanted = asked.elapsed() < age;
             if !is_wanted && let Err(error) = self.outboards.remove(*hash) {
-                debug!(%error, "an outboard can't be removed");
+                debug!(%error, "failed to remove a hash tree");
             }
             is_wanted
         });
@@ -225,7 +229,7 @@ pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
     let ca_pem = s3
         .ca
         .as_ref()
-        .map(|path| std::fs::read(path).with_context(|| format!("'s3.ca' {} can't be read", path.display())));
+        .map(|path| std::fs::read(path).with_context(|| format!("failed to read 's3.ca' {}", path.display())));
     let login = match &s3.credentials {
         Some(keys) => S3Login::Keys(S3Credentials {
             access_key: keys.access_key.clone(),
@@ -240,5 +244,5 @@ pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
         ca_pem: ca_pem.transpose()?,
         ..S3Config::new(endpoint, s3.region.clone())
     };
-    S3Server::connect(config).context("'s3' can't be used")
+    S3Server::connect(config).context("failed to create the S3 client from the 's3' section")
 }

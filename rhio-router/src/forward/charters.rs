@@ -56,7 +56,7 @@ impl Charters {
     }
 
     async fn store_all(&self) {
-        let mut stored = until_done("the charters that are kept can't be read", LONGEST, || self.load()).await;
+        let mut stored = until_done("failed to load forwarding grants", LONGEST, || self.load()).await;
         self.loaded.send_replace(true);
         let mut known = self.known.subscribe();
         loop {
@@ -71,7 +71,7 @@ impl Charters {
                 match self.state.put_charter(&charter).await {
                     Ok(()) => drop(stored.insert(name, charter.said().version)),
                     Err(error) => {
-                        debug!("a charter can't be kept now: {error}");
+                        debug!(%error, "failed to store a forwarding grant; retrying");
                         failed = true;
                     }
                 }

@@ -148,7 +148,11 @@ pub fn end_unpublished(node: Node, stop: CancellationToken) -> Job {
                 let version = next_epoch(now_millis(), Some(said.version));
                 let ended = Charter { version, until: 0, ..said.clone() };
                 node.charters.insert(SignedCharter::sign(&node.key, ended));
-                info!(offer = %said.offer, "is not published any more: nobody may forward it from now on");
+                info!(
+                    code = "forwarding_grant_revoked",
+                    offer = %said.offer,
+                    "publication was removed from the configuration; revoked its forwarding grant"
+                );
             }
         }
     })

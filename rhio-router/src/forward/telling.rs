@@ -46,7 +46,7 @@ pub async fn serve(
         let logs = if peer == author { own(node, author, interest) } else { held(node, author, &governing) };
         if logs.is_empty() {
             // Whether it is held here is nobody's business who may not read it.
-            let reason = format!("nothing of {author} that {peer} may have is held here");
+            let reason = format!("this node has no data from author {author} that {peer} may read");
             let refusal = Frame::Refused { code: CloseCode::Unavailable, reason };
             within::<_, SessionError>(ANSWER, incoming.writer.send(&refusal)).await?;
             incoming.writer.finish().await;

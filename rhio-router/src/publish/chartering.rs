@@ -46,8 +46,16 @@ async fn keep(node: &Node, publication: &Publication) {
         let terms = match &logs.live {
             Some(live) => {
                 let terms = terms(node, publication, (&logs, live), &mut kept).await;
-                let name = publication.status.name();
-                terms.inspect_err(|error| debug!("{name}: what its stream has can't be found out now: {error}")).ok()
+                let span = publication.status.span();
+                terms
+                    .inspect_err(|error| {
+                        debug!(
+                            parent: span,
+                            %error,
+                            "failed to read the source stream's state for the forwarding grant"
+                        )
+                    })
+                    .ok()
             }
             None => None,
         };

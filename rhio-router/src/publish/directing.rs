@@ -94,7 +94,7 @@ async fn send_away(
             within::<_, SessionError>(ANSWER, incoming.writer.send(&Frame::Claim(claim.raw().clone()))).await?;
         }
     }
-    let reason = "the author serves enough others; nodes that hold this serve it as well".to_owned();
+    let reason = "the author is at its fan-out limit; replicate from a replica".to_owned();
     within::<_, SessionError>(ANSWER, incoming.writer.send(&Frame::Refused { code: CloseCode::Crowded, reason }))
         .await?;
     Ok(true)

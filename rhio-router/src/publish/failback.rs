@@ -55,7 +55,10 @@ pub(super) async fn prepare(
     }
     let has_returned = StreamHead::read(source, &publication.filter, node.me).await?.has_returned;
     if has_returned && source.mirror_lag() > 0 {
-        return Err(SourceError::Interrupted("the mirror is still copying this node's messages back".to_owned()).into());
+        return Err(SourceError::Interrupted(
+            "waiting for the mirror to finish copying this node's messages back".to_owned(),
+        )
+        .into());
     }
     let predates = |log: &KnownLog| log.stream_id() != source.id() && oldest < log.through.time;
     let is_copy = has_returned || oldest < source.created() || logs.iter().any(predates);
@@ -180,9 +183,10 @@ impl Backfill<'_> {
         if let Some(log) = &mut signing {
             self.flush(log).await?;
             info!(
+                parent: self.publication.status.span(),
+                code = "failback_published",
                 messages = count,
-                "{}: published messages that a failback copied back",
-                self.publication.status.name()
+                "published messages that a failback copied back into the source stream"
             );
         }
         Ok(count > 0 || !tails.is_empty())

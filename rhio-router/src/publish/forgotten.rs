@@ -55,14 +55,25 @@ pub async fn find(node: &Node, publication: &Publication) -> Result<(), SealErro
     forgotten.sort_by_key(|log| log.epoch);
     forgotten.truncate(MOST);
     for descriptor in forgotten {
-        let (name, log) = (publication.status.name(), descriptor.id());
+        let log = descriptor.id();
         node.state.put_descriptor(&descriptor).await?;
         let mut found = KnownLog { descriptor, tail: Tail::default(), state_seq: 0 };
         take_back(node, publication, &mut found).await?;
         if found.tail.head.is_some() {
-            warn!("{name}: took back log {}, which the state stream had forgotten", log.short());
+            warn!(
+                parent: publication.status.span(),
+                code = "log_recovered",
+                log = %log.short(),
+                "recovered a log from a subscriber after the state stream lost it; no action needed"
+            );
         } else {
-            info!("{name}: log {} is known to a reader, which does not give it back", log.short());
+            info!(
+                parent: publication.status.span(),
+                code = "log_recovery_skipped",
+                log = %log.short(),
+                "a subscriber reports a log that is missing from the state stream but did not return it; continuing \
+                 without it"
+            );
             node.state.forget(&found.descriptor, &node.state.own(log), None).await?;
         }
     }

@@ -131,11 +131,14 @@ pub(super) async fn resolve(
     if logs.iter().any(|log| log.stream_id() == created) {
         return Ok(source);
     }
-    let name = publication.status.name();
     for (index, log) in logs.iter().take(MAX_LOGS).enumerate() {
         if compare(node, &source, log, index == 0).await?.is_same_stream() {
             let alias = Alias { id: log.stream_id(), since: now_nanos() }.store(&node.state, &subject, note).await?;
-            info!("{name}: the stream's Created time has changed, but its content matches the log; resuming");
+            info!(
+                parent: publication.status.span(),
+                code = "source_stream_recognized",
+                "source stream has a new creation time, but its content matches the signed log; resuming"
+            );
             return Ok(source.with_id(alias.id));
         }
     }

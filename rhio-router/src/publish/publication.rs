@@ -14,6 +14,7 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tracing::error_span;
 
 use crate::status::EntryStatus;
 use crate::supervise::Supervised;
@@ -64,7 +65,9 @@ pub struct Publication {
 impl Publication {
     /// A publication without a log yet.
     pub fn new(filter: Filter, stream: String, readers: Readers, stop: CancellationToken) -> Self {
-        let status = EntryStatus::new(format!("publication of '{filter}' from stream '{stream}'"));
+        let id = format!("publication:subject:{filter}:{stream}");
+        let span = error_span!(parent: None, "publication", publication = %id, %stream, subject = %filter);
+        let status = EntryStatus::new(format!("publication of '{filter}' from stream '{stream}'"), span);
         Self {
             filter,
             stream,

@@ -145,8 +145,8 @@ impl Queue {
         let (seq, subject) = self.ledger.oldest()?;
         let (count, subject) = (self.ledger.len(), String::from_utf8_lossy(subject));
         let words = format!(
-            "{count} messages of the queue wait for a subscriber that takes them, and what is behind them is not read; the \
-             first is message {seq} ('{subject}')"
+            "{count} queued messages are waiting for a subscriber and block the messages after them; the oldest is \
+             message {seq} ('{subject}')"
         );
         self.is_held_up = true;
         Some(Some(Trouble::new(Cause::QueueHeldUp, words)))

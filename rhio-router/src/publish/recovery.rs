@@ -52,19 +52,42 @@ pub async fn find_log(
     let wanted = seal::WantedLog { author: node.me, about, doubt, now: now_micros() / 1000, max_closed };
     let logs = Logs { node, publication, server: node.keeper() };
     let found = seal::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
-    let (name, log) = (publication.status.name(), found.descriptor.id());
+    let (status, log) = (&publication.status, found.descriptor.id());
     match found.origin {
         Origin::Continued => {}
-        Origin::Spare => debug!("{name}: goes on with log {}", log.short()),
-        Origin::Begun(Unsettled::First) => info!("{name}: begins log {}", log.short()),
+        Origin::Spare => debug!(parent: status.span(), log = %log.short(), "resuming log"),
+        Origin::Begun(Unsettled::First) => {
+            info!(
+                parent: status.span(),
+                code = "log_started",
+                log = %log.short(),
+                "started a new signed log of the source stream"
+            )
+        }
         Origin::Begun(Unsettled::SourceForgot) => {
-            warn!("{name}: the stream lost messages that were sealed (behind {}); begins a new log", found.after.seq)
+            warn!(
+                parent: status.span(),
+                code = "source_lost_messages",
+                after = %found.after.seq,
+                "source stream lost messages that were already signed; starting a new log; check whether NATS \
+                 crashed or was restored from a backup"
+            )
         }
         Origin::Begun(Unsettled::ReaderSilent) => {
-            warn!("{name}: NATS was started anew and not every reader could be asked what it holds; begins a new log")
+            warn!(
+                parent: status.span(),
+                code = "log_restarted_unconfirmed",
+                "NATS restarted and not every subscriber could confirm its position; starting a new log; no action \
+                 needed"
+            )
         }
         Origin::Begun(Unsettled::Outgrown) => {
-            info!("{name}: the log tells of far more messages than the stream holds; begins a new one")
+            info!(
+                parent: status.span(),
+                code = "log_compacted",
+                "signed log lists far more messages than the source stream retains; starting a new log to free \
+                 space"
+            )
         }
     }
     Ok(found)
@@ -154,7 +177,12 @@ pub(super) async fn take_back(node: &Node, publication: &Publication, log: &mut 
             None => false,
         };
         if !answered {
-            info!(peer = %peer, "{}: a reader could not be asked what it holds", publication.status.name());
+            info!(
+                parent: publication.status.span(),
+                code = "recovery_peer_unreachable",
+                peer = %peer,
+                "subscriber did not report its log position during recovery; continuing without it"
+            );
         }
         all &= answered;
     }
@@ -168,12 +196,31 @@ async fn ask(node: &Node, log: &mut KnownLog, peer: PublicKey, reader: &mut Aske
     let answer = seal::take_back(&log.descriptor, &mut log.tail, reader, &mut own).await?;
     let taken = own.taken;
     match answer {
-        Answer::Foreign => warn!(peer = %peer, "a reader returned what this node did not sign"),
-        Answer::Astray => warn!(peer = %peer, "a reader holds operations that do not continue this node's log"),
+        Answer::Foreign => {
+            warn!(
+                code = "recovery_data_rejected",
+                peer = %peer,
+                "rejected log entries from a subscriber that this node did not sign; check that peer's version and \
+                 log"
+            )
+        }
+        Answer::Astray => {
+            warn!(
+                code = "recovery_log_diverged",
+                peer = %peer,
+                "subscriber has log entries that conflict with this node's log; check that no other rhio uses this \
+                 private key"
+            )
+        }
         Answer::Whole | Answer::Silent => {}
     }
     if taken > 0 {
-        warn!(peer = %peer, operations = taken, "took back operations that the state stream had lost");
+        warn!(
+            code = "log_entries_recovered",
+            peer = %peer,
+            operations = taken,
+            "recovered log entries from a subscriber after the state stream lost them; no action needed"
+        );
     }
     Ok(answer.is_settled())
 }

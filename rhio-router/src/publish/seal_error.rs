@@ -29,13 +29,10 @@ pub enum SealError {
     #[error(transparent)]
     State(StateError),
     /// Another process with this key.
-    #[error(
-        "another process with the same private key appends to this log; this one stands back. Run one rhio per key, \
-         or give each its own key"
-    )]
+    #[error("another process with the same private key is writing this log; backing off")]
     OtherWriter,
     /// NATS takes nothing.
-    #[error("NATS does not take what it is sent")]
+    #[error("timeout sending an acknowledgement to NATS")]
     Stuck,
     /// Something happened that makes it necessary to look where the log ends.
     #[error("{0}")]

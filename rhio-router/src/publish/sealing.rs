@@ -164,7 +164,7 @@ async fn seal(node: &Node, publication: &Publication, doubt: Doubt) -> Result<In
     let recovered = find_log(node, publication, &source, doubt).await?;
     let Recovered { descriptor, tail, after, state_seq, closed, .. } = recovered;
     if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
-        return Err(SealError::Recover("the logs of the returned messages were dropped", Doubt::None));
+        return Err(SealError::Recover("the logs of the failback messages were dropped", Doubt::None));
     }
     let last_returned = lineage.returned.iter().map(|returned| SourceSeq(returned.last)).max().unwrap_or_default();
     let former = if source.is_queue() { former(node, publication).await? } else { Vec::new() };
@@ -231,7 +231,7 @@ async fn former(node: &Node, publication: &Publication) -> Result<Vec<Filter>, S
 }
 
 fn restarted() -> SealError {
-    SealError::Recover("NATS was started anew", Doubt::None)
+    SealError::Recover("the NATS server restarted", Doubt::None)
 }
 
 impl SealRun<'_> {
@@ -289,15 +289,16 @@ impl SealRun<'_> {
                 Some(outcomes) = OptionFuture::from(lookup.as_mut()) => {
                     lookup = None;
                     for seq in self.queue.resolve(outcomes?) {
-                        self.leave_out(seq, "the log has passed it; it stays in the queue, so publish it again");
+                        self.leave_out(seq, "it was delivered after later messages were signed; it stays in the \
+                             queue, so republish it");
                     }
                     self.acknowledge().await?;
                 }
                 () = self.live.behind.notified() => {
-                    return Err(SealError::Recover("a subscriber holds more of the log", Doubt::Behind));
+                    return Err(SealError::Recover("a subscriber is ahead of this node's log", Doubt::Behind));
                 }
                 () = self.live.diverged.notified() => {
-                    return Err(SealError::Recover("a subscriber holds another log", Doubt::Diverged));
+                    return Err(SealError::Recover("a subscriber has a conflicting log", Doubt::Diverged));
                 }
                 Some(result) = OptionFuture::from(upkeep.as_mut()) => {
                     upkeep = None;
@@ -390,7 +391,7 @@ impl SealRun<'_> {
         let position = delivered.position;
         if self.was_empty && position.time < self.live.source.created() {
             return Err(SealError::Recover(
-                "a mirror is filling the stream, which has to be identified again",
+                "a mirror is filling the source stream; identifying the stream again",
                 Doubt::None,
             ));
         }
@@ -418,7 +419,9 @@ impl SealRun<'_> {
                 self.signatures.admit(record, delivered.is_signed).map_err(|error| error.to_string())?;
                 // No subscriber could store it, and a queue would lose it.
                 if !self.stamp.has_room(record.headers(), MAX_RECORDS - 1, position, Lifetimes::None) {
-                    return Err("it has more headers than NATS takes together with those that rhio adds".to_owned());
+                    return Err("it exceeds the NATS header size limit once rhio's headers are added; republish it \
+                         with smaller headers"
+                        .to_owned());
                 }
             }
             Ok(record)
@@ -506,7 +509,7 @@ impl SealRun<'_> {
 
     /// Counts and names a message that is not replicated.
     fn leave_out(&mut self, sequence: SourceSeq, reason: &str) {
-        self.entry.unreplicable(&format!("message {sequence} can't be replicated: {reason}"));
+        self.entry.unreplicable(&format!("cannot replicate source message {sequence}: {reason}"));
     }
 
     /// Acknowledges the queue's messages that a subscriber has stored.
@@ -555,19 +558,22 @@ impl SealRun<'_> {
             let tail = live.progress().borrow().tail;
             let bounds = live.source.bounds().await?;
             let Bounds { created, first, last, messages, read_alike, .. } = bounds;
-            let changed = "the consumer that rhio has at the queue was changed, or is paused";
+            let changed = "rhio's consumer on the source stream was modified or paused";
             let deliveries = match worker {
                 Some(worker) => worker.deliveries().await?.ok_or(SealError::Recover(changed, Doubt::None))?,
                 None => 0,
             };
             if !read_alike {
-                return Err(SealError::Recover("the stream's retention was changed", Doubt::None));
+                return Err(SealError::Recover("the source stream's retention policy changed", Doubt::None));
             }
             if created != live.source.created() {
-                return Err(SealError::Recover("the stream's Created time has changed", Doubt::None));
+                return Err(SealError::Recover("the source stream's creation time changed", Doubt::None));
             }
             if tail.head.is_some() && last < tail.through.seq {
-                return Err(SealError::Recover("the stream lost messages that were sealed", Doubt::None));
+                return Err(SealError::Recover(
+                    "the source stream lost messages that were already signed",
+                    Doubt::None,
+                ));
             }
             if prune && let Some(head) = tail.head {
                 if live.source.is_queue() {
@@ -578,7 +584,7 @@ impl SealRun<'_> {
                 let age = Duration::from_millis(now_millis().saturating_sub(live.descriptor.epoch));
                 let least = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(YOUNG, Duration::from_secs);
                 if age >= least && state.is_outgrown(&subject, tail.total.items, messages).await? {
-                    let words = "the log tells of far more messages than the stream holds";
+                    let words = "the signed log lists far more messages than the source stream retains";
                     return Err(SealError::Recover(words, Doubt::Outgrown));
                 }
             }
@@ -586,7 +592,7 @@ impl SealRun<'_> {
             if let Some((log, seen)) = seen
                 && let Err(error) = state.put_seen(log, seen).await
             {
-                debug!("how far the stream was looked at is not noted: {error}");
+                debug!(%error, "failed to store the scan position");
             }
             Ok(Polled { bounds, deliveries })
         })

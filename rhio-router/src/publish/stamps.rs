@@ -20,8 +20,8 @@ use crate::node::Node;
 const GENERATION: usize = 2048;
 
 /// Why such a message is not replicated.
-pub(super) const COPIED_HEADERS: &str = "it carries an X-Rhio-PublicKey header that rhio did not put there; \
-    remove the X-Rhio- headers when an application passes received headers on";
+pub(super) const COPIED_HEADERS: &str = "it has an X-Rhio-PublicKey header that rhio did not add; applications must \
+     remove X-Rhio-* headers before republishing a received message";
 
 /// Classifies the messages with rhio's headers in one publication's stream.
 #[derive(Debug, Default)]

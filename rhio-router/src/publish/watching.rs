@@ -115,13 +115,17 @@ async fn refuse(
     let names: Vec<_> = matching.iter().map(|p| p.filter.to_string()).collect();
     if node.refused.is_news(peer, &names.join(", ")) {
         warn!(
+            code = "subject_subscription_denied",
             peer = %peer,
             subjects = names.join(", "),
-            "refused a subscription: the node may not read this; to admit it, add its public key to 'nodes' or to the \
-             publication's 'allow'"
+            "denied a peer's subscription: it is not allowed to read these subjects; to allow it, add its public key \
+             to 'nodes' or to the publication's 'allow'"
         );
     }
-    let reason = format!("{peer} may not read '{}'; the author must add it to 'nodes' or 'allow'", names.join(", "));
+    let reason = format!(
+        "{peer} is not allowed to read '{}'; the author must add this key to 'nodes' or 'allow'",
+        names.join(", ")
+    );
     within(ANSWER, incoming.writer.send(&Frame::Refused { code: CloseCode::Refused, reason })).await
 }
 

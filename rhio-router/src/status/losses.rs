@@ -126,8 +126,8 @@ impl Losses {
     /// The losses that degrade health now.
     pub(super) fn conditions(&self, now: Instant) -> Vec<Trouble> {
         let kinds = [
-            (self.gone, Cause::MessagesLost, "lost, missing from the source stream before they were replicated"),
-            (self.unreplicable, Cause::Unreplicable, "skipped because they can't be replicated"),
+            (self.gone, Cause::MessagesLost, "removed from the source stream before they were replicated"),
+            (self.unreplicable, Cause::Unreplicable, "skipped because they cannot be replicated"),
         ];
         let condition = |(recent, cause, what): (Recent, Cause, &str)| {
             Some(Trouble::new(cause, format!("messages {what}: {}", recent.count(now)?)))
@@ -140,9 +140,9 @@ impl Losses {
 pub(super) fn reasons(lost: Lost) -> impl Iterator<Item = (u64, &'static str)> {
     let Lost { unsealed, unfetched, unreplicable } = lost;
     let all = [
-        (unsealed, "the author's stream no longer held them when they were to be signed"),
-        (unfetched, "the author's stream no longer held them when they were to be fetched"),
-        (unreplicable, "they can't be replicated; the log says why, here or at the author"),
+        (unsealed, "removed from the source stream before the author signed them"),
+        (unfetched, "removed from the source stream before the subscriber fetched them"),
+        (unreplicable, "not replicable; see message-not-replicable in the log of this node or the author"),
     ];
     all.into_iter().filter(|(messages, _)| *messages > 0)
 }

@@ -12,7 +12,10 @@ struct Work {
 
 impl Work {
     fn new(name: &str) -> Arc<Self> {
-        Arc::new(Self { status: EntryStatus::new(name.to_owned()), stop: CancellationToken::new() })
+        Arc::new(Self {
+            status: EntryStatus::new(name.to_owned(), tracing::Span::none()),
+            stop: CancellationToken::new(),
+        })
     }
 }
 

@@ -63,7 +63,7 @@ impl FromStr for Sample {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().ok().and_then(Self::of).ok_or("is no share")
+        text.parse().ok().and_then(Self::of).ok_or("must be a number from 0 to 1")
     }
 }
 

@@ -17,8 +17,9 @@ impl Trouble {
     pub fn foreseen(stream: &StreamFacts) -> Option<Self> {
         let within = stream.waits_for()?;
         let words = format!(
-            "stream '{}' removes rhio's consumer when rhio is away for {within:?} (inactive_threshold in consumer_limits); \
-             what is in it then, or is published before rhio is back, never arrives",
+            "stream '{}' deletes rhio's consumer after {within:?} of inactivity (inactive_threshold in \
+             consumer_limits); if rhio is down for longer, pending messages and those published until it returns are \
+             lost",
             stream.name
         );
         Some(Self::new(Cause::StreamForgetsConsumers, words))

@@ -23,10 +23,10 @@ fn every_cause_has_a_remedy_and_a_code_of_its_own() {
 }
 
 #[test]
-fn every_code_is_documented() {
-    let text = include_str!("../../../docs/troubleshooting.md");
+fn every_meaning_is_a_sentence() {
     for cause in Cause::ALL {
-        assert!(text.contains(&format!("\n| `{}` | ", cause.code())), "{}", cause.code());
+        let meaning = cause.meaning();
+        assert!(meaning.starts_with(char::is_uppercase) && meaning.ends_with('.'), "{}: {meaning}", cause.code());
     }
 }
 
@@ -65,11 +65,11 @@ fn what_operators_run_into_has_an_answer() {
         (Trouble::from(&unreachable), "nats-unreachable", "nats.endpoint"),
         (Trouble::from(&crowded), "nats-crowded", "limit"),
         (Trouble::from(&expired), "nats-credentials", "nats.credentials"),
-        (Trouble::from(&SinkError::Missing(stream())), "stream-missing", "create it"),
+        (Trouble::from(&SinkError::Missing(stream())), "stream-missing", "create the stream"),
         (Trouble::from(&SinkError::Lost(Lost::Closed)), "nats-lost", "reconnects"),
-        (Trouble::from(&full(Limit::Messages)), "stream-full-messages", "full"),
-        (Trouble::from(&full(Limit::Bytes)), "stream-full-bytes", "full"),
-        (Trouble::from(&full(Limit::Storage)), "nats-storage-full", "make room"),
+        (Trouble::from(&full(Limit::Messages)), "stream-full-messages", "max_msgs"),
+        (Trouble::from(&full(Limit::Bytes)), "stream-full-bytes", "max_bytes"),
+        (Trouble::from(&full(Limit::Storage)), "nats-storage-full", "free space"),
         (Trouble::from(&not_captured), "stream-does-not-capture", "nats stream edit"),
         (Trouble::from(&StateError::Refused { stream: stream() }), "same-key-twice", "one rhio per private key"),
         (Trouble::from(&refused), "not-published-for-us", "'allow'"),
@@ -86,8 +86,9 @@ fn what_operators_run_into_has_an_answer() {
 
 #[test]
 fn a_trouble_keeps_its_words_and_may_be_told_in_others() {
-    let trouble = Trouble::from(&BucketError::Missing("b".to_owned()));
-    assert_eq!(trouble.to_string(), "bucket 'b' does not exist");
+    let error = BucketError::Missing("b".to_owned());
+    let trouble = Trouble::from(&error);
+    assert_eq!(trouble.to_string(), error.to_string());
     let told = trouble.told("local bucket 'b' does not exist");
     assert_eq!((told.cause(), told.to_string().as_str()), (Cause::BucketMissing, "local bucket 'b' does not exist"));
 }

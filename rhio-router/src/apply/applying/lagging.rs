@@ -112,7 +112,13 @@ impl ApplyRun<'_> {
             watchdog.logged = Instant::now();
             if lag > LAG_WORTH {
                 let trend = if lag > watchdog.lag { "growing" } else { "shrinking" };
-                info!(messages = lag, "{}: lags behind, {trend}", self.subscription.status.name());
+                info!(
+                    parent: self.subscription.status.span(),
+                    code = "subscription_lagging",
+                    messages = lag,
+                    trend,
+                    "subscription is behind the author; catching up"
+                );
             }
             watchdog.lag = lag;
         }

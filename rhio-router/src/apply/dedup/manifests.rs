@@ -71,7 +71,7 @@ impl<'a> Manifests<'a> {
             || operation.log() != self.descriptor.id()
             || operation.seq() < next
         {
-            return Err(Violation::Frame("an operation that was not asked for").into());
+            return Err(Violation::Frame("an operation that was not requested").into());
         }
         (self.head, self.page) = (Some(operation.head()), Some((writer, reader)));
         Ok(Some(operation))

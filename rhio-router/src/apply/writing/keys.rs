@@ -156,7 +156,11 @@ impl Writing<'_> {
                 Ok(seen) => there.extend(seen),
                 // A stream without a leader answers to nothing.
                 Err(SinkError::Read(ReadError::Ask(error))) if moved.elapsed() < LEADERLESS => {
-                    debug!("{}: can't look at keys: {error}", self.subscription.status.name());
+                    debug!(
+                        parent: self.subscription.status.span(),
+                        %error,
+                        "failed to read the current values of keys; retrying"
+                    );
                     sleep(PAUSE).await;
                     continue;
                 }
@@ -201,8 +205,11 @@ impl Writing<'_> {
             }
         }
         if passed > 0 {
-            let name = self.subscription.status.name();
-            debug!(passed, "{name}: keys have another value here, which is newer or does not end with the author's");
+            debug!(
+                parent: self.subscription.status.span(),
+                passed,
+                "skipped updates to keys whose local value is newer or has another writer"
+            );
         }
         Ok(last)
     }

@@ -111,7 +111,7 @@ impl Store {
     pub(super) fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
         let failed = |error: &SinkError| {
             let words =
-                format!("can't purge the chunks of replaced and deleted objects; replication continues: {error}");
+                format!("failed to purge the chunks of replaced and deleted objects (replication continues): {error}");
             self.status.set_cleanup_failure(Some(Trouble::new(error.into(), words)));
             self.is_swept = false;
         };
@@ -140,8 +140,9 @@ impl Store {
         self.uploads = Uploads::default();
         if stored.len() >= MAX_METADATA {
             // Unread metadata may name any chunk.
-            let words =
-                format!("the store has over {MAX_METADATA} objects; chunks left from earlier sessions are not purged");
+            let words = format!(
+                "the object store has over {MAX_METADATA} objects; orphaned chunks from earlier runs are not purged"
+            );
             self.status.trouble(&Trouble::new(Cause::StreamFailed, words));
             return Ok(());
         }
@@ -238,8 +239,9 @@ impl Store {
             match self.purger.last(chunks).await? {
                 Some(last) => stored.extend(self.former_name(subject, chunks, last.seq).await?),
                 None if metadata.has_content => {
-                    let words =
-                        format!("the object under '{subject:.200}' has no chunks here; put it again at the source");
+                    let words = format!(
+                        "object '{subject:.200}' has no chunks in the destination stream; put it again at the source"
+                    );
                     self.status.trouble(&Trouble::new(Cause::MessagesLost, words));
                 }
                 None => {}

@@ -293,7 +293,7 @@ impl Writing<'_> {
     async fn purge_history(&self, record: &Outgoing, through: LocalSeq, purger: &Purger) -> bool {
         let subject = String::from_utf8_lossy(&record.parts.subject);
         let Err(error) = purger.purge(&subject, Some(through)).await else { return true };
-        let words = format!("can't purge the earlier messages of '{subject:.200}': {error}");
+        let words = format!("failed to purge earlier messages on subject '{subject:.200}': {error}");
         self.subscription.status.trouble(&Trouble::new((&error).into(), words));
         false
     }

@@ -89,7 +89,7 @@ impl FollowRun<'_> {
             return Some(trouble);
         }
         let words = subscription.room.lacks(put.size).filter(|_| !plan.is_trial(key))?;
-        Some(Trouble::new(Cause::BucketFull, format!("'{key}' is not here yet: {words}; it is tried again")))
+        Some(Trouble::new(Cause::BucketFull, format!("failed to replicate '{key}': {words}; retrying")))
     }
 
     /// Takes note of what came of it.
@@ -117,7 +117,11 @@ impl FollowRun<'_> {
                 return Err(error.into());
             }
             Err(error) if error.is_crowded() => {
-                debug!(%key, "others that have it are asked, as soon as they do");
+                debug!(
+                    parent: self.subscription.status.span(),
+                    %key,
+                    "author is at its fan-out limit; waiting for a replica to have the object"
+                );
                 self.held.plan.put_off(key, entry, now_millis());
             }
             Err(error) => {
@@ -139,8 +143,8 @@ impl FollowRun<'_> {
         let key = task.key();
         if outcome == Outcome::Kept && matches!(task, Task::Land { .. }) {
             let words = format!(
-                "'{key}' is left alone: somebody else's object has this key in the local bucket; delete or \
-                 rename it to let the author's in"
+                "cannot replicate '{key}': the destination bucket has an object with this key that was not \
+                 replicated from this author"
             );
             self.subscription.lacks(key, &Trouble::new(Cause::KeyTaken, words));
         } else {
@@ -159,19 +163,19 @@ impl FollowRun<'_> {
             self.subscription.lacks(key, trouble);
         } else if error.is_violation() {
             // Who sent it was named there.
-            let trouble = Trouble::from(error).told(format!("'{key}': {error}"));
+            let trouble = Trouble::from(error).told(format!("rejected the content of '{key}': {error}"));
             self.subscription.obstacles.meet(key.as_str(), &trouble);
         } else if matches!(error, LandError::Superseded | LandError::Again(_))
             || (error.is_unavailable() && self.held.plan.failures(key) == 0)
         {
             // An object that is overwritten while it is fetched: its next version is about to be told of.
-            debug!(%key, %error, "not landed");
+            debug!(parent: self.subscription.status.span(), %key, %error, "object not replicated yet");
         } else {
-            let state = match task {
-                Task::Land { .. } => "is not here yet",
-                Task::Remove { .. } => "is still here, although its author has deleted it",
+            let action = match task {
+                Task::Land { .. } => "replicate",
+                Task::Remove { .. } => "replicate the deletion of",
             };
-            let words = format!("'{key}' {state}: {error}; it is tried again");
+            let words = format!("failed to {action} '{key}': {error}; retrying");
             self.subscription.lacks(key, &Trouble::from(error).told(words));
         }
     }

@@ -110,11 +110,24 @@ async fn hear(node: &Node, subscription: &BucketSubscription, peer: PublicKey) -
         match &failure {
             FollowError::Stream(error) if error.is_violation() => {
                 subscription.status.refused(Rejection::Protocol, &Trouble::from(error));
-                warn!(peer = %peer, "{}: refused: {error}", subscription.status.name());
+                warn!(
+                    parent: subscription.status.span(),
+                    code = "peer_data_rejected",
+                    peer = %peer,
+                    %error,
+                    "rejected invalid data from a peer and closed the connection; check that peer's version and log"
+                );
                 subscription.sources.lied(peer);
                 stream::close(&connection, error.code());
             }
-            _ => debug!(peer = %peer, "{}: has nothing more: {failure}", subscription.status.name()),
+            _ => {
+                debug!(
+                    parent: subscription.status.span(),
+                    peer = %peer,
+                    error = %failure,
+                    "replica stopped serving the bucket"
+                )
+            }
         }
         subscription.sources.leave(&peer);
     }

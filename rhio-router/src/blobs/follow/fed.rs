@@ -26,10 +26,7 @@ impl FollowRun<'_> {
             return Err(StreamError::Closed(CloseCode::Done).into());
         }
         if self.moved.elapsed() > PATIENCE {
-            let words = format!(
-                "{} is asked for the author's objects, and has no more of them than there are here",
-                self.provider.peer
-            );
+            let words = format!("replica {} has no newer objects from the author", self.provider.peer);
             self.subscription.status.waiting(Trouble::new(Cause::PeerUnavailable, words));
         }
         Ok(())

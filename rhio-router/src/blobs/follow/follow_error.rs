@@ -21,7 +21,7 @@ pub(crate) const STALL: Duration = Duration::from_secs(20);
 #[derive(Debug, Error)]
 pub enum FollowError {
     /// The local bucket.
-    #[error("local {0}")]
+    #[error("cannot use the destination bucket: {0}")]
     Bucket(#[from] BucketError),
     /// The state stream.
     #[error(transparent)]
@@ -30,7 +30,7 @@ pub enum FollowError {
     #[error(transparent)]
     Stream(#[from] StreamError),
     /// The author sent what can't be accepted.
-    #[error("the author's node sent what can't be accepted: {1}")]
+    #[error("rejected invalid data from the peer: {1}")]
     Violation(Rejection, String),
     /// Something that concerns more than one object.
     #[error(transparent)]
@@ -39,10 +39,10 @@ pub enum FollowError {
     #[error(transparent)]
     Silent(#[from] Silent),
     /// There is no catalog at present.
-    #[error("the author can't serve its catalog of the bucket (yet)")]
+    #[error("the author is not serving the bucket's catalog: its publication is still starting or waiting")]
     Nothing,
     /// Nothing moves.
-    #[error("no progress for {} s although the author has more; the connection is made anew", STALL.as_secs())]
+    #[error("replication stalled for {} s although the peer has more catalog entries; reconnecting", STALL.as_secs())]
     Stalled,
 }
 

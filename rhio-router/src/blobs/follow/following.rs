@@ -135,7 +135,12 @@ impl FollowRun<'_> {
                 }
                 () = self.subscription.confirmed.notified() => {
                     if let Some(held) = self.held.plan.deletes_held() {
-                        info!("{}: {} deletes are confirmed", self.name(), held.count);
+                        info!(
+                            parent: self.subscription.status.span(),
+                            code = "deletes_confirmed",
+                            objects = held.count,
+                            "mass delete confirmed; deleting the objects"
+                        );
                         self.held.plan.confirm_deletes();
                         self.subscription.status.active();
                     }
@@ -167,22 +172,23 @@ impl FollowRun<'_> {
         match comparison.take(page, &self.subscription.resync, &mut self.held.plan) {
             Ok(None) => false,
             Ok(Some(missing)) => {
-                info!(missing, "{}: what the local bucket lacks is brought again", self.name());
+                info!(
+                    parent: self.subscription.status.span(),
+                    code = "resync_compared",
+                    missing,
+                    "resync has listed the destination bucket; fetching any missing objects"
+                );
                 self.subscription.missed.store(now_millis(), Ordering::Relaxed);
                 self.held.has_changed();
                 self.show_lag();
                 true
             }
             Err(error) => {
-                let words = format!("the bucket can't be compared now: {error}; it is tried again");
+                let words = format!("failed to list the destination bucket for resync: {error}; retrying");
                 self.subscription.status.trouble(&Trouble::from(&error).told(words));
                 false
             }
         }
-    }
-
-    fn name(&self) -> &str {
-        self.subscription.status.name()
     }
 
     /// The provider says how far the log is; the first time also which one it is. Returns whether there is anything to ask
@@ -195,7 +201,7 @@ impl FollowRun<'_> {
             if descriptor.author != self.subscription.author
                 || descriptor.bucket_name() != Some(self.subscription.remote.as_str())
             {
-                return Err(violation("a log that was not asked for"));
+                return Err(violation("a log that was not requested"));
             }
             if self.held.listed().is_none() {
                 self.subscription.status.active();
@@ -211,13 +217,13 @@ impl FollowRun<'_> {
         let heard = self.held.hear(&copies, state, is_holder).await?;
         match heard {
             Outlook::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
-            Outlook::Older => return Err(violation("an older epoch of the catalog")),
+            Outlook::Older => return Err(violation("an outdated catalog epoch")),
             Outlook::Nothing | Outlook::More => {}
         }
         if let Some(copy) = self.held.copy()
             && self.subscription.held.find(copy.log()).is_none()
         {
-            debug!(log = %copy.log().short(), "a new epoch of the catalog");
+            debug!(parent: self.subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
             show_copy(&copies, copy);
         }
         self.show_lag();
@@ -236,7 +242,7 @@ impl FollowRun<'_> {
     fn receive(&mut self, batch: Batch) -> Result<(), FollowError> {
         let operation = Operation::verify(batch.operation)?;
         if !batch.slots.is_empty() {
-            return Err(FollowError::Violation(Rejection::Protocol, "records of a bucket".to_owned()));
+            return Err(FollowError::Violation(Rejection::Protocol, "messages in a bucket catalog".to_owned()));
         }
         let came = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
         self.held.receive(operation)?;
@@ -300,14 +306,14 @@ impl FollowRun<'_> {
 
     fn check(&mut self) -> Result<(), FollowError> {
         if self.provider.is_holder() && self.subscription.sources.has_lied(&self.provider.peer) {
-            let words = "content that the author has not signed".to_owned();
+            let words = "object content that does not match the author's signed hash".to_owned();
             return Err(FollowError::Violation(Rejection::Digest, words));
         }
         let held = self.held.plan.deletes_held();
         self.subscription.holds.store(held.is_some(), Ordering::Relaxed);
         if let Some(held) = held {
             let words = format!(
-                "the author deleted {} of {} objects at once; none is deleted here until that is confirmed: \
+                "the author deleted {} of {} objects at once; these deletes are on hold until you confirm them with: \
                  nats request rhio.deletes '{}'",
                 held.count,
                 held.of,
@@ -324,7 +330,10 @@ impl FollowRun<'_> {
                 // Whoever holds the catalog may serve it.
                 return Err(FollowError::Nothing);
             }
-            let words = format!("the author can't serve its catalog of bucket '{}' (yet)", self.subscription.remote);
+            let words = format!(
+                "the author is not serving the catalog of bucket '{}': its publication is still starting or waiting",
+                self.subscription.remote
+            );
             self.subscription.status.waiting(Trouble::new(Cause::PeerUnavailable, words));
         }
         self.show_lag();
@@ -356,7 +365,13 @@ impl FollowRun<'_> {
         self.awaited.explain(&self.subscription.obstacles, pending);
         if objects > 0 && self.lagged.elapsed() >= LAG_LOG {
             self.lagged = Instant::now();
-            info!(objects, bytes, "{}: catching up", self.name());
+            info!(
+                parent: self.subscription.status.span(),
+                code = "bucket_catching_up",
+                objects,
+                bytes,
+                "destination bucket is behind the author; catching up"
+            );
         }
         if objects == 0 {
             self.lagged = Instant::now();

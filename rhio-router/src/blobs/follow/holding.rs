@@ -68,7 +68,12 @@ impl<'a> CatalogCopies for Copied<'a> {
     }
 
     async fn discard(&self, log: LogId, end: u64, why: OperationError) -> Result<(), FollowError> {
-        warn!("{}: the copy of the catalog is damaged ({why}); it is fetched again", self.subscription.status.name());
+        warn!(
+            parent: self.subscription.status.span(),
+            code = "catalog_copy_corrupt",
+            error = %why,
+            "stored copy of the author's catalog is corrupt; fetching it again"
+        );
         self.subscription.held.drop(log);
         let (mut note, _) = self.settled(log).await?;
         self.node.state.drop_note(&mut note).await?;
@@ -93,8 +98,9 @@ pub(crate) async fn forget(node: &Node, subscription: &BucketSubscription) -> Re
         let (mut note, noted) = copies.settled(descriptor.id()).await?;
         if noted.is_some() {
             warn!(
-                "{}: the local bucket is gone; when it is there again, every object is brought again",
-                subscription.status.name()
+                parent: subscription.status.span(),
+                code = "destination_bucket_deleted",
+                "destination bucket was deleted; all objects will be replicated again once it exists"
             );
             subscription.missed.store(now_millis(), Ordering::Relaxed);
             node.state.drop_note(&mut note).await?;

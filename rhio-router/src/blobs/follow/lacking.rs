@@ -39,8 +39,10 @@ impl Awaited {
         let patience = failpoint::setting("RHIO_TEST_AWAITED_SECONDS").map_or(PATIENCE, Duration::from_secs);
         if since.elapsed() > patience || obstacles.get(AT_AUTHOR).is_some() {
             let words = match fewest {
-                1 => "an object waits at the author, which can't read it, or not yet: see its status".to_owned(),
-                _ => format!("{fewest} objects wait at the author, which can't read them, or not yet: see its status"),
+                1 => "the author has not been able to read 1 object yet; run 'rhio status' on the author".to_owned(),
+                _ => format!(
+                    "the author has not been able to read {fewest} objects yet; run 'rhio status' on the author"
+                ),
             };
             obstacles.meet(AT_AUTHOR, &Trouble::new(Cause::ObjectUnread, words));
         }
@@ -53,12 +55,12 @@ impl BucketSubscription {
         if self.obstacles.meet(key.as_str(), trouble) {
             self.status.trouble(trouble);
         } else {
-            debug!(%key, "{}: still: {trouble}", self.status.name());
+            debug!(parent: self.status.span(), %key, error = %trouble, "object is still blocked");
         }
     }
 
     fn lacks_unread(&self, key: &ObjectKey, reason: &str) {
-        let words = format!("'{key}' can't be read at its author: {reason}");
+        let words = format!("the author cannot read '{key}': {reason}");
         self.lacks(key, &Trouble::new(Cause::ObjectUnread, words));
     }
 

@@ -11,6 +11,7 @@ use rhio_core::id::{LogId, PublicKey};
 use rhio_core::policy::Readers;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+use tracing::error_span;
 
 use crate::apply::held::HeldLogs;
 use crate::publish::readership::Readership;
@@ -86,7 +87,10 @@ impl BucketSubscription {
         deletes: Deletes,
         stop: CancellationToken,
     ) -> Self {
-        let name = format!("subscription to bucket '{remote}' of {} into '{}'", author.short(), bucket.name());
+        let local = bucket.name();
+        let id = format!("subscription:bucket:{remote}:{local}:{}", author.short());
+        let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %local, peer = %author);
+        let name = format!("subscription to bucket '{remote}' from {} into bucket '{local}'", author.short());
         Self {
             remote,
             bucket,
@@ -112,7 +116,7 @@ impl BucketSubscription {
             proven: Versions::default(),
             speed: Speed::default(),
             reserved: RESERVED_LANDINGS.map(|few| Arc::new(Semaphore::new(few))),
-            status: EntryStatus::new(name),
+            status: EntryStatus::new(name, span),
             stop,
         }
     }

@@ -127,7 +127,12 @@ impl Fetcher {
     pub(super) async fn adopt(&self, put: &Put, labels: &Labels, object: &Object) -> Result<Landed, LandError> {
         Ok(match self.relabel(put, labels, &object.etag).await? {
             Some(etag) => {
-                info!(bucket = self.subscription.bucket.name(), key = %put.key, "adopted: the same was here already");
+                info!(
+                    parent: self.subscription.status.span(),
+                    code = "object_adopted",
+                    key = %put.key,
+                    "an identical object already exists in the destination bucket; marked it as replicated"
+                );
                 Landed::Here(etag)
             }
             // It can't be marked. It is what it should be all the same.
@@ -146,11 +151,16 @@ impl Fetcher {
         match bucket.copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await {
             Ok(written) => self.settle(put, labels, &written.what, written.checked).await.map(Some),
             Err(BucketError::Conflict | BucketError::Changed) => {
-                Err(LandError::Again("the object under this key changed meanwhile"))
+                Err(LandError::Again("the destination object was modified concurrently"))
             }
             Err(error) if error.is_general() => Err(error.into()),
             Err(error) => {
-                debug!(bucket = bucket.name(), key = %put.key, %error, "can't be given other attributes where it is");
+                debug!(
+                    parent: self.subscription.status.span(),
+                    key = %put.key,
+                    %error,
+                    "failed to update object metadata in place"
+                );
                 Ok(None)
             }
         }

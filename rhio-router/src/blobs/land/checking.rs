@@ -30,16 +30,16 @@ impl Fetcher {
         sure: bool,
     ) -> Result<Etag, LandError> {
         let Some(object) = self.subscription.bucket.head(&put.key).await? else {
-            return Err(BucketError::NotKept("it confirmed the object, and has none".to_owned()).into());
+            return Err(BucketError::NotKept("the object is missing after a successful write".to_owned()).into());
         };
         if object.own_origin() != labels.origin.as_ref() {
-            return Err(LandError::Again("the object under this key changed meanwhile"));
+            return Err(LandError::Again("the destination object was modified concurrently"));
         }
         if sure && object.size == put.size && object.etag == *written {
             return Ok(object.etag);
         }
         if object.etag != *written && self.subscription.bucket.outlived_by_labels(&put.key).await? {
-            return Err(LandError::Again("the object under this key changed meanwhile"));
+            return Err(LandError::Again("the destination object was modified concurrently"));
         }
         self.found(put, object).await
     }
@@ -59,13 +59,18 @@ impl Fetcher {
             match bucket.delete_version(&put.key, &object.etag).await {
                 // Then it is written over.
                 Err(error @ (BucketError::Forbidden { .. } | BucketError::Retained(_))) => {
-                    debug!(%error, "a wrong object can't be deleted")
+                    debug!(
+                        parent: self.subscription.status.span(),
+                        key = %put.key,
+                        %error,
+                        "failed to delete a corrupt object"
+                    )
                 }
                 deleted => deleted?,
             }
             failpoint::hit("wrong-object-deleted");
         }
-        let reason = format!("its object of {} bytes has another content", object.size);
+        let reason = format!("the stored object ({} bytes) does not match the expected hash", object.size);
         Err(BucketError::NotKept(reason).into())
     }
 }
@@ -102,21 +107,29 @@ pub(crate) async fn is_kept(
         return Ok(false);
     }
     if size >= LARGE {
-        info!(bucket = bucket.name(), %key, size, "reads once what the bucket has stored");
+        info!(
+            code = "object_verifying",
+            bucket = bucket.name(),
+            %key,
+            size,
+            "reading back a large object to verify it"
+        );
     } else {
-        debug!(bucket = bucket.name(), %key, size, "reads once what the bucket has stored");
+        debug!(bucket = bucket.name(), %key, size, "reading back an object to verify it");
     }
     let mut broken = String::new();
     for _ in 0..TRIES {
         match hash_of(bucket, key, object).await {
             Ok(found) => return Ok(found == Some(*hash)),
-            Err(BucketError::Changed) => return Err(LandError::Again("the object changed while it was read")),
+            Err(BucketError::Changed) => {
+                return Err(LandError::Again("the object changed while it was being verified"));
+            }
             // A server that is gone says so when it is asked again.
             Err(BucketError::Body(reason)) => broken = reason,
             Err(error) => return Err(error.into()),
         }
     }
-    let reason = format!("the object that it has can't be read to its end: {broken}");
+    let reason = format!("failed to read back the stored object: {broken}");
     Err(BucketError::Unavailable { bucket: bucket.name().to_owned(), reason }.into())
 }
 

@@ -150,15 +150,34 @@ impl Delivery {
             subscription.sources.failed(peer);
         }
         if error.is_violation() {
-            let trouble = Trouble::from(&error).told(format!("'{key}': {error}"));
+            let trouble = Trouble::from(&error).told(format!("rejected the content of '{key}': {error}"));
             if subscription.status.refused_part(Rejection::Digest, &trouble) {
-                warn!(peer = %peer, %key, "{}: refused: {error}", subscription.status.name());
+                warn!(
+                    parent: subscription.status.span(),
+                    code = "peer_content_rejected",
+                    peer = %peer,
+                    %key,
+                    %error,
+                    "rejected object content that failed verification; check that peer's version and storage"
+                );
             } else {
-                debug!(peer = %peer, %key, "{}: refused: {error}", subscription.status.name());
+                debug!(
+                    parent: subscription.status.span(),
+                    peer = %peer,
+                    %key,
+                    %error,
+                    "rejected object content that failed verification"
+                );
             }
             subscription.sources.lied(peer);
         } else {
-            debug!(peer = %peer, %key, "{}: does not come from there: {error}", subscription.status.name());
+            debug!(
+                parent: subscription.status.span(),
+                peer = %peer,
+                %key,
+                %error,
+                "failed to fetch an object from a peer"
+            );
         }
         self.tried.insert(peer);
         self.wanted.is_rare |= !is_author && error.is_unavailable();

@@ -38,25 +38,25 @@ pub enum LandError {
     #[error(transparent)]
     Fetch(FetchError),
     /// The bucket that has it does not give it.
-    #[error("its author can't read the object now: see the status there")]
+    #[error("the author cannot read the object (run 'rhio status' on the author)")]
     Unread,
     /// The bucket would refuse it: its content was not asked for.
     #[error("{0}")]
     Refused(Trouble),
     /// Nobody has it who can be asked.
-    #[error("no node that can be asked has its content")]
+    #[error("no reachable peer has the object's content")]
     Nowhere,
     /// Nothing came.
-    #[error("no content came for {} s", stall().as_secs())]
+    #[error("timeout: no object data received for {} s", stall().as_secs())]
     Stalled,
     /// It must be tried again from the beginning.
     #[error("{0}")]
     Again(&'static str),
     /// The node stops.
-    #[error("the node stops")]
+    #[error("rhio is shutting down")]
     Stopped,
     /// The author said something newer of it.
-    #[error("superseded")]
+    #[error("superseded by a newer change to the object")]
     Superseded,
 }
 

@@ -92,9 +92,9 @@ impl Fetcher {
         match there {
             Some(object) => match self.compare(put, Before::Other, &labels, object).await? {
                 There::Landed(landed) => Ok(landed),
-                There::Older(_) => Err(LandError::Again("the object under this key changed meanwhile")),
+                There::Older(_) => Err(LandError::Again("the destination object was modified concurrently")),
             },
-            None => Err(LandError::Again("the object under this key changed meanwhile")),
+            None => Err(LandError::Again("the destination object was modified concurrently")),
         }
     }
 
@@ -120,7 +120,11 @@ impl Fetcher {
             Ruling::Replaced => {}
             Ruling::Spared => return Ok(There::Landed(Landed::Conflict)),
             Ruling::Own => {
-                debug!(bucket = bucket.name(), key = %put.key, "the same is here already, and stays this node's own");
+                debug!(
+                    parent: self.subscription.status.span(),
+                    key = %put.key,
+                    "an identical local object exists and stays published by this node"
+                );
                 return Ok(There::Landed(Landed::Still));
             }
             Ruling::Adopted => return self.adopt(put, labels, &object).await.map(There::Landed),
@@ -148,7 +152,7 @@ impl Fetcher {
                 return Ok(There::Landed(Landed::Here(etag)));
             }
         };
-        let words = format!("'{}': {wrong}; it is brought again", put.key);
+        let words = format!("failed to verify '{}': {wrong}; fetching it again", put.key);
         self.subscription.status.trouble(&Trouble::from(&wrong).told(words));
         upload_note::abort(&self.node, bucket, &put.key).await?;
         // It may be there still: not everybody may delete.
@@ -185,15 +189,21 @@ impl Fetcher {
         let provider = self.subscription.provider();
         let progress = self.node.blobs.transfers.begin(Direction::Receive, bucket.name(), &put.key, put.size, provider);
         if put.size >= LARGE {
-            info!(bucket = bucket.name(), key = %put.key, size = put.size, "fetches a large object");
+            info!(
+                parent: self.subscription.status.span(),
+                code = "object_fetching",
+                key = %put.key,
+                size = put.size,
+                "fetching a large object"
+            );
         }
         let whole = match put.size <= self.largest_put() {
             true => self.write_whole(put, labels, &condition, &progress).await,
-            false => Err(BucketError::NotAtOnce("it is large".to_owned()).into()),
+            false => Err(BucketError::NotAtOnce("the object is too large for a single PUT".to_owned()).into()),
         };
         let written = match whole {
             Err(LandError::Bucket(BucketError::NotAtOnce(reason))) => {
-                debug!(bucket = bucket.name(), key = %put.key, reason, "goes in parts");
+                debug!(parent: self.subscription.status.span(), key = %put.key, reason, "using a multipart upload");
                 let landed = parts::land(self, put, labels, &condition, &progress).await;
                 self.subscription.speed.learn(&progress.report());
                 return landed.inspect(|_| progress.done());
@@ -252,7 +262,10 @@ impl Fetcher {
                 Ok(written)
             }
             Ok(again) => {
-                debug!(bucket = bucket.name(), "the bucket does not keep to conditions: each key is looked at first");
+                debug!(
+                    parent: self.subscription.status.span(),
+                    "bucket ignores If-None-Match; sending a HEAD before each write"
+                );
                 trial.end(false);
                 Ok(again)
             }
@@ -286,7 +299,12 @@ impl Fetcher {
                     false => self.settle(put, labels, &written.what, false).await?,
                 };
                 self.subscription.copied.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                debug!(bucket = bucket.name(), key = %put.key, from = %here, "copied: the content is here already");
+                debug!(
+                    parent: self.subscription.status.span(),
+                    key = %put.key,
+                    from = %here,
+                    "copied the object from a local key with the same content"
+                );
                 Ok(Some(etag))
             }
             Err(error @ BucketError::Conflict) => Err(error.into()),

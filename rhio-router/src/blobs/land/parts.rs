@@ -40,13 +40,20 @@ pub(crate) async fn land(
     let there = there(bucket, put, &noted).await;
     if let Err(BucketError::NoUpload) = there {
         noted.forget(node).await?;
-        return Err(LandError::Again("the bucket has forgotten the upload"));
+        return Err(LandError::Again("the multipart upload no longer exists"));
     }
     let there = there?;
     let before: u64 = there.values().map(|part| part.size).sum();
     progress.resume(before);
     if before > 0 {
-        info!(bucket = bucket.name(), key = %put.key, size = put.size, there = before, "goes on with an upload");
+        info!(
+            parent: landing.subscription.status.span(),
+            code = "upload_resumed",
+            key = %put.key,
+            size = put.size,
+            there = before,
+            "resuming multipart upload"
+        );
     }
     let resumed = noted.is_resumed();
     if let Err(error) = bucket.reserve(noted.upload(), put.size).await {
@@ -71,8 +78,15 @@ pub(crate) async fn land(
     };
     failpoint::hit("upload-checked");
     let (fetched, rate) = (put.size - before, progress.report().rate as u64);
-    let (name, key) = (bucket.name(), &put.key);
-    info!(bucket = name, %key, size = put.size, fetched, bytes_per_second = rate, "a large object has landed");
+    info!(
+        parent: landing.subscription.status.span(),
+        code = "upload_completed",
+        key = %put.key,
+        size = put.size,
+        fetched,
+        bytes_per_second = rate,
+        "replicated a large object"
+    );
     noted.forget(node).await?;
     Ok(etag)
 }
@@ -167,7 +181,7 @@ async fn complete(
         Err(BucketError::NoUpload) => {
             // An answer that got lost: the next attempt looks what is there.
             noted.forget(node).await?;
-            Err(LandError::Again("the upload was gone when it was to be completed"))
+            Err(LandError::Again("the multipart upload disappeared before it was completed"))
         }
         Err(error @ (BucketError::Conflict | BucketError::NotKept(_))) => {
             noted.abort(node, bucket).await?;

@@ -219,7 +219,11 @@ fn read(bytes: &[u8]) -> Option<UploadNote> {
     let record: Option<UploadNote> = serde_json::from_slice(bytes).ok();
     let known = record.filter(|record| record.version == VERSION);
     if known.is_none() {
-        warn!("the note of an upload can't be read; if it was begun, abort it by hand");
+        warn!(
+            code = "upload_record_invalid",
+            "cannot parse a multipart upload record in the state stream; check the buckets for incomplete multipart \
+             uploads and abort them manually"
+        );
     }
     known
 }
@@ -237,7 +241,7 @@ async fn forget(node: &Node, note: &mut Note) -> Result<(), LandError> {
 async fn abandon(bucket: &dyn Bucket, record: &UploadNote) -> Result<(), BucketError> {
     let Ok(key) = ObjectKey::new(record.key.clone()) else { return Ok(()) };
     if let Some(id) = &record.id {
-        debug!(bucket = bucket.name(), %key, "aborts an upload that is not wanted any more");
+        debug!(bucket = bucket.name(), %key, "aborting an obsolete multipart upload");
         return bucket.abort(&Upload { key, id: id.clone() }).await;
     }
     for listed in bucket.uploads(&key).await? {

@@ -60,9 +60,9 @@ impl<'a> Arrival<'a> {
             }
         }
         Err(match reason {
-            _ if asked == 0 => "no other node is connected".to_owned(),
-            None => format!("none of {asked} connected nodes has it in a bucket that this node may read"),
-            Some(reason) => format!("none of {asked} connected nodes gives it: {reason}"),
+            _ if asked == 0 => "no peer is connected".to_owned(),
+            None => format!("none of the {asked} connected peers has the blob in a bucket that this node may read"),
+            Some(reason) => format!("failed to fetch the blob from any of the {asked} connected peers: {reason}"),
         })
     }
 
@@ -109,7 +109,7 @@ impl<'a> Arrival<'a> {
                 return Ok(());
             }
         }
-        Err(format!("its content broke off after {} of {} bytes: {failure}", self.offset, self.size))
+        Err(format!("the transfer was interrupted after {} of {} bytes: {failure}", self.offset, self.size))
     }
 }
 

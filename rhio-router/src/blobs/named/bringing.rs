@@ -65,7 +65,7 @@ struct Here {
 pub fn run(node: Node, import: Import, stop: CancellationToken) -> Job {
     Box::pin(async move {
         let import = Arc::new(import);
-        let loading = until_done("what messages have named before can't be read", LONGEST, || node.wishes.load());
+        let loading = until_done("failed to load pending blob requests", LONGEST, || node.wishes.load());
         if stop.run_until_cancelled(loading).await.is_none() {
             return;
         }
@@ -103,7 +103,14 @@ async fn attend(node: &Node, import: &Import, wish: Wish) {
     let (hash, now) = (wish.hash, now_millis());
     let over = match brought {
         Ok(here) => {
-            info!(%hash, bucket, key = %here.key, size = here.size, "brought a blob that a message has named");
+            info!(
+                code = "blob_stored",
+                %hash,
+                bucket,
+                key = %here.key,
+                size = here.size,
+                "stored a blob referenced by a message"
+            );
             tell(node, &wish, "stored", bucket, Ok(&here)).await
         }
         Err(trouble) => {
@@ -115,10 +122,22 @@ async fn attend(node: &Node, import: &Import, wish: Wish) {
             let has_failed = if place.is_err() { is_first } else { is_expired };
             let mut is_told = true;
             if has_failed {
-                warn!(%hash, subject = wish.subject, "a blob that a message has named is not brought: {reason}");
+                warn!(
+                    code = "blob_fetch_failed",
+                    %hash,
+                    subject = wish.subject,
+                    error = %reason,
+                    "failed to fetch a blob referenced by a message; fix the cause, then republish the message"
+                );
                 is_told = tell(node, &wish, "failed", bucket, Err(&reason)).await;
             } else if is_first {
-                info!(%hash, subject = wish.subject, "a blob that a message has named is tried again: {reason}");
+                info!(
+                    code = "blob_fetch_retrying",
+                    %hash,
+                    subject = wish.subject,
+                    error = %reason,
+                    "cannot fetch a blob referenced by a message yet; retrying for up to a day"
+                );
                 tell(node, &wish, "waiting", bucket, Err(&reason)).await;
             }
             if is_expired && is_told {
@@ -130,7 +149,12 @@ async fn attend(node: &Node, import: &Import, wish: Wish) {
     if !over {
         node.wishes.again(&hash, now);
     } else if let Err(error) = node.wishes.end(&hash).await {
-        warn!(%hash, "it can't be noted that a blob is dealt with; that is tried again: {error}");
+        warn!(
+            code = "blob_request_cleanup_failed",
+            %hash,
+            %error,
+            "failed to remove a finished blob request from the state stream; retrying"
+        );
         node.wishes.again(&hash, now);
     }
 }
@@ -163,7 +187,7 @@ async fn bring(node: &Node, place: &Place, wish: &Wish) -> Result<Here, Failure>
     let keeping = file_import::keep(node, place, &key, (content, size), (&labels, &condition), &progress);
     match tokio::join!(keeping, arrival.feed(to)) {
         (Ok(put), _) if put.hash == wish.hash => Ok(Here { key, size }),
-        (Ok(_), _) => Err(Failure::new(503, "somebody else has written the object meanwhile")),
+        (Ok(_), _) => Err(Failure::new(503, "another client overwrote the object during the transfer")),
         (Err(_), Err(reason)) => Err(Failure::new(503, reason)),
         (Err(failure), Ok(())) => Err(failure),
     }
@@ -183,7 +207,7 @@ async fn find(place: &Place, wish: &Wish, key: &ObjectKey) -> Result<Option<Here
     if !same {
         return Err(Failure::new(
             409,
-            format!("another object has the key '{key}' in bucket '{}'", place.bucket.name()),
+            format!("key '{key}' in bucket '{}' already holds an object with different content", place.bucket.name()),
         ));
     }
     Ok(Some(Here { key: key.clone(), size: object.size }))
@@ -206,7 +230,12 @@ async fn tell(node: &Node, wish: &Wish, outcome: &str, bucket: Option<&str>, wha
     // After a crash it may be said again; the id is the same then.
     let told = events::tell(node, SUBJECT, &format!("{} {} {outcome}", wish.hash, wish.since), &told).await;
     if let Err(error) = &told {
-        warn!(hash = %wish.hash, "apps could not be told of a blob: {error}");
+        warn!(
+            code = "blob_event_failed",
+            hash = %wish.hash,
+            %error,
+            "failed to publish a blob event on rhio.events.blob; check the NATS connection"
+        );
     }
     told.is_ok()
 }

@@ -93,7 +93,11 @@ impl Wishes {
             let wish = serde_json::from_slice(&note).ok().filter(|wish: &Wish| wish.version == VERSION);
             match wish {
                 Some(wish) => self.insert(wish, 0),
-                None => warn!("the note of a blob that a message has named can't be read: it is not brought"),
+                None => warn!(
+                    code = "blob_request_invalid",
+                    "cannot parse a pending blob request in the state stream; that blob is not fetched until a \
+                     message references it again"
+                ),
             }
         }
         Ok(())
@@ -126,7 +130,13 @@ impl Wishes {
                     self.abandon();
                     let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
                     if refused.is_power_of_two() {
-                        warn!(%hash, refused, "blobs that messages name are not brought: too many are waited for");
+                        warn!(
+                            code = "blob_queue_full",
+                            %hash,
+                            refused,
+                            "too many blob requests are pending; skipping this blob; republish its message once the \
+                             backlog has cleared"
+                        );
                     }
                     continue;
                 }
@@ -192,7 +202,7 @@ impl Wishes {
     /// Records why an attempt failed.
     pub(super) fn failed(&self, hash: &BlobHash, trouble: Trouble) {
         if let Some(open) = self.lock().get_mut(hash) {
-            let words = format!("blob {hash} is not stored: {trouble}");
+            let words = format!("failed to store blob {hash}: {trouble}");
             open.failure = Some(trouble.told(words));
         }
     }
@@ -208,8 +218,12 @@ impl Wishes {
             open.failure.as_ref().filter(|why| why.cause() != Cause::BlobUnavailable || open.tries >= OVERDUE_TRIES)
         }));
         let abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());
-        conditions
-            .extend(abandoned.map(|count| Trouble::new(Cause::BlobAbandoned, format!("blobs given up: {count}"))));
+        conditions.extend(abandoned.map(|count| {
+            Trouble::new(
+                Cause::BlobAbandoned,
+                format!("referenced blobs that were not fetched and are no longer retried: {count}"),
+            )
+        }));
         conditions
     }
 

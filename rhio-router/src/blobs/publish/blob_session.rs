@@ -36,10 +36,10 @@ pub enum BlobError {
     #[error(transparent)]
     Stream(#[from] StreamError),
     /// Nothing that the peer may read has this content.
-    #[error("no bucket that the node may read holds this content")]
+    #[error("no bucket that the peer may read has this content")]
     NotFound,
     /// Enough others get it from here, and serve it as well.
-    #[error("enough other nodes have this content from here")]
+    #[error("fan-out limit reached; replicas serve this content")]
     Crowded,
     /// The object can't be read.
     #[error(transparent)]
@@ -48,13 +48,13 @@ pub enum BlobError {
     #[error(transparent)]
     Serve(#[from] ServeError),
     /// The bucket has the object as its catalog says, and does not give it.
-    #[error("the object can't be read now: {0}")]
+    #[error("failed to read the object: {0}")]
     Unread(String),
     /// The peer does not wait any more.
-    #[error("the peer has left")]
+    #[error("the peer cancelled the request")]
     Left,
     /// The node stops.
-    #[error("the node stops")]
+    #[error("rhio is shutting down")]
     Stopped,
 }
 
@@ -104,7 +104,7 @@ pub async fn serve(node: &Node, incoming: Incoming) -> Result<(), BlobError> {
             let _ = tokio::time::timeout(FRAME, send.stopped()).await;
         }
         Err(error) => {
-            debug!(peer = %peer, %error, "content not sent");
+            debug!(peer = %peer, %error, "failed to serve object content");
             abandon(&mut send, &mut recv, error.code());
         }
     }
@@ -197,8 +197,16 @@ async fn broke(
     error: BlobError,
 ) -> BlobError {
     if is_damaged(&error) {
-        let name = publication.map_or("an object of another author's", |of| of.status.name());
-        warn!("{name}: '{}' is not what it was: {error}", location.key);
+        let span = publication.and_then(|of| of.status.span().id());
+        warn!(
+            parent: span,
+            code = "object_hash_mismatch",
+            bucket = location.bucket.name(),
+            key = %location.key,
+            %error,
+            "stored object no longer matches its hash and was not served; rhio will hash it again; if this repeats, \
+             check the bucket's storage"
+        );
         let _ = node.blobs.outboards.remove(*hash);
     }
     let Some(publication) = publication else { return error };
@@ -218,7 +226,7 @@ async fn broke(
     };
     match is_there(location).await {
         Some(true) => {
-            let trouble = Trouble::new(cause, format!("'{}' can't be read: {error}", location.key));
+            let trouble = Trouble::new(cause, format!("failed to read '{}': {error}", location.key));
             publication.withheld(&location.key, &trouble);
             BlobError::Unread(error.to_string())
         }

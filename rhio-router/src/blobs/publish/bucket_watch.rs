@@ -115,15 +115,16 @@ fn refer(node: &Node, publication: &BucketPublication, reader: &PublicKey) -> Ve
 async fn refuse(node: &Node, writer: &mut FrameWriter, peer: PublicKey, bucket: &str) -> Result<(), SessionError> {
     if node.refused.is_news(peer, bucket) {
         warn!(
+            code = "bucket_subscription_denied",
             peer = %peer,
             bucket,
-            "refused a subscription: the bucket is not published, or the node may not read it; to admit it, add its \
-             public key to 'nodes' or to the publication's 'allow'"
+            "denied a peer's subscription: the bucket is not published, or the peer is not allowed to read it; to \
+             allow it, publish the bucket and add the peer's public key to 'nodes' or to the publication's 'allow'"
         );
     }
     // Whether there is such a bucket is nobody's business who may not read it.
     let reason = format!(
-        "bucket '{bucket}' is not published for {peer}; the author must publish it, and add the key to 'nodes' or \
+        "bucket '{bucket}' is not published for {peer}; the author must publish it and add this key to 'nodes' or \
          'allow'"
     );
     within(ANSWER, writer.send(&Frame::Refused { code: CloseCode::Refused, reason })).await

@@ -70,7 +70,7 @@ impl ServedLog for Entries {
         // It was durable, so the state stream is another one now, or has forgotten it: nothing else would tell as long as
         // the bucket does not change.
         if self.publication.view().borrow().as_ref().is_some_and(|now| now.log == self.log) {
-            debug!("{}: the state stream lost the catalog's end", self.publication.status.name());
+            debug!(parent: self.publication.status.span(), "state stream lost the latest catalog entries");
             self.publication.doubted.notify_one();
         }
     }

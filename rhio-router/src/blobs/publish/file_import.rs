@@ -59,10 +59,12 @@ pub async fn import(node: &Node, config: &Import, wish: FileImport) -> Result<Pu
     let place = place(node, config, wish.bucket.as_deref())?;
     let (path, dirs) = (PathBuf::from(&wish.path), config.dirs.clone());
     let opened = tokio::task::spawn_blocking(move || open(&path, &dirs)).await;
-    let Opened { file, size, time, below } = opened.map_err(|_| Failure::new(500, "opening the file failed"))??;
+    let Opened { file, size, time, below } = opened.map_err(|_| Failure::new(500, "failed to open the file"))??;
     let key = match wish.key {
         Some(key) => key,
-        None => below.ok_or_else(|| Failure::new(400, "the file's name is not UTF-8; name a \"key\""))?,
+        None => {
+            below.ok_or_else(|| Failure::new(400, "the file name is not valid UTF-8; set \"key\" in the request"))?
+        }
     };
     let key = ObjectKey::new(key).map_err(|error| Failure::new(400, error.to_string()))?;
     let labels = Labels { attributes: attributes(&key, time), ..Labels::default() };
@@ -78,7 +80,7 @@ pub async fn import(node: &Node, config: &Import, wish: FileImport) -> Result<Pu
         }
     };
     let (hash, seconds) = (put.hash, begun.elapsed().as_secs_f64());
-    info!(path = wish.path, bucket, %key, size, %hash, seconds, "imported");
+    info!(code = "file_imported", path = wish.path, bucket, %key, size, %hash, seconds, "imported file");
     Ok(put)
 }
 
@@ -100,10 +102,10 @@ impl Place {
 pub(crate) fn place(node: &Node, config: &Import, wanted: Option<&str>) -> Result<Place, Failure> {
     let Some(name) = wanted.or(config.bucket.as_deref()) else {
         let first = node.holdings.buckets().into_iter().next();
-        return first.map(Place::of).ok_or_else(|| Failure::new(404, "no bucket is published here"));
+        return first.map(Place::of).ok_or_else(|| Failure::new(404, "this node publishes no bucket"));
     };
     node.holdings.bucket(name).map(Place::of).ok_or_else(|| {
-        Failure::new(404, format!("bucket '{name}' is not published here, so nobody would get the file"))
+        Failure::new(404, format!("bucket '{name}' is not published by this node; import into a published bucket"))
     })
 }
 
@@ -120,7 +122,10 @@ pub(crate) async fn keep(
     let (bucket, size) = (&place.bucket, content.1);
     let hold = place.publication.as_ref().map(|publication| publication.hold(key));
     if matches!(hold, Some(None)) {
-        let words = format!("another import into '{key}' of bucket '{}' is under way", bucket.name());
+        let words = format!(
+            "another import to key '{key}' in bucket '{}' is in progress; retry when it has finished",
+            bucket.name()
+        );
         return Err(Failure::new(409, words));
     }
     let (hash, draft) = store(node, bucket, key, content, (labels, condition), progress).await?;
@@ -128,17 +133,18 @@ pub(crate) async fn keep(
     let failed = |reason: String| Failure::new(503, reason);
     let catalog = place.publication.as_ref().filter(|_| labels.origin.is_none());
     if catalog.is_some() {
-        draft.keep(hash, size).map_err(|error| failed(format!("'blobs_dir' can't be written: {error}")))?;
+        draft.keep(hash, size).map_err(|error| failed(format!("failed to write to 'blobs_dir': {error}")))?;
     }
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
     let object = object.filter(|object| object.size == size);
-    let object = object.ok_or_else(|| Failure::new(409, "somebody else wrote or deleted the object meanwhile"))?;
+    let object =
+        object.ok_or_else(|| Failure::new(409, "another client overwrote or deleted the object during the import"))?;
     if place.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
         // Without its mark the next listing would publish it.
         bucket.delete_version(key, &object.etag).await.map_err(|error| failed(error.to_string()))?;
         let words = format!(
-            "published bucket '{}' does not keep the metadata that marks an object as foreign; set 'import.bucket' to a \
-             bucket that is not published",
+            "published bucket '{}' does not preserve the metadata that marks an object as replicated; set \
+             'import.bucket' to a bucket that is not published",
             bucket.name()
         );
         return Err(Failure::new(409, words));
@@ -149,7 +155,8 @@ pub(crate) async fn keep(
         && !publication.announce(put.clone()).await
     {
         return Err(failed(format!(
-            "the file is in bucket '{}', but its catalog can't be written now; it is announced as soon as it can",
+            "the file is stored in bucket '{}', but the catalog update is delayed; rhio publishes the object once \
+             the catalog is writable",
             bucket.name()
         )));
     }
@@ -168,7 +175,7 @@ struct Opened {
 /// Opens a file if it is really below one of the folders, whatever links lead there.
 fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, Failure> {
     if dirs.is_empty() {
-        return Err(Failure::new(403, "no folder may be imported from; set 'import.dirs' in the configuration"));
+        return Err(Failure::new(403, "file import is disabled; set 'import.dirs' in the configuration"));
     }
     if !path.is_absolute() {
         return Err(Failure::new(400, "the path must be absolute"));
@@ -176,15 +183,15 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, Failure> {
     // Only what is below the folders is looked at further: nobody learns from here which other files there are.
     let outside = || {
         let names: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-        Failure::new(403, format!("the file is not below a folder that may be imported from ({})", names.join(", ")))
+        Failure::new(403, format!("the file is outside the directories in 'import.dirs' ({})", names.join(", ")))
     };
     let looks_inside = dirs.iter().any(|dir| path.starts_with(dir));
     let unreadable = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::NotFound if looks_inside => Failure::new(404, "there is no such file"),
+        std::io::ErrorKind::NotFound if looks_inside => Failure::new(404, "file not found"),
         std::io::ErrorKind::PermissionDenied if looks_inside => {
-            Failure::new(403, "the file can't be read: no permission")
+            Failure::new(403, "failed to read the file: permission denied")
         }
-        _ if looks_inside => Failure::new(500, format!("the file can't be read: {error}")),
+        _ if looks_inside => Failure::new(500, format!("failed to read the file: {error}")),
         _ => outside(),
     };
     let real = path.canonicalize().map_err(unreadable)?;
@@ -193,7 +200,7 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, Failure> {
     };
     root(&real).ok_or_else(outside)?;
     if !real.metadata().map_err(unreadable)?.is_file() {
-        return Err(Failure::new(400, "this is no regular file"));
+        return Err(Failure::new(400, "the path is not a regular file"));
     }
     let file = File::open(&real).map_err(unreadable)?;
     // Somebody may have put a link in its place since it was looked at: what counts is what was opened.
@@ -201,7 +208,7 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, Failure> {
     let dir = root(&real).ok_or_else(outside)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err(Failure::new(400, "this is no regular file"));
+        return Err(Failure::new(400, "the path is not a regular file"));
     }
     let below = real.strip_prefix(&dir).ok().and_then(|below| below.to_str()).map(str::to_owned);
     Ok(Opened { file, size: metadata.len(), time: mtime(&metadata), below })
@@ -244,7 +251,7 @@ fn read(
             }
             hasher.update(&buffer)?;
             if sender.blocking_send(buffer.into()).is_err() {
-                return Err(std::io::Error::other("nobody takes it any more"));
+                return Err(std::io::Error::other("the upload was cancelled"));
             }
         }
         hasher.finish()
@@ -263,9 +270,9 @@ async fn store(
 ) -> Result<(BlobHash, OutboardDraft), Failure> {
     let part = upload_note::part_size(size, &bucket.limits());
     let (mut pieces, hashing) = read(content, size, node.blobs.outboards.draft());
-    let changed = || Failure::new(409, "the file changed while it was read");
-    let unreadable = |error: std::io::Error| Failure::new(500, format!("the file can't be read: {error}"));
-    let failed = |error: BucketError| Failure::new(503, format!("the object can't be written: {error}"));
+    let changed = || Failure::new(409, "the file changed during the import; retry when it is complete");
+    let unreadable = |error: std::io::Error| Failure::new(500, format!("failed to read the file: {error}"));
+    let failed = |error: BucketError| Failure::new(503, format!("failed to write the object: {error}"));
     if size <= part {
         let mut content = BytesMut::with_capacity(size as usize);
         while let Some(piece) = pieces.recv().await.filter(|piece| content.len() + piece.len() <= size as usize) {
@@ -313,7 +320,13 @@ async fn store(
     .await;
     let ended = if outcome.is_ok() { noted.forget(node).await } else { noted.abort(node, &**bucket).await };
     if let Err(error) = ended {
-        warn!(bucket = bucket.name(), %key, %error, "an upload could not be tidied up; it is when rhio starts again");
+        warn!(
+            code = "import_cleanup_failed",
+            bucket = bucket.name(),
+            %key,
+            %error,
+            "failed to clean up a multipart upload after an import; retrying at the next start"
+        );
     }
     outcome
 }
@@ -328,7 +341,7 @@ async fn check(
     if written.checked {
         return Ok(());
     }
-    let failed = |error: String| Failure::new(503, format!("the object can't be checked: {error}"));
+    let failed = |error: String| Failure::new(503, format!("failed to verify the object: {error}"));
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
     let kept = match &object {
         Some(object) => is_kept(bucket, key, object, content).await.map_err(|error| failed(error.to_string()))?,
@@ -339,7 +352,7 @@ async fn check(
     }
     // What is not what was imported must not be published.
     bucket.delete(key).await.map_err(|error| failed(error.to_string()))?;
-    Err(Failure::new(503, "the bucket does not have what it was sent"))
+    Err(Failure::new(503, "the stored object does not match the uploaded data; check the S3 server's storage"))
 }
 
 /// An upload that is being written, piece by piece. Parts are uploaded while they are read, so that memory does not grow
@@ -419,6 +432,13 @@ async fn report(path: &str, progress: &TransferMeter) -> Never {
     loop {
         tokio::time::sleep(REPORT).await;
         let now = progress.report();
-        info!(path, done = now.done, size = now.size, bytes_per_second = now.rate as u64, "imports");
+        info!(
+            code = "file_import_progress",
+            path,
+            done = now.done,
+            size = now.size,
+            bytes_per_second = now.rate as u64,
+            "importing file"
+        );
     }
 }

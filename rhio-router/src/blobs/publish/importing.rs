@@ -39,10 +39,10 @@ pub enum ImportError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     /// The folder for outboards.
-    #[error("outboard in 'blobs_dir': {0}")]
+    #[error("failed to access the hash tree in 'blobs_dir': {0}")]
     Outboard(#[from] std::io::Error),
     /// The task ended.
-    #[error("hashing ended early")]
+    #[error("the hashing task ended unexpectedly")]
     Ended,
     /// It was to be read again, by whoever began that.
     #[error("{0}")]
@@ -103,7 +103,13 @@ pub async fn import(
     }
     let progress = blobs.transfers.begin(Direction::Import, bucket.name(), key, object.size, None);
     if object.size >= LARGE {
-        info!(bucket = bucket.name(), %key, size = object.size, "reads and hashes a large object");
+        info!(
+            code = "object_hashing",
+            bucket = bucket.name(),
+            %key,
+            size = object.size,
+            "reading and hashing a large object"
+        );
     }
     let Read { hashed, fits } = match read(blobs, bucket, (key, &object), content, &progress).await {
         // Content breaks off when its object changes, which is no fault of the object's.
@@ -111,7 +117,7 @@ pub async fn import(
             return Err(match (has_changed(bucket, key, &object.etag).await, error) {
                 (true, _) => BucketError::Changed.into(),
                 (false, BucketError::Changed) => {
-                    BucketError::Body("the bucket does not give the version that it shows".to_owned()).into()
+                    BucketError::Body("GET does not return the ETag that HEAD reports".to_owned()).into()
                 }
                 (false, error) => error.into(),
             });
@@ -123,7 +129,7 @@ pub async fn import(
     }
     let version = format!("{key} {}", object.etag.0);
     if !blobs.sums.believes((bucket.name(), &version), hashed.hash, fits, Instant::now()) {
-        let words = "what the bucket gives is not what it calls this version by (its MD5)";
+        let words = "the object's content does not match the MD5 in its ETag";
         return Err(BucketError::Body(words.to_owned()).into());
     }
     if ownership.is_foreign(&hashed.hash) {
@@ -323,17 +329,24 @@ fn rebuild(blobs: &Arc<Blobs>, location: &Location, hash: BlobHash) -> watch::Re
     rebuilding.insert(hash, done.clone());
     let (blobs, location) = (Arc::clone(blobs), location.clone());
     blobs.tasks.clone().spawn(async move {
-        debug!(key = %location.key, "reads an object again: its outboard is missing");
+        debug!(key = %location.key, "hash tree is missing; hashing the object again");
         if let Ok(_permit) = blobs.may_import(location.size).await {
             match import(&blobs, &*location.bucket, &location.key, location.size, None, None).await {
                 Ok(Imported::Put(put)) if put.hash == hash => {}
                 Ok(_) | Err(ImportError::Bucket(BucketError::Changed)) => {
-                    debug!(key = %location.key, "the object has other content by now");
+                    debug!(key = %location.key, "object content has changed");
                 }
                 Err(error) => {
                     // Whoever waits for it tells.
                     if running.receiver_count() == 1 {
-                        warn!(bucket = location.bucket.name(), key = %location.key, %error, "can't be read");
+                        warn!(
+                            code = "object_rehash_failed",
+                            bucket = location.bucket.name(),
+                            key = %location.key,
+                            %error,
+                            "failed to read an object to rebuild its hash tree; retrying when a peer next requests \
+                             it"
+                        );
                     }
                     running.send_replace(Some(Trouble::from(&error)));
                 }

@@ -106,12 +106,14 @@ async fn glance(me: PublicKey, bucket: &dyn Bucket, key: &ObjectKey, tagged: boo
 pub(super) fn unfit(skipped: &Skipped) -> (Trouble, bool) {
     let name = &skipped.name;
     let (cause, words) = match &skipped.why {
-        Unfit::Name => (Cause::ObjectUnsuitable, format!("'{name}' can't be replicated: its name can't be a key")),
-        Unfit::Version => {
-            (Cause::ObjectUnsuitable, format!("'{name}' can't be replicated: the server names no version of it"))
+        Unfit::Name => {
+            (Cause::ObjectUnsuitable, format!("cannot replicate '{name}': its name is not a valid object key"))
         }
-        Unfit::Kind(what) => (Cause::NotAnObject, format!("'{name}' is {what}, and is not replicated")),
-        Unfit::Unreadable(why) => (Cause::ObjectUnread, format!("'{name}' can't be looked at: {why}")),
+        Unfit::Version => {
+            (Cause::ObjectUnsuitable, format!("cannot replicate '{name}': the server reports no usable ETag for it"))
+        }
+        Unfit::Kind(what) => (Cause::NotAnObject, format!("skipped '{name}': it is {what}")),
+        Unfit::Unreadable(why) => (Cause::ObjectUnread, format!("failed to read the metadata of '{name}': {why}")),
     };
     (Trouble::new(cause, words), !matches!(skipped.why, Unfit::Kind(_)))
 }

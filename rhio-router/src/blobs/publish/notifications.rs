@@ -79,7 +79,7 @@ fn decoded(key: &str) -> Option<String> {
 /// What a notification tells.
 fn read(payload: &[u8]) -> Result<Vec<Told>, String> {
     if payload.len() > MAX_LEN {
-        return Err(format!("longer than {MAX_LEN} bytes"));
+        return Err(format!("the notification exceeds {MAX_LEN} bytes"));
     }
     let notification: Notification = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
     let mut told: Vec<Told> = notification.records.into_iter().map(Told::from).collect();
@@ -105,7 +105,12 @@ pub fn run(node: Node, subject: Filter, stop: CancellationToken) -> Job {
                     }
                 }
                 Err(error) => {
-                    warn!(%error, subject = subject.as_str(), "can't listen for bucket notifications; trying on")
+                    warn!(
+                        code = "s3_events_subscribe_failed",
+                        %error,
+                        subject = subject.as_str(),
+                        "failed to subscribe to bucket notifications; retrying in 5s"
+                    )
                 }
             }
             tokio::select! {
@@ -119,7 +124,7 @@ pub fn run(node: Node, subject: Filter, stop: CancellationToken) -> Job {
 fn hear(node: &Node, payload: &[u8]) {
     let told = match read(payload) {
         Ok(told) => told,
-        Err(error) => return debug!(%error, "a bucket notification that can't be read"),
+        Err(error) => return debug!(%error, "ignoring an invalid bucket notification"),
     };
     for Told { bucket, tagged } in told {
         let Some(publication) = node.holdings.bucket(&bucket) else { continue };

@@ -19,7 +19,7 @@ use rhio_core::wire::LogState;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{error_span, warn};
 
 use crate::blobs::obstacles::Obstacles;
 use crate::forward::charters::Charters;
@@ -132,7 +132,10 @@ impl BucketPublication {
     /// A publication whose task has not begun, and what that task is asked.
     pub fn new(bucket: Arc<dyn Bucket>, readers: Readers, stop: CancellationToken) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
-        let status = EntryStatus::new(format!("publication of bucket '{}'", bucket.name()));
+        let name = bucket.name();
+        let id = format!("publication:bucket:{name}");
+        let span = error_span!(parent: None, "publication", publication = %id, bucket = %name);
+        let status = EntryStatus::new(format!("publication of bucket '{name}'"), span);
         let publication = Self {
             bucket,
             inventory: RwLock::default(),
@@ -283,8 +286,13 @@ impl BucketPublication {
         keys = known.map_or(keys, |known| vec![known]);
         let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
         if hints.len() + keys.len() > MAX_HINTS {
-            let name = self.status.name();
-            return warn!(?keys, "{name}: too much changes at once: other tags arrive with an object's next version");
+            return warn!(
+                parent: self.status.span(),
+                code = "s3_events_overflow",
+                ?keys,
+                "too many tag change notifications are pending; the new tags of these keys may not be replicated \
+                 until the objects are next written"
+            );
         }
         hints.extend(keys);
         self.hinted.notify_one();

@@ -56,7 +56,7 @@ pub enum PublishError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The end of the log is in doubt.
-    #[error("{0}; a new epoch of the catalog begins")]
+    #[error("{0}; starting a new catalog epoch")]
     Doubt(&'static str),
 }
 
@@ -104,14 +104,18 @@ impl Duty for Publishing {
     fn judge(&mut self, failure: &PublishError) -> Verdict {
         self.doubted = matches!(failure, PublishError::Doubt(_));
         match failure {
-            PublishError::Doubt(_) => {
-                info!("{}: {failure}", self.publication.status.name());
+            PublishError::Doubt(reason) => {
+                info!(
+                    parent: self.publication.status.span(),
+                    code = "catalog_restarting",
+                    reason,
+                    "stored catalog may be incomplete; starting a new catalog epoch; no action needed"
+                );
                 Verdict::AtOnce
             }
             PublishError::State(StateError::Refused { .. }) => self.refusals.judge(Trouble::new(
                 Cause::SameKey,
-                "another process with the same private key writes this catalog; this one stands back. Run one rhio per \
-                 key, or give each its own key",
+                "another process with the same private key is writing this catalog; backing off",
             )),
             PublishError::State(_) => Verdict::Trouble(failure.into()),
         }
@@ -175,11 +179,16 @@ async fn recover<'a>(
         WantedCatalog { author: node.me, bucket: publication.bucket.name(), doubted, now: now_micros() / 1000 };
     let found = resume(&Own { node, bucket: publication.bucket.name(), server }, wanted).await?;
     let Resumed { descriptor, end, inventory, remembered, older, begun } = found;
-    let (name, log) = (publication.status.name(), descriptor.id());
+    let log = descriptor.id();
     if begun {
-        info!("{name}: begins catalog {}", log.short());
+        info!(
+            parent: publication.status.span(),
+            code = "catalog_started",
+            log = %log.short(),
+            "started a new catalog of the bucket"
+        );
     } else {
-        debug!("{name}: goes on with catalog {}", log.short());
+        debug!(parent: publication.status.span(), log = %log.short(), "resuming catalog");
     }
     *publication.inventory_mut() = inventory;
     if end.complete {
@@ -235,7 +244,7 @@ impl CatalogRun<'_> {
                     self.stored(stored).await?;
                 }
                 () = publication.doubted.notified() => {
-                    return Err(PublishError::Doubt("a subscriber knows more of the catalog than this node"));
+                    return Err(PublishError::Doubt("a subscriber has catalog entries that this node has lost"));
                 }
                 () = publication.hinted.notified() => {
                     publication.take_hints().into_iter().for_each(|key| self.hear(Some(Change::Object(key))));
@@ -272,7 +281,7 @@ impl CatalogRun<'_> {
     }
 
     fn is_same_server(&self) -> Result<(), PublishError> {
-        if self.node.keeper() == self.server { Ok(()) } else { Err(PublishError::Doubt("NATS was started anew")) }
+        if self.node.keeper() == self.server { Ok(()) } else { Err(PublishError::Doubt("the NATS server restarted")) }
     }
 
     /// The state stream has answered for the operation that was signed last.
@@ -322,7 +331,14 @@ impl CatalogRun<'_> {
         self.watch_at = Instant::now() + WATCH_AGAIN;
         match self.publication.bucket.watch().await {
             Ok(changes) => self.listings.changes = changes,
-            Err(reason) => info!("{}: changes are seen by listing alone: {reason}", self.name()),
+            Err(reason) => {
+                info!(
+                    parent: self.publication.status.span(),
+                    code = "bucket_watch_unavailable",
+                    error = %reason,
+                    "cannot watch the bucket for changes; detecting them by periodic listing"
+                )
+            }
         }
     }
 
@@ -362,8 +378,8 @@ impl CatalogRun<'_> {
         let ended = self.census.end_listing(&mut self.publication.inventory_mut(), true, now_millis());
         if let Ended::Empty { known } = ended {
             let reason = format!(
-                "the bucket lists as empty, although it held {known} objects: nothing is concluded from that. If they \
-                 were deleted on purpose, put any object into the bucket"
+                "the bucket listing is empty, but it had {known} objects before; no deletes are published until the \
+                 bucket contains an object again"
             );
             self.publication.status.waiting(Trouble::new(Cause::BucketEmpty, reason));
             return;
@@ -373,20 +389,23 @@ impl CatalogRun<'_> {
         // A folder tells of its changes, and each of them makes another version.
         self.review.is_due = self.listings.changes.is_none();
         if let Some((key, count)) = self.census.odd() {
-            let others = if count > 1 { format!(", and so it does for {} others", count - 1) } else { String::new() };
-            let words =
-                format!("the server lists '{key}' as another version than it gives{others}: it is not read again");
+            let others = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
+            let words = format!("listing and GET report different versions of '{key}'{others}; not reading it again");
             unfit.insert(key.to_string(), Trouble::new(Cause::ObjectChanging, words));
         }
         for (key, reason) in self.census.unread() {
-            let words = format!("'{key}' can't be read: {reason}");
+            let words = format!("failed to read '{key}': {reason}");
             unfit.insert(key.to_string(), Trouble::new(Cause::ObjectUnread, words));
         }
         let others = self.publication.inventory().others();
         if others > 0 && std::mem::replace(&mut self.others, others) == 0 {
-            let words =
-                "objects came from other nodes, and are not published again: subscribe to them at their authors";
-            info!(objects = others, "{}: {words}", self.name());
+            info!(
+                parent: self.publication.status.span(),
+                code = "replicated_objects_skipped",
+                objects = others,
+                "objects replicated from other nodes are not republished; peers that need them must subscribe to \
+                 their authors"
+            );
         }
         let (obstacles, unserved) = (&self.publication.obstacles, &self.publication.unserved);
         unserved.sweep(Instant::now());
@@ -448,7 +467,7 @@ impl CatalogRun<'_> {
                 found
             }
             Err(error) => {
-                debug!(%key, %error, "can't be read");
+                debug!(parent: self.publication.status.span(), %key, %error, "failed to read an object");
                 LookResult::Failed(error.to_string())
             }
         };
@@ -502,13 +521,15 @@ impl CatalogRun<'_> {
             self.node.blobs.sweep_outboards(self.node.holdings.buckets());
             let inventory = self.publication.inventory();
             let (objects, bytes) = (inventory.len(), inventory.bytes());
-            info!("{}: the catalog is complete: {objects} objects, {bytes} bytes", self.name());
+            info!(
+                parent: self.publication.status.span(),
+                code = "catalog_complete",
+                objects,
+                bytes,
+                "initial scan of the bucket is complete"
+            );
         }
         Ok(())
-    }
-
-    fn name(&self) -> &str {
-        self.publication.status.name()
     }
 
     /// Lets sessions see what is durable.

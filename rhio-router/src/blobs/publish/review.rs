@@ -47,7 +47,7 @@ async fn differing(bucket: Arc<dyn Bucket>, said: Vec<CatalogEntry>) -> Vec<Obje
         match there {
             Ok(Some(object)) if object.etag.0 == put.etag && object.attributes != put.attributes => keys.push(put.key),
             Ok(_) => {}
-            Err(error) => debug!(key = %put.key, %error, "its attributes can't be compared now"),
+            Err(error) => debug!(key = %put.key, %error, "failed to check object metadata for changes"),
         }
     }
     keys
