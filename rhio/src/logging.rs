@@ -2,18 +2,23 @@
 
 mod escape;
 mod panic;
+mod spans;
 mod sparing;
 
 use std::fmt;
 use std::io::IsTerminal;
 
 use thiserror::Error;
-use tracing_subscriber::EnvFilter;
+use tracing::Subscriber;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+use tracing_subscriber::{EnvFilter, Layer};
 
-use escape::{JsonEvents, TextFields};
+use escape::{JsonEvents, TextEvents, TextFields};
 pub use panic::exit_on_panic;
+use spans::SpanFields;
 use sparing::Sparing;
 
 /// What is logged when nothing is set.
@@ -71,7 +76,7 @@ pub enum LogFilterError {
     #[error("is empty")]
     Empty,
     /// A word that is no level where only a level makes sense.
-    #[error("is no log level")]
+    #[error("is not a log level")]
     Level,
     /// A part of a filter that is not `target=LEVEL`.
     #[error("has a part that is not target=LEVEL")]
@@ -149,19 +154,31 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     let sparing = Sparing::default();
     let filter = EnvFilter::new(format!("{filter},{}=error", panic::TARGET));
     let registry = tracing_subscriber::registry().with(filter).with(sparing.clone());
-    // Reporting a failed write on standard error would panic.
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
-    match format {
-        LogFormat::Json => registry.with(lines.json().flatten_event(true).map_event_format(JsonEvents)).try_init()?,
-        LogFormat::Text => {
-            // NO_COLOR by its own convention: any value but the empty one.
-            let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
-            registry.with(lines.with_ansi(colours).fmt_fields(TextFields)).try_init()?;
-        }
-    }
+    // NO_COLOR by its own convention: any value but the empty one.
+    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
+    registry.with(output(format, colours, std::io::stderr)).try_init()?;
     // Without a thread for it, nothing is told of what is left out.
     let _ = sparing.tell();
     Ok(())
+}
+
+/// The layer that formats events and writes them to `writer`.
+fn output<S, W>(format: LogFormat, colours: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
+{
+    // Reporting a failed write on standard error would panic.
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false);
+    match format {
+        LogFormat::Json => {
+            let json = lines.json().flatten_event(true).with_current_span(false).with_span_list(false);
+            Box::new(SpanFields.and_then(json.map_event_format(JsonEvents)))
+        }
+        LogFormat::Text => {
+            Box::new(SpanFields.and_then(lines.with_ansi(colours).fmt_fields(TextFields).event_format(TextEvents)))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -207,6 +224,52 @@ mod tests {
         fn flush(&mut self) -> std::io::Result<()> {
             Ok(())
         }
+    }
+
+    /// Three events: in a current span, with an explicit parent, and in a span with hostile values.
+    fn in_spans(format: LogFormat) -> Vec<String> {
+        let lines = Arc::new(Mutex::new(Vec::new()));
+        let shared = Arc::clone(&lines);
+        let layer = output(format, false, move || Lines(Arc::clone(&shared)));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+            let other = tracing::error_span!("other", bucket = %"in", level = 1, n = tracing::field::Empty);
+            other.record("n", 7);
+            let hostile = tracing::error_span!("hostile", key = %"a\n\u{9b}b", url = "nats://user:hunter2@host");
+            let _outer = tracing::error_span!("outer", stream = "outer", peer = "outer", subject = "s").entered();
+            let _inner = tracing::error_span!("inner", stream = "inner").entered();
+            tracing::warn!(code = "a", peer = "event", "one");
+            tracing::warn!(parent: &other, code = "b", "two");
+            tracing::warn!(parent: &hostile, code = "c", "three");
+        });
+        let text = String::from_utf8(lines.lock().unwrap().clone()).unwrap();
+        assert!(!text.contains("hunter2") && !text.contains('\u{9b}'), "{text}");
+        assert_eq!(text.lines().count(), 3, "{text}");
+        text.lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn span_fields_follow_the_message_in_text() {
+        let lines = in_spans(LogFormat::Text);
+        let rest = |line: &str| line.split_once("  WARN rhio::logging::tests: ").unwrap().1.to_owned();
+        assert_eq!(rest(&lines[0]), r#"one code="a" peer="event" stream="inner" subject="s""#);
+        assert_eq!(rest(&lines[1]), r#"two code="b" bucket=in n=7"#);
+    }
+
+    #[test]
+    fn span_fields_are_top_level_keys_in_json() {
+        use serde_json::{Value, json};
+        let lines = in_spans(LogFormat::Json);
+        let fields = |line: &str| {
+            let mut object: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
+            assert_eq!(line.matches("\":").count(), object.len(), "duplicate key: {line}");
+            object.retain(|key, _| key != "timestamp" && key != "target");
+            Value::Object(object)
+        };
+        let first =
+            json!({"level": "WARN", "message": "one", "code": "a", "peer": "event", "stream": "inner", "subject": "s"});
+        assert_eq!(fields(&lines[0]), first);
+        assert_eq!(fields(&lines[1]), json!({"level": "WARN", "message": "two", "code": "b", "bucket": "in", "n": 7}));
+        assert_eq!(fields(&lines[2])["key"], "a\n\u{9b}b");
     }
 
     #[test]

@@ -35,7 +35,16 @@ fn log_and_exit(panic: &PanicHookInfo<'_>) {
     let thread = thread::current().name().map(str::to_owned);
     let backtrace = Backtrace::capture();
     let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
-    let log = move || tracing::error!(target: TARGET, location, thread, backtrace, "rhio panicked and exits: {reason}");
+    let log = move || {
+        tracing::error!(
+            target: TARGET,
+            code = "panic",
+            location,
+            thread,
+            backtrace,
+            "rhio panicked and is exiting: {reason}; this is a bug; please report it"
+        );
+    };
     // On another thread, because this one may hold a lock that logging needs.
     let (logged, wait) = mpsc::channel();
     let elsewhere = log.clone();

@@ -1,7 +1,7 @@
 //! Keeps one line that comes again and again from filling the disk: what a message, an object, a request or a connection can
 //! bring about comes as often as somebody likes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,13 +11,23 @@ use tracing::{Event, Level, Metadata, Subscriber, info};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
+use super::spans::Fields;
+
 /// So many lines from one place in the code are logged in [`PERIOD`].
 const MOST: u64 = 100;
 /// After this it is told how many more there were, and counted anew.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// A place in the code, and the lines that it had to say.
-type Counts = HashMap<Identifier, (&'static Metadata<'static>, u64)>;
+/// One call site's events in the current period.
+#[derive(Debug)]
+struct Site {
+    metadata: &'static Metadata<'static>,
+    logged: u64,
+    /// By event code: a call site that reports error codes has several.
+    suppressed: BTreeMap<Option<String>, u64>,
+}
+
+type Counts = HashMap<Identifier, Site>;
 
 /// Leaves out lines, but none that somebody has asked for with `DEBUG` or `TRACE`.
 #[derive(Clone, Debug, Default)]
@@ -30,9 +40,12 @@ impl Sparing {
         let telling = move || {
             loop {
                 std::thread::sleep(PERIOD);
-                for (place, lines) in counts.left_out() {
+                for (place, suppressed_code, lines) in counts.left_out() {
                     let (module, line) = (place.target(), place.line());
-                    info!(lines, module, line, "left out more lines of one kind, of which {MOST} were logged");
+                    info!(
+                        code = "log_rate_limited",
+                        suppressed_code, lines, module, line, "suppressed repeated log lines in the last minute"
+                    );
                 }
             }
         };
@@ -44,10 +57,10 @@ impl Sparing {
     }
 
     /// What was left out since it was asked for last.
-    fn left_out(&self) -> Vec<(&'static Metadata<'static>, u64)> {
+    fn left_out(&self) -> Vec<(&'static Metadata<'static>, Option<String>, u64)> {
         let counts = std::mem::take(&mut *self.counts());
-        let more = counts.into_values().map(|(place, lines)| (place, lines.saturating_sub(MOST)));
-        more.filter(|(_, lines)| *lines > 0).collect()
+        let by_code = |site: Site| site.suppressed.into_iter().map(move |(code, lines)| (site.metadata, code, lines));
+        counts.into_values().flat_map(by_code).collect()
     }
 }
 
@@ -57,10 +70,20 @@ impl<S: Subscriber> Layer<S> for Sparing {
         if *place.level() > Level::INFO {
             return true;
         }
-        let mut counts = self.counts();
-        let (_, lines) = counts.entry(place.callsite()).or_insert((place, 0));
-        *lines += 1;
-        *lines <= MOST
+        let new = || Site { metadata: place, logged: 0, suppressed: BTreeMap::new() };
+        {
+            let mut counts = self.counts();
+            let site = counts.entry(place.callsite()).or_insert_with(new);
+            if site.logged < MOST {
+                site.logged += 1;
+                return true;
+            }
+        }
+        // Formatted outside the lock. A library's `code` field may have any number of values, so it is not kept.
+        let fields = place.target().starts_with("rhio").then(|| Fields::of(event));
+        let code = fields.and_then(|fields| fields.text("code").map(str::to_owned));
+        *self.counts().entry(place.callsite()).or_insert_with(new).suppressed.entry(code).or_default() += 1;
+        false
     }
 }
 
@@ -86,15 +109,15 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(sparing.clone()).with(lines.clone());
         tracing::subscriber::with_default(subscriber, || {
             for number in 0..20_000 {
-                tracing::warn!("message {number} is too large");
+                tracing::warn!(code = if number < 19_000 { "a" } else { "b" }, "message {number} is too large");
                 tracing::debug!(number, "somebody wants to know all");
             }
             tracing::error!("something else");
         });
         let logged = lines.0.lock().unwrap().clone();
         assert_eq!(logged, HashMap::from([(Level::WARN, MOST), (Level::DEBUG, 20_000), (Level::ERROR, 1)]));
-        let left_out: Vec<_> = sparing.left_out().into_iter().map(|(place, lines)| (*place.level(), lines)).collect();
-        assert_eq!(left_out, [(Level::WARN, 20_000 - MOST)]);
+        let left_out: Vec<_> = sparing.left_out().into_iter().map(|(_, code, lines)| (code.unwrap(), lines)).collect();
+        assert_eq!(left_out, [("a".to_owned(), 19_000 - MOST), ("b".to_owned(), 1000)]);
         assert_eq!(sparing.left_out().len(), 0);
     }
 }
