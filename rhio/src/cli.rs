@@ -11,88 +11,107 @@ use rhio_key::redact;
 use crate::config::Overrides;
 use crate::control::show::ShowOptions;
 
-const ABOUT: &str =
-    "Makes chosen NATS subjects and S3 buckets of one cluster appear in others, peer to peer and verified";
+const ABOUT: &str = "Replicate NATS JetStream subjects and S3 buckets between clusters, peer to peer and verified";
 
 const AFTER_HELP: &str = "\
-Without a command rhio runs as a daemon until SIGTERM or SIGINT.
+Without a command, rhio runs as a daemon.
+
+Signals:
+  SIGHUP reloads the configuration. SIGTERM and SIGINT checkpoint and stop the daemon within 10
+  seconds. SIGKILL loses no data, but can cause duplicates in some destination streams.
 
 Configuration:
-  The file is the one given with --config, else ./config.yaml, else
-  $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml); without any, the defaults hold.
-  An option wins over an environment variable, that over the file, and that over the default.
-  A variable is called RHIO_ and the key, with __ between levels; lists and sections are YAML or
-  JSON: RHIO_BIND_PORT=9103, RHIO_NATS__ENDPOINT=nats.example.org:4222,
+  rhio reads the file given with --config, else ./config.yaml, else
+  $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml), else uses the defaults.
+  Options override environment variables, which override the file.
+  Variables are named RHIO_<KEY>, with __ between levels; lists and sections are YAML or JSON:
+  RHIO_BIND_PORT=9103, RHIO_NATS__ENDPOINT=nats.example.org:4222,
   RHIO_NODES='[{public_key: …, endpoints: [\"host:9102\"]}]'.
   config.example.yaml explains every key.
 
 Examples:
-  rhio keygen /etc/rhio/private-key.txt     make this node's key and print its public key
-  rhio -k /etc/rhio/private-key.txt id      print the public key, for the other nodes' configuration
-  rhio -c /etc/rhio/config.yaml check       look at everything that it needs, before or while it runs
-  rhio -c /etc/rhio/config.yaml             run
-  rhio -c /etc/rhio/config.yaml status      how the running one is; also --watch, --json
-  rhio -c /etc/rhio/config.yaml resync b    bring again what the local bucket b lacks
-  rhio status --url http://10.0.0.7:3000    how one on another machine is
-  rhio -l DEBUG                             say more
-  rhio -l rhio=INFO,async_nats=DEBUG        say more about NATS only
+  rhio keygen /etc/rhio/private-key.txt     generate a private key and print its public key
+  rhio -k /etc/rhio/private-key.txt id      print the public key, for the peers' configuration
+  rhio -c /etc/rhio/config.yaml check       check the configuration and its dependencies
+  rhio -c /etc/rhio/config.yaml             run the daemon
+  rhio -c /etc/rhio/config.yaml status      show daemon status; also --watch, --json
+  rhio -c /etc/rhio/config.yaml resync b    re-fetch objects missing from local bucket b
+  rhio status --url http://10.0.0.7:3000    show the status of a remote daemon
+  rhio -l DEBUG                             enable debug logging
+  rhio -l rhio=INFO,async_nats=DEBUG        enable debug logging for the NATS client only
 
 Exit status:
-  0 ended as asked; 1 failed; 2 the command line or the configuration is wrong, and nothing was
-  started; 101 a bug (panic). `rhio check`: 1 when anything fails. `rhio status`: 1 when the node is
-  not ready, or does not answer";
+  0 success; 1 failure; 2 invalid command line or configuration; 101 panic (a bug)";
 
 const CHECK_HELP: &str = "\
-Each line says ok, warn or FAIL, what was looked at, what was found, and behind an arrow the next
-thing to do. It runs with and without a daemon, within 20 seconds. It creates nothing, writes
-nothing and leaves nothing behind, neither in NATS nor in buckets nor on disk. While the daemon does
-not run, it dials the other nodes with this node's own key and hangs up again.
+Prints one line per check: ok, warn or FAIL, the item, the finding, and a remedy after an arrow. A
+check that is skipped because another failed is a warning. Works with or without a running daemon,
+takes at most 20 seconds, and writes nothing to NATS, S3 or disk. If the daemon is not running, it
+briefly connects to each peer with this node's key.
+
+Checks, by their name in --json:
+  configuration          the file is valid; lists warnings
+  private_key            the file is a key that only its owner can read; a missing file passes
+  udp_port, http_port    the port is free or used by this node
+  udp_buffers            the socket buffer limits
+  nats, jetstream        connection, login, server version and account limits
+  state_stream           it exists or can be created, and retains what is written
+  publish_stream,
+  subscribe_stream       the stream exists and captures the subject; explains its retention
+  overlap                no subject is published from two streams
+  publish_bucket,
+  subscribe_bucket       the bucket can be listed; write access is not tested
+  s3_events              the subject, but not that the S3 server publishes to it
+  blobs_dir, import_dir  the directories are usable
+  relay                  it responds with a trusted certificate; admission is not tested
+  node                   the peer is connected to the daemon, or accepts a connection from this key
 
 Examples:
   rhio -c /etc/rhio/config.yaml check
   rhio check --json | jq '.[] | select(.result == \"fail\")'
 
 Exit status:
-  0 nothing fails (there may be warnings); 1 something does; 2 the configuration is wrong";
+  0 no check failed (warnings are allowed); 1 a check failed; 2 invalid configuration";
 
 const RELAY_HELP: &str = "\
-Nodes that can't reach each other directly meet at a relay. It hands on sealed packets and can't read
-them. It needs no NATS, no S3 and no key, only a TCP port that every node can reach:
+A relay forwards encrypted packets between nodes that cannot connect directly; it cannot read them.
+It needs no NATS, S3 or private key, only a TCP port that every node can reach:
 
   relay:
     bind_port: 9443
     tls: { cert: /etc/rhio/relay.pem, key: /etc/rhio/relay-key.pem }
-  nodes:                            # who may use it
+  nodes:                            # nodes allowed to use the relay
     - public_key: <public key of A>
     - public_key: <public key of B>
 
-The nodes name it: network.relays: [\"https://relay.example.org:9443\"]. Without tls it speaks plain
-HTTP, for an ingress that has the certificate. At UDP port 7842 it tells nodes how they are seen from
-outside, which lets them find a direct way through their routers.
+On each node, set network.relays: [\"https://relay.example.org:9443\"]. Without tls the relay serves
+plain HTTP, for use behind an ingress that terminates TLS. With tls it also reports each node's
+public address on UDP port 7842, for NAT traversal.
 
-Changes of nodes and relay.max_rate take effect while it runs, and so do new certificate files.
-/livez, /readyz and /metrics are at http_bind_port.
+Changes to nodes, relay.max_rate and the certificate files take effect without a restart.
+/livez, /readyz and /metrics are served on http_bind_port.
 
 Examples:
   rhio -c /etc/rhio/relay.yaml relay
-  curl -i https://relay.example.org:9443/ping     does it answer?
+  curl -i https://relay.example.org:9443/ping     test that the relay is reachable
 
 Exit status:
-  0 ended as asked; 1 failed; 2 the configuration is wrong";
+  0 clean shutdown; 1 failure; 2 invalid configuration";
 
 const RESYNC_HELP: &str = "\
-An object that was deleted here stays away until its author puts it again, or until you ask for it
-with this command. What is there stays as it is. The daemon is asked over the configured NATS, with a
-request to rhio.resync, so apps with the permission can do the same:
+An object deleted from a destination bucket is not restored until the publisher uploads it again or
+you run this command. Existing objects are left unchanged. The command sends a NATS request to the
+running daemon, so any client that may publish to rhio.resync can do the same:
   nats request rhio.resync bucket-in-1
 
 Exit status:
-  0 it is done or has begun; 1 nobody does it; 2 the configuration is wrong";
+  0 the resync is complete or has started; 1 no daemon accepted the request; 2 invalid configuration";
 
 const STATUS_HELP: &str = "\
-The running daemon is asked: over HTTP at --url, else at http://127.0.0.1:<http_bind_port>; over NATS
-with --nats, or when http_bind_port is 0. Where several nodes share a NATS, the one with this
-configuration's private key is meant; if only others answer, one of them is shown, with a note.
+Shows health, each problem with its remedy, subscriptions with their lag, publications, transfers
+and peers. Queries the daemon over HTTP, or over NATS with --nats or when http_bind_port is 0. If
+several nodes share a NATS account, it retries until the one with the configured key responds, or
+shows another with a note. Colour is used only on a terminal, and not when NO_COLOR is set.
 
 Examples:
   rhio -c /etc/rhio/config.yaml status
@@ -100,8 +119,8 @@ Examples:
   rhio status --json | jq .subscriptions
 
 Exit status:
-  0 the node is ready (with --watch: ended by Ctrl-C); 1 it is not, or does not answer; 2 the
-  configuration is wrong";
+  0 the node is ready, or --watch ended with Ctrl-C; 1 the node is not ready, does not respond, or
+  another node responded; 2 invalid configuration";
 
 /// `rhio`'s command line.
 #[derive(Debug, Parser)]
@@ -118,11 +137,11 @@ pub struct Cli {
 /// Options that every command takes.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Options {
-    /// The configuration file; a missing one is an error
+    /// Configuration file; must exist if given
     #[arg(short, long, value_name = "PATH", global = true, value_parser = path())]
     pub config: Option<PathBuf>,
 
-    /// UDP port for other nodes; 0 picks a free one [default: 9102]
+    /// UDP port for peers; 0 picks a free port [default: 9102]
     #[arg(short = 'p', long, value_name = "PORT", global = true)]
     pub bind_port: Option<u16>,
 
@@ -130,15 +149,15 @@ pub struct Options {
     #[arg(short = 'k', long, visible_alias = "private-key", value_name = "PATH", global = true, value_parser = path())]
     pub private_key_path: Option<PathBuf>,
 
-    /// Folder for what blobs need on local disk [default: blobs]
+    /// Local working directory for object transfers [default: blobs]
     #[arg(short = 'b', long, value_name = "PATH", global = true, value_parser = path())]
     pub blobs_dir: Option<PathBuf>,
 
-    /// HTTP port; 0 turns HTTP off [default: 3000]
+    /// HTTP port; 0 disables HTTP [default: 3000]
     #[arg(long, value_name = "PORT", global = true)]
     pub http_bind_port: Option<u16>,
 
-    /// ERROR, WARN, INFO, DEBUG or TRACE for rhio; =TRACE for everything; or a filter [default: INFO]
+    /// ERROR, WARN, INFO, DEBUG or TRACE for rhio; =LEVEL to include libraries; or target=LEVEL,… [default: INFO]
     #[arg(short, long, value_name = "LEVEL", global = true)]
     pub log_level: Option<String>,
 }
@@ -146,7 +165,7 @@ pub struct Options {
 /// What rhio can do besides running.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Make a new private key and print its public key
+    /// Generate a private key and print its public key
     Keygen {
         /// Where to write the key; never overwrites a file [default: the configured private_key_path]
         #[arg(value_parser = path())]
@@ -154,23 +173,23 @@ pub enum Command {
     },
     /// Print the public key of the configured private key
     Id,
-    /// Look at everything that the configuration names, and say what to do where something is wrong
+    /// Check the configuration, NATS, streams, buckets and peers, and suggest fixes
     #[command(after_help = CHECK_HELP)]
     Check {
-        /// Print one JSON array with objects of check, name, result, detail and remedy
+        /// Print a JSON array of objects with check, name, result (ok, warn or fail), detail and remedy (or null)
         #[arg(long)]
         json: bool,
     },
-    /// Run a relay, where nodes meet that can't reach each other directly
+    /// Run a relay for nodes that cannot connect directly
     #[command(after_help = RELAY_HELP)]
     Relay,
-    /// Have the running daemon bring again everything that the author has and this local bucket lacks
+    /// Re-fetch objects missing from a local bucket
     #[command(after_help = RESYNC_HELP)]
     Resync {
-        /// The local bucket, as 'subscribe.s3_buckets' names it
+        /// Local bucket of an entry in 'subscribe.s3_buckets'
         bucket: String,
     },
-    /// Ask the running daemon how it is
+    /// Show the status of the running daemon
     #[command(after_help = STATUS_HELP)]
     Status(StatusArgs),
 }
@@ -182,19 +201,19 @@ pub struct StatusArgs {
     #[arg(long, value_name = "URL", conflicts_with = "nats")]
     url: Option<String>,
 
-    /// Ask over the configured NATS
+    /// Query over NATS instead of HTTP
     #[arg(long)]
     nats: bool,
 
-    /// Show it again and again, with rates, until Ctrl-C
+    /// Refresh continuously and show rates, until Ctrl-C
     #[arg(short, long)]
     watch: bool,
 
-    /// Seconds between two looks, 0.1 to 86400
+    /// Refresh interval in seconds, 0.1 to 86400
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds, requires = "watch")]
     interval: Duration,
 
-    /// Print the daemon's own JSON, unchanged
+    /// Print the daemon's JSON; one object per line with --watch
     #[arg(long)]
     json: bool,
 }

@@ -63,7 +63,9 @@ fn show_key(identity: Result<Identity, IdentityError>) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => match &error {
-            IdentityError::Missing(path) => failed(&format!("{error}; `rhio keygen {}` makes one", path.display())),
+            IdentityError::Missing(path) => {
+                failed(&format!("{error}; generate one with `rhio keygen {}`", path.display()))
+            }
             _ => failed(&error),
         },
     }
@@ -86,8 +88,8 @@ fn run_relay(loaded: Loaded, overrides: config::Overrides) -> ExitCode {
     if let Err(code) = begin_log(&loaded.config) {
         return code;
     }
-    loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), "rhio relay starts");
+    loaded.warnings.iter().for_each(|warning| tracing::warn!(code = "config_warning", "{warning}"));
+    tracing::info!(code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
     block_on(relaying::run(loaded, overrides))
 }
 
@@ -99,11 +101,14 @@ fn run(loaded: Loaded, overrides: config::Overrides) -> ExitCode {
         Ok(identity) => identity,
         Err(error) => return failed(&error),
     };
-    loaded.warnings.iter().chain(&identity.warning).for_each(|warning| tracing::warn!("{warning}"));
-    if identity.generated {
-        tracing::info!(path = %identity.path.display(), "generated a new private key");
+    loaded.warnings.iter().for_each(|warning| tracing::warn!(code = "config_warning", "{warning}"));
+    if let Some(warning) = &identity.warning {
+        tracing::warn!(code = "key_file_permissions", "{warning}");
     }
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), "rhio starts");
+    if identity.generated {
+        tracing::info!(code = "key_generated", path = %identity.path.display(), "generated a new private key");
+    }
+    tracing::info!(code = "starting", version = env!("CARGO_PKG_VERSION"), "starting rhio");
     block_on(app::run(loaded, overrides, identity.signing_key().clone()))
 }
 
@@ -112,7 +117,7 @@ fn run(loaded: Loaded, overrides: config::Overrides) -> ExitCode {
 fn allow_connections() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::debug!(%error, "the limit on open files stays as it is");
+        tracing::debug!(%error, "failed to raise the open file limit");
     }
 }
 
@@ -140,7 +145,7 @@ fn block_on(daemon: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!("{error:#}");
+            tracing::error!(code = "startup_failed", "failed to start: {error:#}");
             ExitCode::FAILURE
         }
     }

@@ -72,7 +72,7 @@ impl Export {
         let (spans, queue) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
         let task = tokio::spawn(exporter.run(queue, stop.clone()));
-        info!(endpoint = config.otlp_endpoint, "exports traces");
+        info!(code = "otlp_enabled", endpoint = config.otlp_endpoint, "exporting traces over OTLP");
         Ok((Telemetry::new(config.sample, spans, Arc::clone(metrics)), Self(Some((task, stop)))))
     }
 
@@ -171,7 +171,7 @@ impl Exporter {
         loop {
             if let Some((body, count)) = left.take() {
                 if let Err(failure) = self.send(body).await {
-                    debug!("spans of the last moments are lost: {}", failure.reason);
+                    debug!("failed to flush spans at shutdown: {}", failure.reason);
                     return;
                 }
                 self.metrics.spans.with_label_values(&["exported"]).inc_by(count);
@@ -244,7 +244,7 @@ impl Exporter {
         if !status.is_success() {
             // These the specification of OTLP names; a gateway's 500 is not about the spans either.
             let passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-            return Err(SendFailure { reason: format!("it answers {status}"), passing });
+            return Err(SendFailure { reason: format!("collector returned HTTP {status}"), passing });
         }
         let mut content = Vec::new();
         while let Some(chunk) = answer.chunk().await.map_err(|error| passing(&error))? {
@@ -260,17 +260,27 @@ impl Exporter {
     fn ill(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.said.failing, true) {
             self.note_dropped();
-            warn!("spans can't be sent to {}: {reason}; trying on, replication does not wait for it", self.url);
+            warn!(
+                code = "otlp_export_failed",
+                endpoint = %self.url,
+                error = reason,
+                "failed to export spans; retrying, replication is unaffected; check the collector and tracing.otlp_endpoint"
+            );
         }
     }
 
     fn well(&mut self) {
         let dropped = self.metrics.spans.with_label_values(&["dropped"]).get() - self.said.dropped;
         if std::mem::take(&mut self.said.failing) {
-            info!(dropped, "spans are sent to {} again", self.url);
+            info!(code = "otlp_export_recovered", endpoint = %self.url, dropped, "span export recovered");
             self.note_dropped();
         } else if dropped > 0 && self.said.dropped_at.is_none_or(|at| at.elapsed() >= DROPPED_LOG) {
-            warn!(dropped, "the collector at {} does not take spans as fast as they come, or refuses some", self.url);
+            warn!(
+                code = "otlp_spans_dropped",
+                endpoint = %self.url,
+                dropped,
+                "dropped spans because the collector is too slow or rejects them; lower tracing.sample or check the collector"
+            );
             self.note_dropped();
             self.said.dropped_at = Some(Instant::now());
         }
@@ -306,7 +316,7 @@ async fn gather(spans: &mut mpsc::Receiver<Span>, stop: &CancellationToken) -> O
 /// The innermost cause of an error, which says most. The address is in the line already.
 fn words(error: &reqwest::Error) -> String {
     if error.is_timeout() {
-        return "no answer in time".to_owned();
+        return "request timed out".to_owned();
     }
     let mut innermost: &dyn Error = error;
     while let Some(cause) = innermost.source() {

@@ -33,8 +33,8 @@ enum Use {
 impl Use {
     fn about(self) -> &'static str {
         match self {
-            Self::Publish => "published",
-            Self::Subscribe => "subscribed into",
+            Self::Publish => "source",
+            Self::Subscribe => "destination",
         }
     }
 
@@ -42,7 +42,7 @@ impl Use {
     fn unseen(self) -> &'static str {
         match self {
             Self::Publish => "",
-            Self::Subscribe => "; whether it can be written shows only when something is written",
+            Self::Subscribe => "; write not tested",
         }
     }
 }
@@ -65,7 +65,8 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
                 let root = root.clone();
                 let look = tokio::task::spawn_blocking(move || folder(&root, &name, used));
                 plan.add(item, async move {
-                    look.await.unwrap_or_else(|error| CheckResult::fail(error.to_string(), "report this as a bug"))
+                    look.await
+                        .unwrap_or_else(|error| CheckResult::fail(error.to_string(), "this is a bug; please report it"))
                 });
             }
             (Some(s3), Some(Ok(server))) => {
@@ -73,7 +74,7 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
                 plan.add(item, async move { on_server(&server, &s3, &name, used).await });
             }
             (Some(_), Some(Err(reason))) => {
-                plan.known(item, CheckResult::fail(format!("{}: {reason}", used.about()), "put 's3' right"));
+                plan.known(item, CheckResult::fail(format!("{}: {reason}", used.about()), "correct the 's3' section"));
             }
             _ => plan.known(
                 item,
@@ -90,14 +91,14 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
             if shared.nats().await.is_err() {
                 return CheckResult::skipped(NO_NATS);
             }
-            CheckResult::ok("whether the S3 server sends its notifications there shows only when an object changes")
+            CheckResult::ok("valid subject; delivery of bucket notifications to it is not tested")
         });
     }
 }
 
 async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckResult {
     let about = used.about();
-    let S3Endpoint::Server(endpoint) = &s3.endpoint else { return CheckResult::skipped("it is a folder") };
+    let S3Endpoint::Server(endpoint) = &s3.endpoint else { return CheckResult::skipped("s3.endpoint is a directory") };
     let bucket = match server.bucket(name) {
         Ok(bucket) => bucket,
         Err(error) => return CheckResult::fail(format!("{about}: {error}"), "correct the name"),
@@ -118,16 +119,16 @@ async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckRe
             format!("create it: aws --endpoint-url {} s3 mb {}", quoted(endpoint), quoted(&format!("s3://{name}"))),
         ),
         Ok(Err(ref error @ BucketError::Forbidden { why, ref reason, .. })) => CheckResult::fail(
-            format!("{about}: {endpoint} refuses access{}: {reason}", why.words()),
+            format!("{about}: access denied by {endpoint}{}: {reason}", why.words()),
             Cause::from(error).remedy(),
         ),
         Ok(Err(ref error @ BucketError::Unavailable { ref reason, .. })) => {
             CheckResult::fail(format!("{about}: {endpoint}: {reason}"), Cause::from(error).remedy())
         }
-        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), "is s3.endpoint an S3 server?"),
+        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), "check that s3.endpoint is an S3 server"),
         Err(_) => CheckResult::fail(
-            format!("{about}: {endpoint} does not answer within {} s", LIST.as_secs()),
-            "is s3.endpoint right, and does a firewall let us through?",
+            format!("{about}: listing on {endpoint} timed out after {} s", LIST.as_secs()),
+            "check s3.endpoint and any firewall in between",
         ),
     }
 }
@@ -139,15 +140,12 @@ fn folder(root: &Path, name: &str, used: Use) -> CheckResult {
     match fs::metadata(&path) {
         Ok(found) if !found.is_dir() => {
             return CheckResult::fail(
-                format!("{about}: {shown} is no folder"),
-                "make it a folder, or correct the name",
+                format!("{about}: {shown} is not a directory"),
+                "replace it with a directory, or correct the bucket name",
             );
         }
         Ok(found) if found.permissions().readonly() && used == Use::Subscribe => {
-            return CheckResult::fail(
-                format!("{about}: {shown} is read-only"),
-                "let the user that rhio runs as write it",
-            );
+            return CheckResult::fail(format!("{about}: {shown} is read-only"), "grant rhio's user write access");
         }
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -157,12 +155,12 @@ fn folder(root: &Path, name: &str, used: Use) -> CheckResult {
             );
         }
         Err(error) => {
-            return CheckResult::fail(format!("{about}: {shown}: {error}"), "let the user that rhio runs as use it");
+            return CheckResult::fail(format!("{about}: {shown}: {error}"), "grant rhio's user access");
         }
     }
     match fs::read_dir(&path) {
-        Ok(_) => CheckResult::ok(format!("{about}: the folder {shown} can be read{}", used.unseen())),
-        Err(error) => CheckResult::fail(format!("{about}: {shown}: {error}"), "let the user that rhio runs as read it"),
+        Ok(_) => CheckResult::ok(format!("{about}: directory {shown} is readable{}", used.unseen())),
+        Err(error) => CheckResult::fail(format!("{about}: {shown}: {error}"), "grant rhio's user read access"),
     }
 }
 

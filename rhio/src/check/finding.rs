@@ -69,7 +69,7 @@ impl CheckResult {
 
     /// It could not be looked at, because of something that another line tells of.
     pub fn skipped(reason: &str) -> Self {
-        Self { outcome: Outcome::Warn, detail: format!("not looked at: {reason}"), remedy: None }
+        Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None }
     }
 }
 

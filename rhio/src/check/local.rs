@@ -18,11 +18,11 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, war
     let idle = config.publish == Publish::default() && config.subscribe == Subscribe::default();
     let seen = match file {
         None => CheckResult::warn(
-            "there is no config.yaml here, so the defaults hold",
-            "name the file with --config, or copy config.example.yaml to config.yaml",
+            "no config.yaml found; using the defaults",
+            "pass the file with --config, or copy config.example.yaml to config.yaml",
         ),
         Some(_) if idle => CheckResult::warn(
-            format!("{shown}: nothing is published and nothing subscribed"),
+            format!("{shown}: no publications or subscriptions"),
             "add entries to 'publish' or 'subscribe'",
         ),
         Some(_) => {
@@ -35,7 +35,10 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, war
     };
     plan.known(item.clone(), seen);
     for warning in warnings {
-        plan.known(item.clone(), CheckResult::warn(warning, "put it right, or leave it: rhio starts all the same"));
+        plan.known(
+            item.clone(),
+            CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning"),
+        );
     }
     plan.known(Item::single("private_key", "private key", config.private_key_path.display().to_string()), key(world));
 }
@@ -46,19 +49,18 @@ fn key(world: &World) -> CheckResult {
         Ok(identity) => match &identity.warning {
             None => CheckResult::ok(format!("{path}: the public key is {}", identity.public_key())),
             Some(_) => CheckResult::warn(
-                format!("{path}: others on this machine can use it; the public key is {}", identity.public_key()),
+                format!("{path}: accessible to other users; the public key is {}", identity.public_key()),
                 format!("chmod 600 {path}"),
             ),
         },
         Err(IdentityError::Missing(_)) => CheckResult::ok(format!(
-            "there is none at {path} yet: the first start makes one (or make it now, to tell others its public key: \
-             rhio keygen)"
+            "{path} does not exist; it is generated on first start (run `rhio keygen` to get the public key now)"
         )),
         Err(error @ IdentityError::Content { .. }) => CheckResult::fail(
             error.to_string(),
-            "restore the right file; a new key is a new identity, which every other node must be told",
+            "restore the key file from a backup; a new key must be added to every peer's configuration",
         ),
-        Err(error) => CheckResult::fail(error.to_string(), "let the user that rhio runs as read it"),
+        Err(error) => CheckResult::fail(error.to_string(), "grant rhio's user read access"),
     }
 }
 
@@ -77,19 +79,20 @@ pub(super) fn plan_folders(plan: &mut Plan, world: &Arc<World>) {
 async fn blocking(look: impl FnOnce() -> CheckResult + Send + 'static) -> CheckResult {
     match tokio::task::spawn_blocking(look).await {
         Ok(seen) => seen,
-        Err(error) => CheckResult::fail(format!("the check itself failed: {error}"), "report this as a bug"),
+        Err(error) => CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it"),
     }
 }
 
 fn working_folder(path: &Path) -> CheckResult {
     match fs::metadata(path) {
-        Ok(found) if !found.is_dir() => {
-            CheckResult::fail(format!("{} is no folder", path.display()), "remove the file, or set another blobs_dir")
-        }
+        Ok(found) if !found.is_dir() => CheckResult::fail(
+            format!("{} is not a directory", path.display()),
+            "remove the file, or set another blobs_dir",
+        ),
         Ok(found) if found.permissions().readonly() => {
-            CheckResult::fail(format!("{} is read-only", path.display()), "let the user that rhio runs as write it")
+            CheckResult::fail(format!("{} is read-only", path.display()), "grant rhio's user write access")
         }
-        Ok(_) => CheckResult::ok(format!("{} is a folder (not written to)", path.display())),
+        Ok(_) => CheckResult::ok(format!("{} is a directory (write not tested)", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // The nearest folder above it that exists.
             let above =
@@ -100,10 +103,10 @@ fn working_folder(path: &Path) -> CheckResult {
                     CheckResult::ok(format!("{} does not exist yet and will be created", path.display()))
                 }
                 Some((above, _)) => CheckResult::fail(
-                    format!("{} can't be created below {}", path.display(), above.display()),
+                    format!("cannot create {} under {}", path.display(), above.display()),
                     "create it, or set another blobs_dir",
                 ),
-                None => CheckResult::fail(format!("{} can't be created", path.display()), "set another blobs_dir"),
+                None => CheckResult::fail(format!("cannot create {}", path.display()), "set another blobs_dir"),
             }
         }
         Err(error) => CheckResult::fail(format!("{}: {error}", path.display()), "set another blobs_dir"),
@@ -112,11 +115,11 @@ fn working_folder(path: &Path) -> CheckResult {
 
 fn import_folder(path: &Path) -> CheckResult {
     match fs::read_dir(path) {
-        Ok(_) => CheckResult::ok("can be read"),
+        Ok(_) => CheckResult::ok("readable"),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            CheckResult::fail("does not exist", "create or mount it, or take it out of import.dirs")
+            CheckResult::fail("does not exist", "create or mount it, or remove it from import.dirs")
         }
-        Err(error) => CheckResult::fail(error.to_string(), "let the user that rhio runs as read it"),
+        Err(error) => CheckResult::fail(error.to_string(), "grant rhio's user read access"),
     }
 }
 

@@ -72,8 +72,10 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     for (item, task) in running {
         let seen = match tokio::time::timeout_at(end, task).await {
             Ok(Ok(seen)) => seen,
-            Ok(Err(error)) => CheckResult::fail(format!("the check itself failed: {error}"), "report this as a bug"),
-            Err(_) => CheckResult::fail(format!("no answer within {} s", ALL.as_secs()), "try again"),
+            Ok(Err(error)) => {
+                CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it")
+            }
+            Err(_) => CheckResult::fail(format!("timed out after {} s", ALL.as_secs()), "try again"),
         };
         let finding = Finding::new(item, seen);
         if !json && read {

@@ -24,7 +24,7 @@ const WHOSE: Duration = Duration::from_secs(2);
 /// What a server has to take in one message: a commit in the state stream with its headers.
 const LEAST_PAYLOAD: usize = 66 * 1024;
 /// What is said of what needs NATS.
-pub(super) const NO_NATS: &str = "there is no connection to NATS";
+pub(super) const NO_NATS: &str = "not connected to NATS";
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     let config = &world.config.nats;
@@ -46,7 +46,7 @@ async fn server(world: &World) -> CheckResult {
             let max = client.max_payload();
             if max < LEAST_PAYLOAD {
                 return CheckResult::fail(
-                    format!("{}: messages may have {} at most", servers.join(", "), bytes(max as u64)),
+                    format!("{}: max_payload of {} is too small", servers.join(", "), bytes(max as u64)),
                     Cause::StateMessageSize.remedy(),
                 );
             }
@@ -65,8 +65,8 @@ async fn server(world: &World) -> CheckResult {
             }
         }
         Err(NoNats::Silent) => CheckResult::fail(
-            format!("{}: no answer in time", servers.join(", ")),
-            "is it a NATS server, and does a firewall let us through?",
+            format!("{}: connection timed out", servers.join(", ")),
+            "check nats.endpoint and any firewall in between",
         ),
         Err(NoNats::Error(error)) => CheckResult::fail(error.to_string(), Cause::from(error).remedy()),
     }
@@ -78,7 +78,9 @@ async fn account(world: &World) -> CheckResult {
     let account = match Survey::new(client, ANSWER).account(&on_disk).await {
         Ok(account) => account,
         Err(AccountError::Disabled) => return disabled(),
-        Err(AccountError::Refused(reason)) => return CheckResult::fail(reason, "let this user use JetStream"),
+        Err(AccountError::Refused(reason)) => {
+            return CheckResult::fail(reason, "grant this NATS user access to JetStream");
+        }
         Err(AccountError::Silent) => return silent(world).await,
     };
     let limit = |used: u64, limit: Option<u64>, unit: fn(u64) -> String| match limit {
@@ -111,13 +113,12 @@ async fn silent(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let asked = Survey::new(client, ANSWER).stream(&world.config.nats.state.stream).await;
     if !matches!(asked, Err(StreamError::Silent(_))) {
-        return CheckResult::ok("enabled; its limits are not known (this user may not publish to $JS.API.INFO)");
+        return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
     }
     CheckResult::fail(
-        "does not answer",
-        "is JetStream enabled, and may this user publish to $JS.API.> and subscribe to _INBOX.>? \
-         (docs/reference/permissions.md) For other inboxes set nats.inbox_prefix, for JetStream in another domain \
-         nats.domain",
+        "JetStream API request timed out",
+        "check that JetStream is enabled and that this user may publish to $JS.API.> and subscribe to _INBOX.> \
+         (docs/reference/permissions.md); set nats.inbox_prefix for a custom inbox, or nats.domain for another domain",
     )
 }
 
@@ -131,7 +132,7 @@ async fn state(world: &World) -> CheckResult {
         Err(StreamError::Missing) => return missing(&survey, config, own).await,
         Err(error) => {
             let forbidden = forbidden(&survey, "INFO", &config.stream).await;
-            return forbidden.unwrap_or_else(|| CheckResult::fail(error.to_string(), "see the line about JetStream"));
+            return forbidden.unwrap_or_else(|| CheckResult::fail(error.to_string(), "see the JetStream check"));
         }
     };
     existing(&found, own.as_deref())
@@ -149,13 +150,13 @@ async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckR
         && let Some(other) = survey.captured_by(own, WHOSE).await
     {
         return CheckResult::fail(
-            format!("can't be created: stream '{other}' captures $RHIO.> already"),
-            format!("take $RHIO.> (or >) out of stream '{other}', or name it in nats.state.stream"),
+            format!("cannot be created: stream '{other}' already captures $RHIO.>"),
+            format!("remove $RHIO.> (or >) from stream '{other}', or set nats.state.stream to it"),
         );
     }
     let account = survey.account(config).await.unwrap_or_default();
     if let Some((why, cause)) = unsuited(config, &account) {
-        return CheckResult::fail(format!("can't be created: {why}"), cause.remedy());
+        return CheckResult::fail(format!("cannot be created: {why}"), cause.remedy());
     }
     if let Some(seen) = forbidden(survey, "CREATE", &config.stream).await {
         return seen;
@@ -170,7 +171,7 @@ async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckR
     match config.storage {
         Storage::File => CheckResult::ok(detail),
         Storage::Memory => {
-            CheckResult::warn(detail, "it is lost when the server restarts; nats.state.storage: file keeps it")
+            CheckResult::warn(detail, "set nats.state.storage to file; memory storage is lost when NATS restarts")
         }
     }
 }
@@ -187,26 +188,23 @@ fn unsuited(config: &State, account: &AccountFacts) -> Option<(&'static str, Cau
     let wanted = max_bytes(config, account).unwrap_or_default();
     let above = |limit: Option<u64>, used: u64| limit.is_some_and(|limit| used.saturating_add(wanted) > limit);
     if account.lacks_replicas {
-        return Some(("the account takes no stream with so many replicas", Cause::StateReplicas));
+        return Some(("the account does not allow this number of replicas", Cause::StateReplicas));
     }
     if above(account.max_stream_bytes, 0) {
-        return Some(("the account does not allow one stream so many bytes", Cause::StateMaxBytes));
+        return Some(("max_bytes exceeds the account's per-stream limit", Cause::StateMaxBytes));
     }
     if account.max_streams.is_some_and(|max| account.streams >= max) {
-        return Some(("the account has as many streams as it may", Cause::AccountFullStreams));
+        return Some(("the account has reached its stream limit", Cause::AccountFullStreams));
     }
     let is_full = above(account.max_storage, account.reserved_storage);
-    is_full.then_some(("the account has less storage left than it is to have", Cause::NatsStorageFull))
+    is_full.then_some(("max_bytes exceeds the account's remaining storage", Cause::NatsStorageFull))
 }
 
 fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
     let captured = |own: &str| found.subjects.iter().any(|s| Filter::parse(s).is_ok_and(|filter| filter.matches(own)));
     if found.sealed || found.mirror {
         let what = if found.sealed { "is sealed" } else { "is a mirror" };
-        return CheckResult::fail(
-            format!("{what}, so nothing can be written to it"),
-            "name another one in nats.state.stream",
-        );
+        return CheckResult::fail(format!("{what}, so it is read-only"), "set nats.state.stream to another stream");
     }
     let limited = found.max_messages.is_some()
         || (found.max_bytes.is_some() && !found.refuses_when_full)
@@ -215,15 +213,18 @@ fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
         || found.retention != Retention::Limits;
     if limited {
         return CheckResult::warn(
-            "exists, but drops messages by itself (limits or retention), and what rhio must know with them",
-            format!("nats stream edit {} without limits", quoted(&found.name)),
+            "exists, but its limits or retention policy can discard rhio's checkpoints and logs",
+            format!(
+                "remove the limits with nats stream edit {}; the retention policy must be 'limits'",
+                quoted(&found.name)
+            ),
         );
     }
     match own.map(captured) {
-        Some(false) => CheckResult::ok("exists (not written to); this node's subjects will be added to it"),
+        Some(false) => CheckResult::ok("exists (write not tested); this node's subjects will be added to it"),
         _ => {
             let replicas = counted(found.replicas, "replica");
-            CheckResult::ok(format!("exists, {replicas} (not written to)"))
+            CheckResult::ok(format!("exists, {replicas} (write not tested)"))
         }
     }
 }

@@ -78,21 +78,21 @@ async fn look(world: &World, known: &Known) -> CheckResult {
     }
     if addresses.is_empty() {
         return CheckResult::fail(
-            format!("none of its names can be resolved: {}", unresolved.join("; ")),
-            "correct 'endpoints', or the name service",
+            format!("cannot resolve any of its endpoints: {}", unresolved.join("; ")),
+            "check 'endpoints' and DNS",
         );
     }
     let addresses = addresses.join(", ");
     if world.me().is_none() {
         return CheckResult::warn(
             format!("at {addresses}; not dialled: this node has no usable private key"),
-            "rhio keygen, tell that node the public key, and check again",
+            "run `rhio keygen`, add the public key to the peer's 'nodes', and check again",
         );
     }
     let network = match world.network().await {
         Ok(network) => network,
         Err(reason) => {
-            return CheckResult::fail(format!("can't be dialled: {reason}"), "see the line about the private key");
+            return CheckResult::fail(format!("cannot connect: {reason}"), "see the private key check");
         }
     };
     let begun = Instant::now();
@@ -103,8 +103,8 @@ async fn look(world: &World, known: &Known) -> CheckResult {
     };
     match seen.outcome {
         super::Outcome::Ok if !unresolved.is_empty() => CheckResult::warn(
-            format!("{}; but not every name of it can be resolved: {}", seen.detail, unresolved.join("; ")),
-            "correct 'endpoints', or the name service",
+            format!("{}; but some endpoints do not resolve: {}", seen.detail, unresolved.join("; ")),
+            "check 'endpoints' and DNS",
         ),
         _ => seen,
     }
@@ -115,7 +115,7 @@ fn not_begun(status: &NodeStatus) -> Option<&'static str> {
     let lacks = |check: &Check| check.state != CheckState::Ok;
     match (status.peers.is_empty(), &status.health) {
         (true, health) if lacks(&health.nats) => Some(NO_NATS),
-        (true, health) if lacks(&health.state) => Some("the running rhio has no state stream yet"),
+        (true, health) if lacks(&health.state) => Some("the daemon is still waiting for its state stream"),
         _ => None,
     }
 }
@@ -127,26 +127,29 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
     }
     let Some(peer) = status.peers.iter().find(|peer| peer.public_key == known.key.to_string()) else {
         return CheckResult::warn(
-            "the running rhio does not know it",
-            "it reads its file every two seconds and tells in its log if it refuses the change; else restart it",
+            "not in the running daemon's configuration",
+            "the daemon reloads its file within seconds; check its log for config_reload_failed, or restart it",
         );
     };
     if peer.connected {
         let way = match peer.direction {
-            Some(Side::In) => "it dialled us",
-            _ => "we dialled it",
+            Some(Side::In) => "inbound",
+            _ => "outbound",
         };
         let address = peer.remote_address.as_deref().unwrap_or("an unknown address");
-        let trip = peer.round_trip_seconds.map(|s| format!(", round trip {}", round_trip(s))).unwrap_or_default();
-        return CheckResult::ok(format!("connected with {address} ({way}){trip}, says the running rhio"));
+        let trip = peer.round_trip_seconds.map(|s| format!(", RTT {}", round_trip(s))).unwrap_or_default();
+        return CheckResult::ok(format!("the daemon is connected to {address} ({way}){trip}"));
     }
-    let reason = peer.last_error.as_deref().unwrap_or("no reason is known");
+    let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
     if peer.wanted && !known.endpoints.is_empty() {
         let remedy = match peer.code.as_deref().and_then(Cause::find) {
             Some(cause @ Cause::RefusesUs) => format!("{}: {}", cause.remedy(), status.public_key),
-            _ => format!("is it running, is its UDP port open, and does it know us ({})?", status.public_key),
+            _ => format!(
+                "check that the peer is running, its UDP port is open, and its 'nodes' lists {}",
+                status.public_key
+            ),
         };
-        return CheckResult::fail(format!("not connected, says the running rhio: {reason}"), remedy);
+        return CheckResult::fail(format!("the daemon is not connected: {reason}"), remedy);
     }
     without_address(world, known)
 }
@@ -155,15 +158,15 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
 fn without_address(world: &World, known: &Known) -> CheckResult {
     let network = &world.config.network;
     match (known.author, known.endpoints.is_empty()) {
-        (true, true) if network.discovery || network.mdns => CheckResult::ok(
-            "something is subscribed there; it has no 'endpoints', so other nodes, or the local network, must tell of it",
-        ),
+        (true, true) if network.discovery || network.mdns => {
+            CheckResult::ok("publisher without 'endpoints'; its address must come from discovery or mDNS")
+        }
         (true, _) => CheckResult::warn(
-            "something is subscribed there, and no address of it is configured: nothing comes until it dials us",
-            "add 'endpoints' to its entry in 'nodes', unless it subscribes to us",
+            "publisher without a configured address; nothing is replicated until it connects to this node",
+            "add 'endpoints' to its entry in 'nodes', unless it subscribes to this node",
         ),
-        (false, true) => CheckResult::ok("may connect to us; it has no 'endpoints', so it is not dialled"),
-        (false, false) => CheckResult::ok("not connected; nothing is subscribed there, so it is for that node to dial"),
+        (false, true) => CheckResult::ok("inbound only; it has no 'endpoints', so it is not dialled"),
+        (false, false) => CheckResult::ok("not connected; this node has no subscription to it and does not dial it"),
     }
 }
 
@@ -176,7 +179,7 @@ async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
                 if found.is_empty() { Err(format!("{endpoint}: no address")) } else { Ok(found) }
             }
             Ok(Err(error)) => Err(format!("{endpoint}: {error}")),
-            Err(_) => Err(format!("{endpoint}: the name service does not answer")),
+            Err(_) => Err(format!("{endpoint}: DNS lookup timed out")),
         }
     });
     let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
@@ -195,46 +198,49 @@ async fn connected(world: &World, connection: &Connection, addresses: &str, took
     let Ok(reason) = closed else {
         close(connection, CloseCode::Done);
         return CheckResult::ok(format!(
-            "answers at {addresses}, and takes us (after {})",
+            "reachable at {addresses} and accepts this node (connected in {})",
             round_trip(took.as_secs_f64())
         ));
     };
     let Ended::ByPeer(code) = reason else {
-        return CheckResult::fail(format!("at {addresses}: the connection broke off: {reason}"), "try again");
+        return CheckResult::fail(format!("at {addresses}: connection lost: {reason}"), "try again");
     };
     match code {
         CloseCode::Refused => CheckResult::fail(
-            format!("answers at {addresses}, and refuses us"),
-            format!("there, add our public key to 'nodes': {}", our_key(world)),
+            format!("reachable at {addresses}, but refuses this node"),
+            format!("add this node's public key to the peer's 'nodes': {}", our_key(world)),
         ),
-        code => CheckResult::warn(format!("answers at {addresses}, and hangs up: {}", code.reason()), "try again"),
+        code => CheckResult::warn(
+            format!("reachable at {addresses}, but closed the connection: {}", code.reason()),
+            "try again",
+        ),
     }
 }
 
 fn our_key(world: &World) -> String {
-    world.me().map_or_else(|| "(there is none)".to_owned(), |me| me.to_string())
+    world.me().map_or_else(|| "(no key yet)".to_owned(), |me| me.to_string())
 }
 
 fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {
     match error {
         NetworkError::Unresolved(reason) => {
-            CheckResult::fail(format!("no address: {reason}"), "correct 'endpoints', or the name service")
+            CheckResult::fail(format!("no address: {reason}"), "check 'endpoints' and DNS")
         }
         NetworkError::Silent => no_answer(addresses),
         NetworkError::Foreign => CheckResult::fail(
-            format!("something answers at {addresses}, but not for the network '{}'", world.config.network_id),
-            "give both nodes the same network_id, and versions of rhio that belong together",
+            format!("the endpoint at {addresses} does not belong to network '{}'", world.config.network_id),
+            "use the same network_id and compatible rhio versions on both nodes",
         ),
         error => CheckResult::fail(
             format!("at {addresses}: {error}"),
-            "is another node there? Compare its public key (`rhio id`) and its address with the entry in 'nodes'",
+            "check that the entry in 'nodes' has the peer's address and public key (`rhio id`)",
         ),
     }
 }
 
 fn no_answer(addresses: &str) -> CheckResult {
     CheckResult::fail(
-        format!("no answer from {addresses} within {} s", DIAL.as_secs()),
-        "is it running, is its UDP port open in every firewall between, and is its public key the one in 'nodes'?",
+        format!("connection to {addresses} timed out after {} s", DIAL.as_secs()),
+        "check that the peer is running, that firewalls allow its UDP port, and that 'nodes' has its public key",
     )
 }

@@ -28,27 +28,27 @@ async fn udp(world: &World) -> CheckResult {
     let port = world.config.bind_port;
     if port == 0 {
         return CheckResult::ok(
-            "0: a free one is picked at each start; nodes that dial this one need a fixed one (bind_port)",
+            "0: a free port is picked at each start; set a fixed bind_port if peers dial this node",
         );
     }
     let reason = match claim(port) {
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(NetworkError::Port { reason, .. }) => reason,
-        Err(error) => return CheckResult::fail(error.to_string(), "choose another one with bind_port"),
+        Err(error) => return CheckResult::fail(error.to_string(), "change bind_port"),
     };
     if reason.kind() != io::ErrorKind::AddrInUse {
-        return CheckResult::fail(format!("{port} can't be bound: {reason}"), "choose another one with bind_port");
+        return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change bind_port");
     }
     let ours = world.daemon().await.is_some_and(|status| {
         let port_of = |socket: &String| socket.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
         status.listens.iter().any(|socket| port_of(socket) == Some(port))
     });
     if ours {
-        return CheckResult::ok(format!("{port} is used by this node's running rhio"));
+        return CheckResult::ok(format!("{port} is in use by this node's daemon"));
     }
     CheckResult::fail(
-        format!("{port} is taken, and no running rhio with this private key says that it is its"),
-        format!("find out whose it is (ss -ulpn 'sport = :{port}') and stop it, or choose another one with bind_port"),
+        format!("{port} is in use, and not by a reachable rhio daemon with this private key"),
+        format!("find the process (ss -ulpn 'sport = :{port}') and stop it, or change bind_port"),
     )
 }
 
@@ -56,15 +56,16 @@ async fn udp(world: &World) -> CheckResult {
 fn buffers() -> CheckResult {
     let (receive, send) = match granted() {
         Ok(granted) => granted,
-        Err(error) => return CheckResult::warn(format!("can't be found out: {error}"), "look at net.core.rmem_max"),
+        Err(error) => {
+            return CheckResult::warn(
+                format!("cannot read the buffer limits: {error}"),
+                "check sysctl net.core.rmem_max",
+            );
+        }
     };
-    let detail = format!(
-        "the system grants {} for what arrives and {} for what is sent",
-        bytes(receive as u64),
-        bytes(send as u64)
-    );
-    let remedy = "for high rates over long distances: sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032 on the \
-                  machine, and restart rhio";
+    let detail = format!("receive buffer {}, send buffer {}", bytes(receive as u64), bytes(send as u64));
+    let remedy = "for high throughput at high RTT: sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032 on the \
+                  host, and restart rhio";
     let is_small = receive.min(send) < ENOUGH;
     CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }
 }
@@ -72,30 +73,30 @@ fn buffers() -> CheckResult {
 async fn http(world: &World) -> CheckResult {
     let port = world.config.http_bind_port;
     if port == 0 {
-        return CheckResult::ok("HTTP is off (http_bind_port is 0); `rhio status` asks over NATS");
+        return CheckResult::ok("HTTP is disabled (http_bind_port is 0); `rhio status` uses NATS");
     }
     let reason = match bind(world.config.http_bind_address, port).await {
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(error) => error.reason,
     };
-    let other = "choose another one with http_bind_port, or 0 for none";
+    let other = "change http_bind_port (0 disables HTTP)";
     if reason.kind() != io::ErrorKind::AddrInUse {
-        return CheckResult::fail(format!("{port} can't be bound: {reason}"), other);
+        return CheckResult::fail(format!("cannot bind port {port}: {reason}"), other);
     }
     match world.http().await {
         Ok(answer) if world.me().is_some_and(|me| answer.is_of(me)) => {
-            CheckResult::ok(format!("{port} is used by this node's running rhio"))
+            CheckResult::ok(format!("{port} is in use by this node's daemon"))
         }
         Ok(answer) => CheckResult::fail(
-            format!("{port} is taken by another rhio, {}", answer.status.public_key),
-            format!("{other}; every node on one machine needs its own"),
+            format!("{port} is in use by another rhio node, {}", answer.status.public_key),
+            format!("{other}; each node on a host needs its own port"),
         ),
         Err(AskError::Stranger { reason, .. }) => {
-            CheckResult::fail(format!("{port} is taken by another program ({reason})"), other)
+            CheckResult::fail(format!("{port} is in use by another program ({reason})"), other)
         }
         Err(_) => CheckResult::fail(
-            format!("{port} is taken, and who has it does not answer"),
-            format!("find out whose it is (ss -tlpn 'sport = :{port}') and stop it, or {other}"),
+            format!("{port} is in use by a process that does not respond"),
+            format!("find the process (ss -tlpn 'sport = :{port}') and stop it, or {other}"),
         ),
     }
 }

@@ -26,14 +26,14 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 async fn look(world: &World, relay: &str) -> CheckResult {
     let begun = Instant::now();
     match ask(world, relay).await {
-        Ok(StatusCode::OK) => CheckResult::ok(format!("answers after {}", round_trip(begun.elapsed().as_secs_f64()))),
+        Ok(StatusCode::OK) => CheckResult::ok(format!("responded in {}", round_trip(begun.elapsed().as_secs_f64()))),
         Ok(status) => CheckResult::fail(
-            format!("something answers with {status}, and it is no relay"),
-            "compare the address with the relay's; an ingress must pass on all paths",
+            format!("not a relay: GET /ping returned {status}"),
+            "check the URL in network.relays; an ingress must forward all paths",
         ),
         Err(error) => CheckResult::fail(
             format!("{error:#}"),
-            "is it running, is its TCP port open, and does network.relay_ca vouch for its certificate?",
+            "check that the relay is running, its TCP port is open, and its certificate is trusted (network.relay_ca)",
         ),
     }
 }
@@ -47,7 +47,7 @@ async fn ask(world: &World, relay: &str) -> Result<StatusCode> {
         // Without TLS the system's certificates need not exist.
         builder = builder.tls_certs_only([]);
     } else if let Some(file) = &world.config.network.relay_ca {
-        let pem = std::fs::read(file).with_context(|| format!("network.relay_ca: {}", file.display()))?;
+        let pem = std::fs::read(file).with_context(|| format!("failed to read network.relay_ca {}", file.display()))?;
         builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&pem)?);
     }
     let answer = builder.build()?.get(url).send().await;

@@ -67,7 +67,7 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
             not_captured(&about, &entry.stream, &entry.subject, &subjects)
         }
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), Cause::from(&error).remedy()),
-        Err(_) => CheckResult::fail(format!("{about}: no answer in time"), "see the line about JetStream"),
+        Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
     }
 }
 
@@ -83,7 +83,7 @@ fn not_captured(about: &str, stream: &str, filter: &Filter, subjects: &str) -> C
     all.push(filter.as_str());
     let found = if subjects.is_empty() { "no subjects" } else { subjects };
     CheckResult::fail(
-        format!("{about}: does not capture it (it has {found})"),
+        format!("{about}: the stream does not capture this subject (it has {found})"),
         format!("nats stream edit {} --subjects {}, or correct 'subject'", quoted(stream), quoted(&all.join(","))),
     )
 }
@@ -91,8 +91,8 @@ fn not_captured(about: &str, stream: &str, filter: &Filter, subjects: &str) -> C
 fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
     if let Some(most) = config.max_consumers.filter(|most| config.consumers >= *most) {
         return CheckResult::warn(
-            format!("{about}: it has {} and may have no more; rhio needs one of them", counted(most, "consumer")),
-            "if none is rhio's: raise max_consumers, or remove one that nobody needs (nats consumer ls)",
+            format!("{about}: the stream is at its limit of {}; rhio needs one", counted(most, "consumer")),
+            "unless one is rhio's, raise max_consumers or delete an unused consumer (nats consumer ls)",
         );
     }
     if let Some(trouble) = Trouble::foreseen(config) {
@@ -102,11 +102,11 @@ fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
     match config.retention {
         Retention::Limits => CheckResult::ok(format!("{held}; {}", limits(config))),
         Retention::WorkQueue => CheckResult::ok(format!(
-            "{held}; a work queue: a message leaves it once a subscriber has it, and no other consumer may want the same \
-             subjects"
+            "{held}; a work queue: messages are removed once a subscriber has them, and no other consumer may filter \
+             the same subjects"
         )),
         Retention::Interest => CheckResult::ok(format!(
-            "{held}; an interest stream: messages are kept from rhio's first start on, until a subscriber has them"
+            "{held}; an interest stream: messages published after rhio's first start are kept until a subscriber has them"
         )),
     }
 }
@@ -119,14 +119,14 @@ fn limits(config: &StreamFacts) -> String {
     limits.extend(config.max_messages_per_subject.map(|n| format!("{} per subject", counted(n, "message"))));
     limits.extend(config.max_age.map(|age| duration(age.as_secs_f64())));
     if limits.is_empty() {
-        return "keeps everything".to_owned();
+        return "no retention limits".to_owned();
     }
-    format!("keeps at most {}: what goes before a subscriber fetched it is skipped", limits.join(", "))
+    format!("keeps at most {}: messages discarded before replication are lost to subscribers", limits.join(", "))
 }
 
 async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let about = format!("takes '{}' of {}", entry.subject, entry.public_key.short());
+    let about = format!("receives '{}' from {}", entry.subject, entry.public_key.short());
     match timeout(OPEN, Sink::open(client, &entry.stream, &entry.subject, entry.public_key)).await {
         Ok(Ok(sink)) => {
             let swallowed = world
@@ -142,10 +142,10 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
             not_captured(&about, &entry.stream, &entry.subject, &subjects)
         }
         Ok(Err(SinkError::Refused { reason, .. })) => {
-            CheckResult::fail(format!("{about}: {reason}, so nothing can be written to it"), "name another stream")
+            CheckResult::fail(format!("{about}: {reason}, so it is read-only"), "use another destination stream")
         }
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), Cause::from(&error).remedy()),
-        Err(_) => CheckResult::fail(format!("{about}: no answer in time"), "see the line about JetStream"),
+        Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
     }
 }
 
@@ -162,12 +162,14 @@ fn sink_remarks(
         let replaceable = config.subjects.iter().all(|s| Filter::parse(s).is_ok_and(|s| entry.subject.covers(&s)));
         let remedy = if replaceable {
             let (name, subject) = (quoted(&config.name), quoted(entry.subject.as_str()));
-            format!("nats stream edit {name} --subjects {subject}, or subscribe to less")
+            format!("nats stream edit {name} --subjects {subject}, or narrow the subscription")
         } else {
-            "let the stream capture all of it, or subscribe to less".to_owned()
+            "add the missing subjects to the stream, or narrow the subscription".to_owned()
         };
         return CheckResult::warn(
-            format!("{about}: captures only a part of it ({subjects}); a message under another subject holds it up"),
+            format!(
+                "{about}: captures only a part of the filter ({subjects}); any other subject blocks the subscription"
+            ),
             remedy,
         );
     }
@@ -175,11 +177,11 @@ fn sink_remarks(
     if let (true, Some(published)) = (queue, swallowed) {
         return CheckResult::warn(
             format!(
-                "{about}: this stream drops what is consumed, and rhio also publishes '{}' from it: what arrives is \
+                "{about}: this queue stream is also the source of publication '{}', so replicated messages are \
                  never acknowledged",
                 published.subject
             ),
-            "use two streams",
+            "use separate source and destination streams",
         );
     }
     if matches!(config.retention, Retention::Interest) && config.consumers == 0 {
@@ -190,15 +192,15 @@ fn sink_remarks(
     }
     if queue {
         return CheckResult::ok(format!(
-            "{about}: captured; it drops what is consumed: after a crash, a batch that workers have consumed whole may \
-             come again"
+            "{about}: captured; queue retention: after a crash, a batch that was already consumed may be \
+             duplicated"
         ));
     }
     if let Some(most) = config.max_message {
         return CheckResult::warn(
             format!(
-                "{about}: captured, but it takes no message above {}; a larger one is left out and counted after a while, but \
-                 one of a queue holds up those behind it",
+                "{about}: captured, but max_msg_size is {}; larger messages are eventually skipped and counted as lost, \
+                 or block the subscription if the source is a queue",
                 bytes(most)
             ),
             format!("nats stream edit {} --max-msg-size -1", quoted(&config.name)),
@@ -208,14 +210,14 @@ fn sink_remarks(
         && (config.max_messages.is_some() || config.max_bytes.is_some() || config.refuses_when_subject_full);
     if refuses {
         return CheckResult::warn(
-            format!("{about}: captured, but it refuses new messages when it is full (discard: new)"),
-            format!("nats stream edit {} --discard old, or see that it never fills", quoted(&config.name)),
+            format!("{about}: captured, but it rejects new messages when full (discard: new)"),
+            format!("nats stream edit {} --discard old, or make sure it never fills", quoted(&config.name)),
         );
     }
     let partly = if covered { "" } else { " by several subjects" };
     let memory = if config.in_memory { ", in memory" } else { "" };
     CheckResult::ok(format!(
-        "{about}: captured{partly}, {}{memory} (not written to)",
+        "{about}: captured{partly}, {}{memory} (write not tested)",
         counted(config.messages, "message")
     ))
 }
@@ -239,13 +241,13 @@ mod tests {
     #[test]
     fn what_is_said_of_sources() {
         let said = |config| source_remarks("x", &config).detail;
-        assert_eq!(said(stream()), "x: captured, 3 messages; keeps everything");
+        assert_eq!(said(stream()), "x: captured, 3 messages; no retention limits");
         let limited =
             said(StreamFacts { max_messages: Some(1000), max_age: Some(Duration::from_secs(3600)), ..stream() });
         assert!(limited.contains("keeps at most 1,000 messages, 1 h: "), "{limited}");
         assert!(said(StreamFacts { retention: Retention::WorkQueue, ..stream() }).contains("a work queue"));
-        assert!(said(StreamFacts { max_consumers: Some(2), consumers: 2, ..stream() }).contains("may have no more"));
-        assert!(!said(StreamFacts { max_consumers: Some(2), consumers: 1, ..stream() }).contains("may have no more"));
+        assert!(said(StreamFacts { max_consumers: Some(2), consumers: 2, ..stream() }).contains("at its limit"));
+        assert!(!said(StreamFacts { max_consumers: Some(2), consumers: 1, ..stream() }).contains("at its limit"));
         assert!(said(StreamFacts { retention: Retention::Interest, ..stream() }).contains("an interest stream"));
     }
 
@@ -253,7 +255,7 @@ mod tests {
     fn what_is_said_of_destinations() {
         let seen = |subject: &str, config, published| sink_remarks("x", &entry(subject), &config, published);
         let fine = seen("s.a", stream(), None);
-        assert_eq!((fine.outcome, fine.detail.as_str()), (Outcome::Ok, "x: captured, 3 messages (not written to)"));
+        assert_eq!((fine.outcome, fine.detail.as_str()), (Outcome::Ok, "x: captured, 3 messages (write not tested)"));
         let part = seen("s.>", StreamFacts { subjects: vec!["s.a".into()], ..stream() }, None);
         assert!(part.outcome == Outcome::Warn && part.detail.contains("only a part"), "{part:?}");
         let full = seen("s.>", StreamFacts { refuses_when_full: true, max_messages: Some(5), ..stream() }, None);
@@ -261,7 +263,7 @@ mod tests {
         let subject = StreamFacts { refuses_when_full: true, refuses_when_subject_full: true, ..stream() };
         assert_eq!(seen("s.>", subject, None).outcome, Outcome::Warn);
         let small = seen("s.>", StreamFacts { max_message: Some(1000), ..stream() }, None);
-        assert!(small.outcome == Outcome::Warn && small.detail.contains("no message above"), "{small:?}");
+        assert!(small.outcome == Outcome::Warn && small.detail.contains("max_msg_size"), "{small:?}");
         let idle = seen("s.>", StreamFacts { retention: Retention::Interest, ..stream() }, None);
         assert!(idle.outcome == Outcome::Warn && idle.detail.contains("keeps nothing"), "{idle:?}");
         let queue = seen("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, None);
@@ -283,8 +285,8 @@ mod tests {
         let seen = not_captured("publishes 'workload.>'", "workload", &filter, "a.>, b");
         assert_eq!(
             Finding::new(Item::named("publish_stream", "stream", "workload"), seen).line(17, false),
-            "FAIL stream 'workload'  publishes 'workload.>': does not capture it (it has a.>, b)  → nats stream edit \
-             'workload' --subjects 'a.>,b,workload.>', or correct 'subject'"
+            "FAIL stream 'workload'  publishes 'workload.>': the stream does not capture this subject (it has a.>, b)  \
+             → nats stream edit 'workload' --subjects 'a.>,b,workload.>', or correct 'subject'"
         );
     }
 

@@ -71,10 +71,10 @@ impl World {
             let silent =
                 |reason: &str| AskError::Silent { from: format!("HTTP port {port}"), reason: reason.to_owned() };
             if port == 0 {
-                return Err(silent("HTTP is off"));
+                return Err(silent("HTTP is disabled"));
             }
             let http = Http::local(self.config.http_bind_address, port)?;
-            timeout(DAEMON, http.ask()).await.unwrap_or_else(|_| Err(silent("no answer in time")))
+            timeout(DAEMON, http.ask()).await.unwrap_or_else(|_| Err(silent("request timed out")))
         };
         self.http.get_or_init(|| ask).await
     }

@@ -33,10 +33,10 @@ const MAX_ANSWER: usize = 64 << 20;
 #[derive(Debug, Error)]
 pub enum AskError {
     /// It names no place that can be asked.
-    #[error("{0} is no address like http://host:3000")]
+    #[error("{0} is not a valid HTTP address")]
     Address(String),
     /// Nobody answers.
-    #[error("{from} does not answer: {reason}")]
+    #[error("no response from {from}: {reason}")]
     Silent {
         /// Who was asked.
         from: String,
@@ -44,7 +44,7 @@ pub enum AskError {
         reason: String,
     },
     /// Somebody answers, but not with a status.
-    #[error("{from} answers, but not as rhio does: {reason}")]
+    #[error("unexpected response from {from}: {reason}")]
     Stranger {
         /// Who was asked.
         from: String,
@@ -65,7 +65,7 @@ pub struct Answer {
 impl Answer {
     fn read(from: &str, bytes: &[u8]) -> Result<Self, AskError> {
         let stranger = |reason: String| AskError::Stranger { from: from.to_owned(), reason };
-        let text = std::str::from_utf8(bytes).map_err(|_| stranger("it is not UTF-8".to_owned()))?;
+        let text = std::str::from_utf8(bytes).map_err(|_| stranger("the body is not UTF-8".to_owned()))?;
         let status = serde_json::from_str(text).map_err(|error| stranger(misunderstood(text, &error)))?;
         Ok(Self { text: text.to_owned(), status })
     }
@@ -85,7 +85,7 @@ fn misunderstood(text: &str, error: &serde_json::Error) -> String {
     let own = env!("CARGO_PKG_VERSION");
     match serde_json::from_str::<Version>(text) {
         Ok(Version { version }) if version != own => {
-            format!("it is rhio {version} and this is {own}; use its own `rhio status`")
+            format!("the daemon is rhio {version} but this command is {own}; use the same version")
         }
         _ => error.to_string(),
     }
@@ -158,7 +158,7 @@ impl Http {
     /// Asks.
     ///
     /// # Errors
-    /// When there is no answer in time, or no status.
+    /// When there is request timed out, or no status.
     pub async fn ask(&self) -> Result<Answer, AskError> {
         let silent = |error: reqwest::Error| AskError::Silent { from: self.name.clone(), reason: reason(&error) };
         let stranger = |reason: String| AskError::Stranger { from: self.name.clone(), reason };
@@ -178,7 +178,7 @@ impl Http {
         while let Some(chunk) = answer.chunk().await.map_err(silent)? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > MAX_ANSWER {
-                return Err(stranger(format!("its answer is longer than {MAX_ANSWER} bytes")));
+                return Err(stranger(format!("the body exceeds {MAX_ANSWER} bytes")));
             }
         }
         Answer::read(&self.name, &bytes)
@@ -191,7 +191,7 @@ fn is_local(url: &Url) -> bool {
 }
 
 fn reason(error: &reqwest::Error) -> String {
-    if error.is_timeout() { format!("nothing within {} s", DEADLINE.as_secs()) } else { cause(error) }
+    if error.is_timeout() { format!("timed out after {} s", DEADLINE.as_secs()) } else { cause(error) }
 }
 
 /// The innermost cause: those around it only say that there was an error.
@@ -218,10 +218,14 @@ pub async fn over_nats(client: &Client, wanted: Option<PublicKey>) -> Result<Ans
             // What is known already is better than nothing.
             _ if found.is_some() => break,
             Ok(Err(RequestError::NobodyServes)) => {
-                return Err(silent("no rhio offers it there".to_owned()));
+                return Err(silent("no responders".to_owned()));
             }
             Ok(Err(error @ RequestError::Failed(_))) => return Err(silent(error.to_string())),
-            _ => return Err(silent("no answer in time (or this NATS user may not publish to it)".to_owned())),
+            _ => {
+                return Err(silent(
+                    "request timed out; check that this NATS user may publish to rhio.status".to_owned(),
+                ));
+            }
         };
         if let Some(error) = answer.error {
             return Err(AskError::Stranger { from: from.to_owned(), reason: error });
@@ -232,7 +236,7 @@ pub async fn over_nats(client: &Client, wanted: Option<PublicKey>) -> Result<Ans
         }
         found = Some(answer);
     }
-    found.ok_or_else(|| silent("no answer in time".to_owned()))
+    found.ok_or_else(|| silent("request timed out".to_owned()))
 }
 
 /// Has a node bring again what this local bucket lacks. Returns its words.
@@ -248,10 +252,13 @@ pub async fn resync(client: &Client, bucket: &str) -> Result<String, String> {
             Ok(Ok(answer)) => answer,
             _ if refusal.is_some() => break,
             Ok(Err(RequestError::NobodyServes)) => {
-                return Err("no rhio offers rhio.resync on this NATS: is the daemon running?".to_owned());
+                return Err(
+                    "no responders for rhio.resync; check that the daemon is running and uses this NATS account"
+                        .to_owned(),
+                );
             }
             Ok(Err(RequestError::Failed(reason))) => return Err(reason),
-            _ => return Err("no answer in time (or this NATS user may not publish to rhio.resync)".to_owned()),
+            _ => return Err("request timed out; check that this NATS user may publish to rhio.resync".to_owned()),
         };
         let text = String::from_utf8_lossy(&answer.payload).into_owned();
         match answer.code {
@@ -261,7 +268,7 @@ pub async fn resync(client: &Client, bucket: &str) -> Result<String, String> {
             _ => return Err(text),
         }
     }
-    Err(refusal.unwrap_or_else(|| "no answer in time".to_owned()))
+    Err(refusal.unwrap_or_else(|| "request timed out".to_owned()))
 }
 
 #[cfg(test)]
@@ -271,7 +278,7 @@ mod tests {
     #[test]
     fn another_version_is_named() {
         let said = |text: &str| Answer::read("x", text.as_bytes()).unwrap_err().to_string();
-        assert!(said(r#"{"version": "9.9.9"}"#).contains("it is rhio 9.9.9"));
+        assert!(said(r#"{"version": "9.9.9"}"#).contains("the daemon is rhio 9.9.9"));
         assert!(said(r#"{"hello": 1}"#).contains("missing field"));
         assert!(said("<html>").contains("expected value"));
     }

@@ -168,7 +168,7 @@ fn silent(subject: &Subject) -> Trouble {
         Subject::Bucket(_) => Cause::BucketUnavailable,
         Subject::Network => Cause::NoSocket,
     };
-    Trouble::new(cause, format!("no answer within {} s", DEADLINE.as_secs()))
+    Trouble::new(cause, format!("health check timed out after {} s", DEADLINE.as_secs()))
 }
 
 async fn probe(node: &Node, subject: &Subject) -> Result<(), Trouble> {
@@ -179,7 +179,9 @@ async fn probe(node: &Node, subject: &Subject) -> Result<(), Trouble> {
             connected(node)?;
             node.state.look().await.map_err(|error| (&error).into())
         }
-        Subject::Network if node.links.sockets().is_empty() => Err(Trouble::new(Cause::NoSocket, "no socket is bound")),
+        Subject::Network if node.links.sockets().is_empty() => {
+            Err(Trouble::new(Cause::NoSocket, "no UDP socket is bound"))
+        }
         Subject::Network => Ok(()),
         Subject::Stream(name) => {
             connected(node)?;
@@ -200,7 +202,7 @@ fn connected(node: &Node) -> Result<(), Trouble> {
     }
     Err(match node.client.refusal() {
         Some(words) => Trouble::new(Cause::NatsCredentials, words),
-        None => Trouble::new(Cause::NatsLost, "no connection"),
+        None => Trouble::new(Cause::NatsLost, "not connected to NATS"),
     })
 }
 

@@ -33,8 +33,8 @@ impl ReloadStatus {
     pub fn refused(&self, errors: &str) {
         let mut lines = errors.lines();
         let first: String = lines.next().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect();
-        let more = if lines.next().is_some() { " (the log has further errors)" } else { "" };
-        let trouble = Trouble::new(Cause::ReloadRefused, format!("the reload was refused: {first}{more}"));
+        let more = if lines.next().is_some() { " (see the log for more errors)" } else { "" };
+        let trouble = Trouble::new(Cause::ReloadRefused, format!("failed to reload: {first}{more}"));
         self.0.lock().unwrap_or_else(PoisonError::into_inner).refused = Some(trouble);
     }
 
@@ -73,7 +73,7 @@ pub fn collect(reload: &ReloadStatus, node: Option<&Node>) -> Vec<Condition> {
             add(entry.status.name(), entry.status.conditions());
             add(entry.status.name(), entry.obstacles.conditions());
         }
-        add("blobs that messages name", node.wishes.conditions());
+        add("blobs referenced by messages", node.wishes.conditions());
     }
     all
 }

@@ -71,36 +71,36 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
 }
 
 fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus::Result<()> {
-    let build = page.gauge("rhio_build_info", "Always 1; the label is what counts", &["version"])?;
+    let build = page.gauge("rhio_build_info", "Always 1, labelled with the rhio version", &["version"])?;
     build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
-    page.single("rhio_ready", "1 when the node can do its work", Some(flag(health.ready)))?;
-    let verdict = page.gauge("rhio_health", "1 for the present verdict, 0 for the others", &["status"])?;
+    page.single("rhio_ready", "1 if the node is ready", Some(flag(health.ready)))?;
+    let verdict = page.gauge("rhio_health", "1 for the current health status, 0 for the others", &["status"])?;
     for status in [Verdict::Running, Verdict::Degraded, Verdict::Error] {
         verdict.with_label_values(&[&format!("{status:?}")]).set(flag(status == health.status));
     }
-    let problems = page.gauge("rhio_problems", "Problems that health lists now, by code", &["code"])?;
+    let problems = page.gauge("rhio_problems", "Current health problems, by error code", &["code"])?;
     // One series is always there, so that the metric is known before anything happened.
     problems.with_label_values(&[Cause::Internal.code()]).set(0.0);
     for problem in &health.problems {
         problems.with_label_values(&[&problem.code]).inc();
     }
-    let checks = page.gauge("rhio_check_ok", "1 when the last look at it went well", &["check", "name"])?;
+    let checks = page.gauge("rhio_check_ok", "1 if the last health check passed", &["check", "name"])?;
     for (subject, check) in overview.checks.list() {
         checks.with_label_values(&[subject.kind(), &check.name]).set(flag(check.state == CheckState::Ok));
     }
     let forks = overview.told_forks().len() as f64;
-    page.single("rhio_forks", "Logs with two versions that their authors have signed, found lately", Some(forks))?;
+    page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", Some(forks))?;
     let nats = overview.running().map(|running| {
         let connected = running.node.client.is_connected();
         let connects = running.node.client.connects();
         (connected, connects)
     });
     let connected = nats.is_some_and(|(connected, _)| connected);
-    page.single("rhio_nats_connected", "1 while connected with NATS", Some(flag(connected)))?;
-    let connects = page.counter("rhio_nats_connects_total", "Connections made with NATS", &[])?;
+    page.single("rhio_nats_connected", "1 while connected to NATS", Some(flag(connected)))?;
+    let connects = page.counter("rhio_nats_connects_total", "Connections established to NATS", &[])?;
     connects.with_label_values::<&str>(&[]).inc_by(nats.map_or(0, |(_, connects)| connects));
     let started = epoch_seconds(overview.started());
-    page.single("rhio_start_time_seconds", "When the process started, since the Unix epoch", Some(started))
+    page.single("rhio_start_time_seconds", "Process start time, in Unix seconds", Some(started))
 }
 
 /// What the system says of the process; nothing where it says nothing.
@@ -108,13 +108,13 @@ fn process(page: &Page) -> prometheus::Result<()> {
     let Ok(me) = procfs::process::Process::myself() else { return Ok(()) };
     if let Ok(stat) = me.stat() {
         let resident = stat.rss * procfs::page_size();
-        page.single("rhio_process_resident_memory_bytes", "Memory in RAM", Some(resident as f64))?;
+        page.single("rhio_process_resident_memory_bytes", "Resident memory in bytes", Some(resident as f64))?;
         let ticks = (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64;
-        let opts = Opts::new("rhio_process_cpu_seconds_total", "Processor time");
+        let opts = Opts::new("rhio_process_cpu_seconds_total", "User and system CPU time in seconds");
         page.add(CounterVec::new(opts, &[]))?.with_label_values::<&str>(&[]).inc_by(ticks);
     }
     let open = me.fd_count().ok().map(|open| open as f64);
-    page.single("rhio_process_open_fds", "Open files and sockets", open)
+    page.single("rhio_process_open_fds", "Open file descriptors", open)
 }
 
 fn kind(kind: Kind) -> &'static str {
@@ -140,25 +140,22 @@ fn met(troubles: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u64)> {
 fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Result<()> {
     let states = page.gauge(
         "rhio_publication_state",
-        "1 for the present state of a publication, 0 for the others",
+        "1 for the current state of a publication, 0 for the others",
         &["kind", "name", "local", "state"],
     )?;
-    let sealed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries that were signed", ENTRY)?;
-    let sealed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes of what was signed", ENTRY)?;
+    let sealed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", ENTRY)?;
+    let sealed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", ENTRY)?;
     let operations = page.counter("rhio_sealed_operations_total", "Operations signed and stored", ENTRY)?;
-    let sent = page.counter("rhio_sent_messages_total", "Messages or catalog entries sent to other nodes", ENTRY)?;
-    let sent_bytes = page.counter("rhio_sent_bytes_total", "Bytes of what was sent to other nodes", ENTRY)?;
-    let bad = page.counter("rhio_unreplicable_messages_total", "Messages that can't be replicated", ENTRY)?;
-    let pending = page.gauge("rhio_publication_pending_messages", "What waits to be signed", ENTRY)?;
-    let readers = page.gauge("rhio_publication_readers", "Nodes that read it now", ENTRY)?;
-    let troubles = page.counter(
-        "rhio_publication_troubles_total",
-        "Times that it ran into a trouble, by code",
-        &["kind", "name", "local", "code"],
-    )?;
+    let sent = page.counter("rhio_sent_messages_total", "Messages or catalog entries sent to peers", ENTRY)?;
+    let sent_bytes = page.counter("rhio_sent_bytes_total", "Bytes sent to peers", ENTRY)?;
+    let bad = page.counter("rhio_unreplicable_messages_total", "Messages that cannot be replicated", ENTRY)?;
+    let pending = page.gauge("rhio_publication_pending_messages", "Messages or objects not yet signed", ENTRY)?;
+    let readers = page.gauge("rhio_publication_readers", "Connected subscribers", ENTRY)?;
+    let troubles =
+        page.counter("rhio_publication_troubles_total", "Errors, by error code", &["kind", "name", "local", "code"])?;
     let progress = page.gauge(
         "rhio_publication_last_progress_timestamp_seconds",
-        "When something was last signed, since the Unix epoch",
+        "Time of the last signed operation, in Unix seconds",
         ENTRY,
     )?;
     for publication in publications {
@@ -195,8 +192,8 @@ fn lost(
     publications: &[model::Publication],
     subscriptions: &[model::Subscription],
 ) -> prometheus::Result<()> {
-    let by_reason = "Messages that do not come, by reason";
-    let at_most = "So many messages do not come at most, for whatever reason";
+    let by_reason = "Messages lost, by reason";
+    let at_most = "Upper bound on messages lost for any reason";
     let split = |name: &str, labels: &[&str]| page.counter(name, by_reason, labels);
     let lost = split("rhio_publication_lost_messages_total", &["kind", "name", "local", "reason"])?;
     let bound = page.gauge("rhio_publication_lost_messages_at_most", at_most, ENTRY)?;
@@ -244,20 +241,23 @@ fn with<'a>([kind, name, local, author]: [&'a str; 4], last: &'a str) -> [&'a st
 fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let states = page.gauge(
         "rhio_subscription_state",
-        "1 for the present state of a subscription, 0 for the others",
+        "1 for the current state of a subscription, 0 for the others",
         &["kind", "name", "local", "author", "state"],
     )?;
-    let known = page.gauge("rhio_subscription_lag_known", "1 while it is known how far behind it is", SUBSCRIPTION)?;
-    let messages = page.gauge("rhio_subscription_lag_messages", "Messages missing here", SUBSCRIPTION)?;
-    let objects = page.gauge("rhio_subscription_lag_objects", "Changes of objects missing here", SUBSCRIPTION)?;
-    let bytes = page.gauge("rhio_subscription_lag_bytes", "Bytes of what is missing here", SUBSCRIPTION)?;
-    let seconds =
-        page.gauge("rhio_subscription_lag_seconds", "The oldest missing one is at most this old", SUBSCRIPTION)?;
+    let known = page.gauge("rhio_subscription_lag_known", "1 if the lag is known", SUBSCRIPTION)?;
+    let messages = page.gauge("rhio_subscription_lag_messages", "Messages not yet replicated", SUBSCRIPTION)?;
+    let objects = page.gauge("rhio_subscription_lag_objects", "Object changes not yet replicated", SUBSCRIPTION)?;
+    let bytes = page.gauge("rhio_subscription_lag_bytes", "Bytes not yet replicated", SUBSCRIPTION)?;
+    let seconds = page.gauge(
+        "rhio_subscription_lag_seconds",
+        "Upper bound on the age of the oldest unreplicated item",
+        SUBSCRIPTION,
+    )?;
     let held =
         page.gauge("rhio_subscription_held_deletes", "1 while a mass delete waits to be confirmed", SUBSCRIPTION)?;
     let progress = page.gauge(
         "rhio_subscription_last_progress_timestamp_seconds",
-        "When something was last stored, since the Unix epoch",
+        "Time of the last write, in Unix seconds",
         SUBSCRIPTION,
     )?;
     for subscription in subscriptions {
@@ -287,16 +287,16 @@ fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::R
 /// What subscriptions have done, and what went wrong.
 fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let counter = |name: &str, help: &str| page.counter(name, help, SUBSCRIPTION);
-    let verified = counter("rhio_verified_messages_total", "Messages or catalog entries whose proof was right")?;
-    let verified_bytes = counter("rhio_verified_bytes_total", "Bytes of what was verified")?;
-    let applied = counter("rhio_applied_messages_total", "Messages or objects that are durably stored here")?;
-    let applied_bytes = counter("rhio_applied_bytes_total", "Bytes of what was stored")?;
-    let gone = counter("rhio_gone_messages_total", "Messages that the author's stream no longer held")?;
-    let restarts = counter("rhio_subscription_restarts_total", "Times it was begun anew as nothing moved")?;
+    let verified = counter("rhio_verified_messages_total", "Messages or catalog entries verified")?;
+    let verified_bytes = counter("rhio_verified_bytes_total", "Bytes verified")?;
+    let applied = counter("rhio_applied_messages_total", "Messages or objects durably stored")?;
+    let applied_bytes = counter("rhio_applied_bytes_total", "Bytes durably stored")?;
+    let gone = counter("rhio_gone_messages_total", "Messages discarded by the source stream before replication")?;
+    let restarts = counter("rhio_subscription_restarts_total", "Restarts of a stalled subscription")?;
     let split =
         |name: &str, help: &str, by: &'static str| page.counter(name, help, &["kind", "name", "local", "author", by]);
-    let refused = split("rhio_refused_total", "What the author sent and was not accepted", "reason")?;
-    let troubles = split("rhio_subscription_troubles_total", "Times that it ran into a trouble, by code", "code")?;
+    let refused = split("rhio_refused_total", "Rejections of data from the publisher, by reason", "reason")?;
+    let troubles = split("rhio_subscription_troubles_total", "Errors, by error code", "code")?;
     for subscription in subscriptions {
         let labels = labels(subscription);
         let counts = [
@@ -325,18 +325,19 @@ fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus:
 
 fn peers(page: &Page, peers: &[model::Peer]) -> prometheus::Result<()> {
     let known = peers.iter().filter(|peer| peer.configured);
-    page.single("rhio_peers_known", "Nodes that the configuration names", Some(known.count() as f64))?;
+    page.single("rhio_peers_known", "Configured peers", Some(known.count() as f64))?;
     let connected = peers.iter().filter(|peer| peer.connected).count() as f64;
-    page.single("rhio_peers_connected", "Nodes that are connected", Some(connected))?;
-    let is_connected = page.gauge("rhio_peer_connected", "1 while connected with the node", &["peer"])?;
-    let wanted = page.gauge("rhio_peer_wanted", "1 when a connection with the node is kept", &["peer"])?;
-    let rtt = page.gauge("rhio_peer_round_trip_seconds", "Round-trip time of the present connection", &["peer"])?;
-    let relayed = page.gauge("rhio_peer_relayed", "1 while the connection goes by a relay", &["peer"])?;
-    let loss = page.gauge("rhio_peer_loss_ratio", "Share of the packets sent there that were lost", &["peer"])?;
-    let path = page.gauge("rhio_peer_path_bytes_per_second", "What the way there is thought to carry", &["peer"])?;
-    let received = page.counter("rhio_peer_received_bytes_total", "UDP payload received from the node", &["peer"])?;
-    let sent = page.counter("rhio_peer_sent_bytes_total", "UDP payload sent to the node", &["peer"])?;
-    let connects = page.counter("rhio_peer_connects_total", "Connections made with the node", &["peer"])?;
+    page.single("rhio_peers_connected", "Connected peers", Some(connected))?;
+    let is_connected = page.gauge("rhio_peer_connected", "1 while connected to the peer", &["peer"])?;
+    let wanted = page.gauge("rhio_peer_wanted", "1 if this node maintains a connection to the peer", &["peer"])?;
+    let rtt = page.gauge("rhio_peer_round_trip_seconds", "Round-trip time of the current connection", &["peer"])?;
+    let relayed = page.gauge("rhio_peer_relayed", "1 while the connection is relayed", &["peer"])?;
+    let loss = page.gauge("rhio_peer_loss_ratio", "Fraction of packets sent to the peer that were lost", &["peer"])?;
+    let path = page.gauge("rhio_peer_path_bytes_per_second", "Estimated bandwidth to the peer", &["peer"])?;
+    let received =
+        page.counter("rhio_peer_received_bytes_total", "UDP payload bytes received from the peer", &["peer"])?;
+    let sent = page.counter("rhio_peer_sent_bytes_total", "UDP payload bytes sent to the peer", &["peer"])?;
+    let connects = page.counter("rhio_peer_connects_total", "Connections established with the peer", &["peer"])?;
     // Strangers of an open network can make any number of keys.
     for peer in peers.iter().filter(|peer| peer.configured) {
         let label = [peer.public_key.get(..10).unwrap_or_default()];
@@ -363,8 +364,8 @@ fn peers(page: &Page, peers: &[model::Peer]) -> prometheus::Result<()> {
 
 fn objects(page: &Page, overview: &Overview) -> prometheus::Result<()> {
     let objects = page.gauge("rhio_bucket_objects", "Objects of a published bucket with a known hash", &["local"])?;
-    let bytes = page.gauge("rhio_bucket_bytes", "Bytes of those objects", &["local"])?;
-    let running = page.gauge("rhio_transfers_running", "Transfers that go on", &["direction"])?;
+    let bytes = page.gauge("rhio_bucket_bytes", "Total size of a published bucket's hashed objects", &["local"])?;
+    let running = page.gauge("rhio_transfers_running", "Object transfers in progress", &["direction"])?;
     for direction in ["import", "send", "receive"] {
         running.with_label_values(&[direction]).set(0.0);
     }

@@ -115,17 +115,17 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
         CheckState::Ok => None,
         CheckState::Unknown => Some(Problem {
             what,
-            problem: "it is not known yet whether it answers".to_owned(),
+            problem: "no recent health check result".to_owned(),
             code: NOT_KNOWN.to_owned(),
-            remedy: "wait some seconds; rhio is starting, or busy".to_owned(),
+            remedy: "wait a few seconds; rhio is starting or busy".to_owned(),
             blocks_readiness: true,
         }),
         CheckState::Failing => {
-            let problem = check.last_error.clone().unwrap_or_else(|| "it does not answer".to_owned());
+            let problem = check.last_error.clone().unwrap_or_else(|| "not responding".to_owned());
             let cause = cause(check.last_error_code.as_ref());
             let remedy = match cause {
                 Cause::StreamMissing => {
-                    format!("create it: nats stream add {} --subjects …; rhio goes on by itself", check.name)
+                    format!("create it: nats stream add {} --subjects …; rhio resumes automatically", check.name)
                 }
                 cause => cause.remedy().to_owned(),
             };
@@ -153,10 +153,12 @@ fn degrading(Condition { what, trouble }: &Condition) -> Problem {
 fn not_connected(peer: &Peer) -> Problem {
     let cause = peer.code.as_ref().map_or(Cause::NotConnected, |code| cause(Some(code)));
     let problem = match (cause, &peer.last_error) {
-        (Cause::RefusesUs, _) => "it refuses us: this node's public key must be added to its 'nodes'".to_owned(),
-        (Cause::NoAddress, _) => "not connected to it, and no address of it is known".to_owned(),
-        (_, Some(error)) => format!("not connected to it: {error}"),
-        (_, None) => "not connected to it".to_owned(),
+        (Cause::RefusesUs, _) => {
+            "connection refused by the peer: this node's public key is not in its 'nodes'".to_owned()
+        }
+        (Cause::NoAddress, _) => "not connected: no address is known for this peer".to_owned(),
+        (_, Some(error)) => format!("not connected: {error}"),
+        (_, None) => "not connected".to_owned(),
     };
     Problem {
         what: format!("node {}", short(&peer.public_key)),
@@ -172,7 +174,7 @@ fn forked(fork: &Fork) -> Problem {
     let problem = match fork.contradiction() {
         Contradiction::SameNumber => {
             format!(
-                "it has signed two operations with number {} of log {}: {} and {}",
+                "forked log: the author signed two operations with number {} of log {}: {} and {}",
                 first.seq().0,
                 first.log().short(),
                 first.hash(),
@@ -180,7 +182,7 @@ fn forked(fork: &Fork) -> Problem {
             )
         }
         Contradiction::BrokenChain => format!(
-            "it has signed operation {} of log {}, {}, which does not follow operation {}, {}",
+            "forked log: the author signed operation {} of log {}, {}, which does not follow operation {}, {}",
             second.seq().0,
             second.log().short(),
             second.hash(),
@@ -293,7 +295,7 @@ mod tests {
         let code = Some(Cause::RefusesUs.code().to_owned());
         let refused = Peer { last_error: Some("closed by the peer: access refused".to_owned()), code, ..peer(false) };
         let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[refused]);
-        assert!(health.problems[0].problem.contains("refuses us"), "{:?}", health.problems);
+        assert!(health.problems[0].problem.contains("refused by the peer"), "{:?}", health.problems);
         assert!(health.problems[0].remedy.contains("rhio id"), "{:?}", health.problems);
     }
 

@@ -16,93 +16,93 @@ pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publicat
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
 pub use peers::{HeldLog, LearntAddress, Origin, Peer, PeerCount, Side, Way};
 
-/// How the node is.
+/// Overall health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Verdict {
-    /// Everything that is configured works.
+    /// No problems.
     Running,
-    /// Something that is configured does not work, the rest does.
+    /// There are problems, but the rest of the node works.
     Degraded,
-    /// Nothing works: NATS, the node's own state or the network is not there.
+    /// NATS, the state stream or the UDP port is unavailable.
     Error,
 }
 
-/// Something that is wrong, and what to do.
+/// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// What it is about, such as `stream 'workload'`.
+    /// The affected item, such as `stream 'workload'`.
     pub what: String,
-    /// What is wrong with it.
+    /// Error message.
     pub problem: String,
-    /// The same as a code that stays when the words change.
+    /// Stable error code.
     #[serde(default)]
     pub code: String,
-    /// The next thing to do.
+    /// Suggested fix.
     pub remedy: String,
     /// Whether the node is not ready because of it.
     pub blocks_readiness: bool,
 }
 
-/// What the last look at something showed.
+/// Result of a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CheckState {
-    /// It is not known yet.
+    /// No recent result.
     Unknown,
-    /// It answers.
+    /// The check passed.
     Ok,
-    /// It does not.
+    /// The check failed.
     Failing,
 }
 
-/// Something that rhio needs.
+/// Health check of one dependency.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Check {
     /// Its name: a stream, a bucket, or a server's address.
     pub name: String,
-    /// What the last look showed.
+    /// Latest result.
     pub state: CheckState,
-    /// Why it failed the last time that it did.
+    /// Message of the last failure.
     pub last_error: Option<String>,
-    /// The same as a code that stays when the words change.
+    /// Stable error code.
     pub last_error_code: Option<String>,
-    /// When that was.
+    /// Time of the last error.
     pub last_error_at: Option<String>,
-    /// When it was looked at last.
+    /// Time of the last check.
     pub last_checked: Option<String>,
 }
 
-/// The answer of `/health`.
+/// Response of `/health`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
-    /// The verdict.
+    /// Overall status.
     pub status: Verdict,
-    /// Whether `/readyz` says 200.
+    /// Whether `/readyz` returns 200.
     pub ready: bool,
-    /// What is wrong, worst first.
+    /// Current problems, most severe first.
     pub problems: Vec<Problem>,
     /// The NATS server.
     pub nats: Check,
-    /// The stream that holds rhio's own logs.
+    /// The state stream.
     pub state: Check,
     /// The UDP port for other nodes.
     pub network: Check,
-    /// Every stream that the configuration names.
+    /// Configured streams.
     pub streams: Vec<Check>,
-    /// Every bucket that the configuration names.
+    /// Configured buckets.
     pub buckets: Vec<Check>,
 }
 
-/// The answer of `/readyz`.
+/// Response of `/readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Readiness {
-    /// Whether the node can do its work.
+    /// Whether the node is ready.
     pub ready: bool,
-    /// Why not.
+    /// Problems that block readiness.
     pub reasons: Vec<Problem>,
 }
 
-/// The answer of `/api/v1/status` and of `rhio.status`.
+/// Response of `/api/v1/status` and `rhio.status`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     /// rhio's version.
@@ -111,59 +111,59 @@ pub struct NodeStatus {
     pub public_key: String,
     /// The network that it belongs to.
     pub network_id: String,
-    /// When this answer was made.
+    /// Time of this response.
     pub time: String,
     /// When the process started.
     pub started: String,
-    /// Seconds since then.
+    /// Uptime in seconds.
     pub uptime_seconds: f64,
     /// UDP sockets on which other nodes reach it.
     pub listens: Vec<String>,
-    /// How it is.
+    /// Node health.
     pub health: Health,
-    /// Known nodes.
+    /// Known peers.
     pub peers: Vec<Peer>,
-    /// What it offers.
+    /// Publications.
     pub publications: Vec<Publication>,
-    /// What it wants.
+    /// Subscriptions.
     pub subscriptions: Vec<Subscription>,
-    /// Content on its way.
+    /// Object transfer in progress.
     pub transfers: Vec<Transfer>,
-    /// Operations that it holds.
+    /// Stored operations.
     pub operations: OperationCount,
-    /// Objects that it knows.
+    /// Known objects.
     pub blobs: BlobTotals,
 }
 
-/// The last minutes of one publication or subscription, one value for each time.
+/// Recent time series of one publication or subscription.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Series {
     /// The publication's or subscription's `id`.
     pub id: String,
-    /// Messages or objects sealed or applied since the process started.
+    /// Messages or objects signed or stored since the process started.
     pub messages: Vec<u64>,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: Vec<u64>,
-    /// Messages or objects that were missing.
+    /// Lag in messages or objects.
     pub lag: Vec<Option<u64>>,
-    /// How old the oldest missing one was at most.
+    /// Upper bound on the lag in seconds.
     pub lag_seconds: Vec<Option<f64>>,
 }
 
-/// The answer of `/api/v1/history`.
+/// Response of `/api/v1/history`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct History {
-    /// Seconds between two values.
+    /// Sampling interval in seconds.
     pub interval_seconds: f64,
-    /// Seconds since the Unix epoch of the newest value of each series; they are in step.
+    /// Unix time of the newest sample, which is the same for all series.
     pub newest: f64,
-    /// One for each publication and subscription. A younger one has fewer values.
+    /// One per publication and subscription. Recently added ones have fewer samples.
     pub series: Vec<Series>,
 }
 
-/// The answer to a request that can't be fulfilled.
+/// Error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failure {
-    /// One sentence.
+    /// Error message.
     pub error: String,
 }

@@ -71,7 +71,7 @@ pub async fn run(node: Node, asked: ServiceContext, stop: CancellationToken) {
             outcome = serve(&node, &asked) => outcome,
         };
         if let Err(error) = outcome {
-            warn!(%error, "the NATS service can't be offered; trying on");
+            warn!(code = "nats_service_failed", %error, "failed to register the rhio.* NATS service; retrying in 5s");
         }
         tokio::select! {
             () = stop.cancelled() => {}
@@ -88,14 +88,14 @@ async fn serve(node: &Node, asked: &ServiceContext) -> Result<(), ClientError> {
     let mut deletes = service.endpoint("deletes", "rhio.deletes").await?;
     let mut status = service.endpoint("status", "rhio.status").await?;
     let mut resyncs = service.endpoint("resync", "rhio.resync").await?;
-    debug!("offers the NATS service");
+    debug!("registered the NATS service");
     let permits = Arc::new(Semaphore::new(MAX_IMPORTS));
     let mut running: JoinSet<()> = JoinSet::new();
     loop {
         tokio::select! {
             Some(request) = imports.next() => {
                 if running.len() >= MAX_REQUESTS {
-                    let busy = Failure::new(503, format!("{MAX_REQUESTS} imports wait already; try again later"));
+                    let busy = Failure::new(503, format!("{MAX_REQUESTS} requests are already pending; try again later"));
                     answer(&request, Err(busy)).await;
                     continue;
                 }
@@ -112,7 +112,7 @@ async fn serve(node: &Node, asked: &ServiceContext) -> Result<(), ClientError> {
             }
             Some(request) = resyncs.next() => {
                 if running.len() >= MAX_REQUESTS {
-                    answer(&request, Err(Failure::new(503, "too many requests wait already; try again later"))).await;
+                    answer(&request, Err(Failure::new(503, "too many pending requests; try again later"))).await;
                     continue;
                 }
                 let subscription = subscription(&asked.subscriptions, request.payload());
@@ -126,7 +126,7 @@ async fn serve(node: &Node, asked: &ServiceContext) -> Result<(), ClientError> {
             }
             Some(request) = status.next() => {
                 if running.len() >= MAX_REQUESTS {
-                    answer(&request, Err(Failure::new(503, "too many requests wait already; try again later"))).await;
+                    answer(&request, Err(Failure::new(503, "too many pending requests; try again later"))).await;
                     continue;
                 }
                 let overview = Arc::clone(&asked.overview);
@@ -144,7 +144,7 @@ async fn answer(request: &Request, outcome: Result<String, Failure>) {
         Err(failure) => request.refuse(failure.code, failure.reason).await,
     };
     if let Err(error) = answered {
-        debug!(%error, "a request could not be answered");
+        debug!(%error, "failed to reply to a NATS request");
     }
 }
 
@@ -158,7 +158,7 @@ async fn tell(request: &Request, overview: &Overview) {
     status.publications.iter_mut().for_each(|entry| entry.obstacles.clear());
     status.subscriptions.iter_mut().for_each(|entry| entry.obstacles.clear());
     if !send(request, &status).await {
-        let reason = "the status is larger than the NATS server's max_payload; ask over HTTP: /api/v1/status";
+        let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
         answer(request, Err(Failure::new(413, reason))).await;
     }
 }
@@ -167,12 +167,12 @@ async fn send(request: &Request, status: &NodeStatus) -> bool {
     let json = match serde_json::to_vec(status) {
         Ok(json) => json,
         Err(error) => {
-            debug!(%error, "the status can't be written as JSON");
+            debug!(%error, "failed to serialize the status");
             return false;
         }
     };
     let answered = request.answer("application/json", Bytes::from(json)).await;
-    answered.inspect_err(|error| debug!(%error, "a request could not be answered")).is_ok()
+    answered.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
 }
 
 async fn import_file(node: &Node, import: &Import, payload: &Bytes) -> Result<String, Failure> {
@@ -181,7 +181,13 @@ async fn import_file(node: &Node, import: &Import, payload: &Bytes) -> Result<St
     match file_import::import(node, import, wish).await {
         Ok(put) => Ok(put.hash.to_string()),
         Err(failure) => {
-            info!(path, code = failure.code, "import refused: {}", failure.reason);
+            info!(
+                code = "import_failed",
+                path,
+                status = failure.code,
+                error = %failure.reason,
+                "file import failed; the error was returned to the requester"
+            );
             Err(failure)
         }
     }
@@ -196,7 +202,7 @@ fn read_wish(payload: &Bytes) -> Result<FileImport, Failure> {
         let request: ImportRequest = serde_json::from_str(text).map_err(|error| {
             Failure::new(
                 400,
-                format!("the request is no JSON like {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"),
+                format!("invalid import request, expected {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"),
             )
         })?;
         return Ok(FileImport { path: request.path, bucket: request.bucket, key: request.key });
@@ -212,7 +218,7 @@ fn subscription(subscriptions: &Subscriptions, payload: &Bytes) -> Result<Arc<Bu
     found.cloned().ok_or_else(|| {
         Failure::new(
             404,
-            format!("no subscription goes into a bucket '{bucket}'; the payload is a local bucket's name"),
+            format!("no subscription writes to bucket '{bucket}'; give the name of a local destination bucket"),
         )
     })
 }
@@ -221,14 +227,12 @@ fn subscription(subscriptions: &Subscriptions, payload: &Bytes) -> Result<Arc<Bu
 async fn resync(subscription: &BucketSubscription) -> String {
     let bucket = subscription.bucket.name();
     match subscription.resync.ask(COMPARED).await {
-        Some(0) => format!("bucket '{bucket}' has everything that its author has"),
-        Some(1) => format!("1 object is missing in bucket '{bucket}', and is brought now if it can be"),
+        Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
+        Some(1) => format!("1 object is missing from bucket '{bucket}'; re-fetching it"),
         Some(missing) => {
-            format!("{missing} objects are missing in bucket '{bucket}', and are brought now if they can be")
+            format!("{missing} objects are missing from bucket '{bucket}'; re-fetching them")
         }
-        None => format!(
-            "bucket '{bucket}' is compared with what its author has as soon as possible; what is missing is brought then"
-        ),
+        None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched"),
     }
 }
 
@@ -239,7 +243,7 @@ fn confirm(subscriptions: &Subscriptions, payload: &Bytes) -> Result<String, Fai
         return Err(Failure::new(409, format!("no deletes are held for bucket '{bucket}'")));
     }
     subscription.confirmed.notify_one();
-    Ok(format!("the deletes that are held for bucket '{bucket}' are followed now"))
+    Ok(format!("applying the held deletes to bucket '{bucket}'"))
 }
 
 #[cfg(test)]

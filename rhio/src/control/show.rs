@@ -108,13 +108,13 @@ impl Source {
     fn remedy(&self, config: &Config) -> String {
         match self {
             Self::Http(_) => format!(
-                "is the daemon running (start it with `rhio`)? Is its http_bind_port {}? Else give its address with \
-                 --url, or ask over NATS with --nats. `rhio check` looks at everything that it needs",
+                "check that the daemon is running with http_bind_port {}, or pass --url or --nats; `rhio check` diagnoses \
+                 the configuration",
                 config.http_bind_port
             ),
             Self::Nats { .. } => {
-                "is the daemon running (start it with `rhio`), and on this NATS (nats.endpoint)? Else \
-                                  give its HTTP address with --url. `rhio check` looks at everything that it needs"
+                "check that the daemon is running and uses this nats.endpoint, or pass --url; `rhio check` diagnoses \
+                 the configuration"
                     .to_owned()
             }
         }
@@ -126,8 +126,8 @@ fn stranger(answer: &Answer, wanted: Option<PublicKey>) -> Option<String> {
     let wanted = wanted.filter(|wanted| !answer.is_of(*wanted))?;
     let found = plain(&answer.status.public_key);
     Some(format!(
-        "this is the status of another node, {found}: the node of this configuration, {wanted}, did not answer. Is it \
-         running? To see the other one without this note, give its address with --url"
+        "showing another node, {found}, because the configured node {wanted} did not respond; check that it is \
+         running, or select a node with --url"
     ))
 }
 
@@ -161,7 +161,7 @@ async fn watch(source: &mut Source, wanted: Option<PublicKey>, config: &Config, 
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(error) => {
-            eprintln!("error: signals can't be listened for: {error}");
+            eprintln!("error: failed to install signal handlers: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -223,10 +223,7 @@ fn drawn(text: &str, height: usize) -> String {
     }
     let shown = room.saturating_sub(1);
     let mut out: String = lines.iter().take(shown).map(|line| format!("{line}\x1b[K\n")).collect();
-    out.push_str(&format!(
-        "… {} more lines; make the window higher, or leave out --watch\x1b[K\n",
-        lines.len() - shown
-    ));
+    out.push_str(&format!("… {} more lines; enlarge the window or omit --watch\x1b[K\n", lines.len() - shown));
     out
 }
 
@@ -239,7 +236,7 @@ mod tests {
         assert_eq!(drawn("a\nb\n", 3), "a\x1b[K\nb\x1b[K\n");
         assert_eq!(
             drawn("a\nb\nc\nd\n", 4),
-            "a\x1b[K\nb\x1b[K\n… 2 more lines; make the window higher, or leave out --watch\x1b[K\n"
+            "a\x1b[K\nb\x1b[K\n… 2 more lines; enlarge the window or omit --watch\x1b[K\n"
         );
     }
 }

@@ -53,7 +53,7 @@ async fn listen(
             // Nobody writes to it any more: the writer ends this.
             let Some(outbox) = own.outbox() else { continue };
             if asked == ASKED {
-                bail!("it does not answer any more");
+                bail!("keep-alive timeout");
             }
             asked += 1;
             outbox.put(ping());
@@ -81,7 +81,7 @@ async fn listen(
 
 /// Ends when nobody can put anything there any more, after a word of farewell.
 async fn speak(mut sink: SplitSink<Socket, Message>, mut waiting: Waiting) -> Result<()> {
-    let late = "it does not take what is sent to it";
+    let late = "write timeout";
     while let Some(message) = waiting.next().await {
         timeout(STUCK, sink.feed(Message::binary(message))).await.context(late)??;
         // Packets that come together leave together.

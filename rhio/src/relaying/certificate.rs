@@ -44,10 +44,18 @@ impl Certificate {
             match read(&self.files.cert, &self.files.key) {
                 Ok(new) => {
                     *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-                    info!(certificate = %self.files.cert.display(), "read the new certificate");
+                    info!(
+                        code = "relay_certificate_reloaded",
+                        certificate = %self.files.cert.display(),
+                        "reloaded the TLS certificate"
+                    );
                 }
                 // Often one file is written before the other.
-                Err(error) => warn!("the changed certificate can't be used yet, the old one stays: {error:#}"),
+                Err(error) => warn!(
+                    code = "relay_certificate_reload_failed",
+                    error = format!("{error:#}"),
+                    "failed to reload the TLS certificate; keeping the previous one until the files change again"
+                ),
             }
         }
     }
@@ -55,11 +63,12 @@ impl Certificate {
 
 fn read(cert: &Path, key: &Path) -> Result<CertifiedKey> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect);
-    let chain = chain.with_context(|| format!("relay.tls.cert: {}", cert.display()))?;
-    anyhow::ensure!(!chain.is_empty(), "relay.tls.cert: {}: there is no certificate in it", cert.display());
-    let private = PrivateKeyDer::from_pem_file(key).with_context(|| format!("relay.tls.key: {}", key.display()))?;
+    let chain = chain.with_context(|| format!("failed to read relay.tls.cert {}", cert.display()))?;
+    anyhow::ensure!(!chain.is_empty(), "relay.tls.cert {} contains no PEM certificate", cert.display());
+    let private =
+        PrivateKeyDer::from_pem_file(key).with_context(|| format!("failed to read relay.tls.key {}", key.display()))?;
     let made = CertifiedKey::from_der(chain, private, &rustls::crypto::ring::default_provider());
-    made.with_context(|| format!("{} and {} do not belong together", cert.display(), key.display()))
+    made.with_context(|| format!("certificate {} does not match private key {}", cert.display(), key.display()))
 }
 
 impl ResolvesServerCert for Certificate {

@@ -8,7 +8,7 @@ pub(super) struct Counts {
     registry: Registry,
     /// Nodes that are there.
     pub(super) nodes: IntGauge,
-    /// Connections of nodes that were admitted.
+    /// Node connections accepted.
     pub(super) admitted: IntCounter,
     /// Connections that were not, by reason.
     refused: IntCounterVec,
@@ -36,13 +36,13 @@ pub(super) enum Refusal {
 impl Counts {
     pub(super) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
-        let dropped = Opts::new("rhio_relay_dropped_bytes_total", "Bytes of packets that were dropped");
+        let dropped = Opts::new("rhio_relay_dropped_bytes_total", "Packet bytes dropped, by reason");
         let dropped = IntCounterVec::new(dropped, &["reason"])?;
-        let refused = Opts::new("rhio_relay_refused_total", "Connections that were refused");
+        let refused = Opts::new("rhio_relay_refused_total", "Connections refused, by reason");
         let refused = IntCounterVec::new(refused, &["reason"])?;
-        let nodes = IntGauge::new("rhio_relay_nodes", "Nodes that are at the relay")?;
-        let admitted = IntCounter::new("rhio_relay_connections_total", "Connections of nodes that were admitted")?;
-        let handed_on = IntCounter::new("rhio_relay_bytes_total", "Bytes of packets that were handed on")?;
+        let nodes = IntGauge::new("rhio_relay_nodes", "Nodes connected to the relay")?;
+        let admitted = IntCounter::new("rhio_relay_connections_total", "Node connections accepted")?;
+        let handed_on = IntCounter::new("rhio_relay_bytes_total", "Packet bytes forwarded")?;
         registry.register(Box::new(dropped.clone()))?;
         registry.register(Box::new(refused.clone()))?;
         registry.register(Box::new(nodes.clone()))?;

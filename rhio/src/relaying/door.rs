@@ -55,12 +55,12 @@ impl Door {
                     connections.spawn(async move {
                         let greeted = timeout(GREETING, door.greet(stream)).await;
                         drop(permit);
-                        door.admit(greeted.context("it has taken too long").flatten()).await;
+                        door.admit(greeted.context("handshake timeout").flatten()).await;
                     });
                 }
                 Err(error) => {
                     // Out of file descriptors, most likely: some connection must end first.
-                    debug!(%error, "a connection can't be accepted");
+                    debug!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
@@ -88,16 +88,16 @@ impl Door {
             Ok(None) => return,
             Err(error) => {
                 counts.refuse(Refusal::Nonsense);
-                return debug!("a connection came to nothing: {error:#}");
+                return debug!("relay handshake failed: {error:#}");
             }
         };
         let place = Arc::clone(&self.places).try_acquire_owned();
         let refusal = if !self.house.admits(&node) {
             self.tell_stranger(node);
-            Some((Refusal::Unlisted, "this relay does not list the node"))
+            Some((Refusal::Unlisted, "the node's public key is not in the relay's 'nodes'"))
         } else if place.is_err() {
-            warn!(%node, "refused a node: there are as many connections as relay.max_connections allows");
-            Some((Refusal::Full, "this relay has no room"))
+            warn!(code = "relay_full", %node, "refused a node: connection limit reached; raise relay.max_connections");
+            Some((Refusal::Full, "the relay is at its connection limit"))
         } else {
             None
         };
@@ -109,10 +109,12 @@ impl Door {
             return;
         }
         counts.admitted.inc();
-        info!(%node, "a node is here");
+        info!(code = "relay_node_connected", %node, "node connected to the relay");
         match caller::serve(socket, *node.as_bytes(), &self.house).await {
-            Ok(()) => info!(%node, "a node has left"),
-            Err(error) => info!(%node, "a node is gone: {error:#}"),
+            Ok(()) => info!(code = "relay_node_disconnected", %node, "node disconnected from the relay"),
+            Err(error) => {
+                info!(code = "relay_node_lost", %node, error = format!("{error:#}"), "lost the connection to a node")
+            }
         }
     }
 
@@ -120,7 +122,11 @@ impl Door {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.is_none_or(|at| at.elapsed() > REPEAT) {
             *logged = Some(Instant::now());
-            warn!(%node, "refused a node that is not listed here; to admit it, add its public key to 'nodes'");
+            warn!(
+                code = "relay_node_unlisted",
+                %node,
+                "refused an unknown node; to allow it, add its public key to the relay's 'nodes'"
+            );
         }
     }
 }

@@ -101,11 +101,12 @@ fn switching(asked: &HeaderMap) -> Option<HeaderMap> {
 pub(super) async fn identify(socket: &mut Socket) -> Result<PublicKey> {
     let mut random = [0; CHALLENGE_LEN];
     let system = ring::rand::SystemRandom::new();
-    ring::rand::SecureRandom::fill(&system, &mut random).map_err(|_| anyhow::anyhow!("no random numbers"))?;
+    ring::rand::SecureRandom::fill(&system, &mut random)
+        .map_err(|_| anyhow::anyhow!("failed to generate a random challenge"))?;
     socket.send(Message::binary(challenge(&random))).await?;
-    let answer = socket.next().await.context("it left")??;
+    let answer = socket.next().await.context("client disconnected during the handshake")??;
     if !answer.is_binary() {
-        bail!("it answers with something else");
+        bail!("client sent a non-binary handshake response");
     }
     Ok(proven(answer.as_payload(), &random)?)
 }

@@ -44,19 +44,19 @@ const GRACE: Duration = Duration::from_secs(5);
 /// # Errors
 /// When it can't be started; once it runs, it goes on.
 pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
-    let mut signals = Signals::new().context("listen for signals")?;
+    let mut signals = Signals::new().context("failed to install signal handlers")?;
     let Loaded { mut config, file, digest, .. } = loaded;
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     let house = start(&config, &stop, &tasks).await?;
     if config.nodes.is_empty() {
-        warn!("nobody may use this relay: list the nodes' public keys under 'nodes'");
+        warn!(code = "relay_no_nodes", "no node is allowed to use this relay; add public keys to 'nodes'");
     }
-    info!(nodes = config.nodes.len(), "the relay is running");
+    info!(code = "relay_running", nodes = config.nodes.len(), "the relay is running");
     let mut file = Watched::since(file, digest, WATCH_FILE);
     loop {
         match signals.next_or_changed(&mut file).await {
             Told::Stop(name) => {
-                info!(signal = name, "stops");
+                info!(code = "stopping", signal = name, "shutting down");
                 break;
             }
             Told::Reload(_) => reload(&mut config, &overrides, &house),
@@ -65,9 +65,12 @@ pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
     stop.cancel();
     tasks.close();
     if tokio::time::timeout(GRACE, tasks.wait()).await.is_err() {
-        warn!("some tasks did not end in time");
+        warn!(
+            code = "shutdown_timeout",
+            "tasks did not stop within the shutdown timeout; exiting anyway, no data is lost"
+        );
     }
-    info!("stopped");
+    info!(code = "stopped", "rhio stopped");
     Ok(())
 }
 
@@ -78,7 +81,7 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
     let listener = http::bind(None, relay.bind_port).await;
     let listener = listener.map_err(|error| {
         anyhow::anyhow!(
-            "TCP port {} can't be bound: {}; choose another with relay.bind_port",
+            "failed to bind relay address {}: {}; free the port or change relay.bind_port",
             error.address,
             error.reason
         )
@@ -98,13 +101,23 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
         let stop = stop.clone();
         tasks.spawn(async move { certificate.keep(stop).await });
     }
-    info!(%address, tls = tls.is_some(), address_port = relay.address_port, "takes connections of nodes (TCP)");
+    info!(
+        code = "relay_listening",
+        %address,
+        tls = tls.is_some(),
+        address_port = relay.address_port,
+        "listening for nodes on TCP"
+    );
     let places = Arc::new(Semaphore::new(relay.max_connections));
     let door = Door { house: Arc::clone(&house), tls, places, logged: Mutex::default() };
     tasks.spawn(door.run(listener, stop.clone()));
     if config.http_bind_port != 0 {
         let listener = http::bind(config.http_bind_address, config.http_bind_port).await?;
-        info!(address = %listener.local_addr()?, "serves HTTP: /livez, /readyz, /metrics");
+        info!(
+            code = "relay_http_listening",
+            address = %listener.local_addr()?,
+            "serving HTTP: /livez, /readyz, /metrics"
+        );
         tasks.spawn(http::serve(listener, router(counts), stop.clone()));
     }
     Ok(house)
@@ -114,7 +127,7 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
 fn observe(port: u16, certificate: &Arc<Certificate>) -> Result<Observer> {
     let bind = |ip: IpAddr| Observer::bind(SocketAddr::new(ip, port), Arc::<Certificate>::clone(certificate));
     let opened = bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into()));
-    opened.context("relay.address_port")
+    opened.context("failed to listen on relay.address_port")
 }
 
 fn router(counts: Counts) -> Router {
@@ -138,13 +151,21 @@ fn reload(config: &mut Config, overrides: &Overrides, house: &House) {
     let new = match config::load(overrides, &config::environment()) {
         Ok(loaded) => loaded.config,
         Err(failure) => {
-            return failure.problems().iter().for_each(|problem| error!("configuration not reloaded: {problem}"));
+            return failure.problems().iter().for_each(|problem| {
+                error!(
+                    code = "config_reload_failed",
+                    "failed to reload configuration, keeping the previous one: {problem}"
+                )
+            });
         }
     };
     if (config::Relay { max_rate: new.relay.max_rate, ..config.relay.clone() }) != new.relay {
-        warn!("of 'relay', only max_rate takes effect without a restart");
+        warn!(
+            code = "relay_restart_required",
+            "'relay' keys other than max_rate cannot be reloaded; restart the relay to apply them"
+        );
     }
     house.change(&new);
     (config.nodes, config.relay.max_rate) = (new.nodes, new.relay.max_rate);
-    info!(nodes = config.nodes.len(), "configuration reloaded");
+    info!(code = "config_reloaded", nodes = config.nodes.len(), "configuration reloaded");
 }

@@ -51,7 +51,7 @@ impl From<QueryRejection> for ErrorAnswer {
 pub async fn guard(request: Request, next: Next) -> Response {
     let answer = tokio::time::timeout(DEADLINE, next.run(request)).await;
     let mut answer =
-        answer.unwrap_or_else(|_| ErrorAnswer::unavailable("the answer took too long; try again").into_response());
+        answer.unwrap_or_else(|_| ErrorAnswer::unavailable("request timed out; try again").into_response());
     let headers = answer.headers_mut();
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -145,10 +145,10 @@ pub async fn operations(
 ) -> Result<Response, ErrorAnswer> {
     let Query(query) = query?;
     let limit = limit(query.limit)?;
-    let unavailable = || ErrorAnswer::unavailable("the state stream does not answer; look at /health");
+    let unavailable = || ErrorAnswer::unavailable("the state stream is unavailable; see /health");
     let Some(log) = query.log else {
         if query.after.is_some() {
-            return Err(ErrorAnswer::wrong("'after' is the number of an operation in a log: name it with 'log'"));
+            return Err(ErrorAnswer::wrong("parameter 'after' requires parameter 'log'"));
         }
         return Ok(Json(overview.first_operations(limit).await.ok_or_else(unavailable)?).into_response());
     };
@@ -177,7 +177,7 @@ pub async fn blobs(
     let limit = limit(query.limit)?;
     let page = overview.blobs(query.bucket.as_deref(), query.cursor.as_deref(), limit).await;
     let page = page.ok_or_else(|| {
-        ErrorAnswer::unavailable("a subscription can't tell its objects now, or 'cursor' is not one of this node's")
+        ErrorAnswer::unavailable("cannot list objects: 'cursor' is invalid, or a subscription is not ready; try again")
     })?;
     let bucket = query.bucket.map(|bucket| format!("&bucket={}", encoded(&bucket))).unwrap_or_default();
     let link = page.next.map(|cursor| format!("/api/v1/blobs?cursor={cursor}&limit={limit}{bucket}"));
@@ -200,10 +200,10 @@ pub async fn obstacles(
 ) -> Result<Response, ErrorAnswer> {
     let Query(query) = query?;
     let limit = limit(query.limit)?;
-    let id = query.id.ok_or_else(|| ErrorAnswer::wrong("name a publication or a subscription with 'id'"))?;
+    let id = query.id.ok_or_else(|| ErrorAnswer::wrong("parameter 'id' is required; /api/v1/status lists the ids"))?;
     let found = overview.obstacles(&id, query.after.as_deref(), limit);
     let found = found.ok_or_else(|| {
-        let words = format!("no bucket is published or subscribed to here as '{id}'; /api/v1/status has the ids");
+        let words = format!("no bucket publication or subscription has id '{id}'; /api/v1/status lists the ids");
         ErrorAnswer(StatusCode::NOT_FOUND, words)
     })?;
     let next = found.last().filter(|_| found.len() == limit).map(|last| encoded(&last.name));
@@ -237,10 +237,10 @@ fn encoded(text: &str) -> String {
 /// No such path.
 pub async fn not_found(request: Request) -> ErrorAnswer {
     let path = request.uri().path();
-    ErrorAnswer(StatusCode::NOT_FOUND, format!("there is nothing at {path}; /api/v1/openapi.json lists what there is"))
+    ErrorAnswer(StatusCode::NOT_FOUND, format!("{path} not found; /api/v1/openapi.json lists the routes"))
 }
 
 /// Something else than reading.
 pub async fn wrong_method(request: Request) -> ErrorAnswer {
-    ErrorAnswer(StatusCode::METHOD_NOT_ALLOWED, format!("{} is not possible here, only GET", request.method()))
+    ErrorAnswer(StatusCode::METHOD_NOT_ALLOWED, format!("method {} is not allowed; use GET", request.method()))
 }

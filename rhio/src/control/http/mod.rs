@@ -35,9 +35,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The port can't be used.
 #[derive(Debug, Error)]
-#[error(
-    "HTTP port {address} can't be bound: {reason}; stop what uses it, or choose another with --http-bind-port (0 turns HTTP off)"
-)]
+#[error("failed to bind HTTP address {address}: {reason}; free the port or change --http-bind-port (0 disables HTTP)")]
 pub struct BindError {
     /// What was to be bound.
     pub address: SocketAddr,
@@ -101,7 +99,7 @@ pub fn router(overview: Arc<Overview>) -> Router {
 /// Serves the node's paths until stopped.
 pub async fn run(listener: TcpListener, overview: Arc<Overview>, stop: CancellationToken) {
     if let Ok(address) = listener.local_addr() {
-        info!(%address, "serves HTTP: dashboard, /health, /metrics, /api/v1");
+        info!(code = "http_listening", %address, "serving HTTP: dashboard, /health, /metrics, /api/v1");
     }
     serve(listener, router(overview), stop).await;
 }
@@ -126,7 +124,7 @@ pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToke
             }
             Err(error) => {
                 // Out of file descriptors, most likely: some connection must end first.
-                debug!(%error, "an HTTP connection can't be accepted");
+                debug!(%error, "failed to accept an HTTP connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -153,6 +151,6 @@ async fn converse(stream: TcpStream, router: Router, stop: CancellationToken) {
         }
     };
     if let Err(error) = outcome {
-        debug!(%error, "an HTTP connection ended");
+        debug!(%error, "HTTP connection failed");
     }
 }

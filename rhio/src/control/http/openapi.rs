@@ -53,7 +53,7 @@ pub fn document() -> Value {
         "info": {
             "title": "rhio",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "What a rhio node says of itself. Everything is read-only; values that are not known are null."
+            "description": "Read-only status API of a rhio node. Unknown values are null."
         },
         "paths": paths,
         "components": { "schemas": generator.take_definitions(true) },
@@ -83,38 +83,58 @@ fn paths(generator: &mut SchemaGenerator) -> Vec<Path> {
 fn about_the_node(generator: &mut SchemaGenerator) -> Vec<Path> {
     let readiness = of::<model::Readiness>(generator);
     vec![
-        simple("/", "The dashboard", "A page for people.", text("text/html")),
-        simple("/livez", "Whether the process works", "It does.", text("text/plain")),
+        simple("/", "The dashboard", "An HTML page.", text("text/html")),
+        simple("/livez", "Liveness probe", "The process is alive.", text("text/plain")),
         Path {
             path: "/readyz",
-            summary: "Whether the node can do its work",
-            answers: vec![(200, "It can.", readiness.clone()), (503, "It can't, and why.", readiness)],
+            summary: "Readiness probe",
+            answers: vec![(200, "Ready.", readiness.clone()), (503, "Not ready, with reasons.", readiness)],
             parameters: Vec::new(),
         },
-        simple("/health", "How the node is", "The verdict and its grounds.", of::<model::Health>(generator)),
+        simple("/health", "Node health", "Status, problems and checks.", of::<model::Health>(generator)),
         simple("/metrics", "Metrics for Prometheus", "Prometheus's text format.", text("text/plain")),
-        simple("/api/v1/status", "Everything in one answer", "The status.", of::<model::NodeStatus>(generator)),
-        simple("/api/v1/peers", "Known nodes", "The nodes.", of::<Vec<model::Peer>>(generator)),
-        simple("/api/v1/peers/count", "How many nodes are known", "The numbers.", of::<model::PeerCount>(generator)),
-        simple("/api/v1/publications", "What the node offers", "All.", of::<Vec<model::Publication>>(generator)),
-        simple("/api/v1/subscriptions", "What the node wants", "All.", of::<Vec<model::Subscription>>(generator)),
+        simple("/api/v1/status", "Full node status", "The status.", of::<model::NodeStatus>(generator)),
+        simple("/api/v1/peers", "List peers", "The peers.", of::<Vec<model::Peer>>(generator)),
+        simple("/api/v1/peers/count", "Count peers", "The counts.", of::<model::PeerCount>(generator)),
+        simple(
+            "/api/v1/publications",
+            "List publications",
+            "The publications.",
+            of::<Vec<model::Publication>>(generator),
+        ),
+        simple(
+            "/api/v1/subscriptions",
+            "List subscriptions",
+            "The subscriptions.",
+            of::<Vec<model::Subscription>>(generator),
+        ),
         simple(
             "/api/v1/forks",
-            "Proofs that authors have signed two versions of a log",
+            "List log forks",
             "The proofs, each with both operations.",
             of::<Vec<model::Fork>>(generator),
         ),
         simple(
             "/api/v1/operations/count",
-            "How many operations the node holds",
+            "Count stored operations",
             "The number.",
             of::<model::OperationCount>(generator),
         ),
-        simple("/api/v1/transfers", "Content on its way", "All.", of::<Vec<model::Transfer>>(generator)),
-        simple("/api/v1/history", "The last five minutes, to plot", "All series.", of::<model::History>(generator)),
+        simple(
+            "/api/v1/transfers",
+            "List object transfers in progress",
+            "The transfers.",
+            of::<Vec<model::Transfer>>(generator),
+        ),
+        simple(
+            "/api/v1/history",
+            "Time series for the last five minutes",
+            "All series.",
+            of::<model::History>(generator),
+        ),
         simple(
             "/api/v1/openapi.json",
-            "This description",
+            "This OpenAPI document",
             "OpenAPI 3.1.",
             json!({ "application/json": { "schema": { "type": "object" } } }),
         ),
@@ -130,10 +150,10 @@ fn paged(
     mut parameters: Vec<(&'static str, &'static str, Value)>,
 ) -> Path {
     let limit = json!({ "type": "integer", "minimum": 1, "maximum": 10000, "default": 1000 });
-    parameters.push(("limit", "At most so many.", limit));
+    parameters.push(("limit", "Maximum page size.", limit));
     let answers = vec![
         (200, "A page; the Link header leads to the next one.", page),
-        (400, "The request is wrong.", failure.clone()),
+        (400, "Invalid parameters.", failure.clone()),
         (missing.0, missing.1, failure),
     ];
     Path { path, summary, answers, parameters }
@@ -141,9 +161,9 @@ fn paged(
 
 fn operations(generator: &mut SchemaGenerator) -> Path {
     paged(
-        ("/api/v1/operations", "Signed operations that the node holds"),
+        ("/api/v1/operations", "List stored operations"),
         of::<Vec<model::Operation>>(generator),
-        (503, "The state stream does not answer."),
+        (503, "The state stream is unavailable."),
         of::<model::Failure>(generator),
         vec![
             (
@@ -158,30 +178,26 @@ fn operations(generator: &mut SchemaGenerator) -> Path {
 
 fn blobs(generator: &mut SchemaGenerator) -> Path {
     paged(
-        ("/api/v1/blobs", "Objects that are known"),
+        ("/api/v1/blobs", "List known objects"),
         of::<Vec<model::Blob>>(generator),
-        (503, "A subscription can't tell its objects now."),
+        (503, "The cursor is invalid, or a subscription is not ready."),
         of::<model::Failure>(generator),
         vec![
             ("bucket", "Only objects of this local bucket.", json!({ "type": "string" })),
-            (
-                "cursor",
-                "Where the page begins, as the Link header of the page before has it.",
-                json!({ "type": "string" }),
-            ),
+            ("cursor", "Pagination cursor from the previous page's Link header.", json!({ "type": "string" })),
         ],
     )
 }
 
 fn obstacles(generator: &mut SchemaGenerator) -> Path {
     paged(
-        ("/api/v1/obstacles", "Objects of a bucket that do not come"),
+        ("/api/v1/obstacles", "List objects that fail to replicate"),
         of::<Vec<model::Obstacle>>(generator),
         (404, "No publication or subscription of a bucket has this id."),
         of::<model::Failure>(generator),
         vec![
-            ("id", "The id of the publication or the subscription. It must be there.", json!({ "type": "string" })),
-            ("after", "Only what comes after this name.", json!({ "type": "string" })),
+            ("id", "Publication or subscription id. Required.", json!({ "type": "string" })),
+            ("after", "Only names that sort after this one.", json!({ "type": "string" })),
         ],
     )
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Which way content goes.
+/// Direction of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Direction {
@@ -15,57 +15,57 @@ pub enum Direction {
     Receive,
 }
 
-/// Content on its way.
+/// Object transfer in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Transfer {
-    /// Which way.
+    /// Direction.
     pub direction: Direction,
     /// The local bucket.
     pub bucket: String,
-    /// The object.
+    /// Object key.
     pub key: String,
-    /// Its bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// Bytes that are done.
+    /// Bytes transferred.
     pub done: u64,
-    /// Bytes a second since it began here.
+    /// Average rate since the transfer started.
     pub bytes_per_second: f64,
-    /// Seconds that it takes to the end at that rate; `null` while nothing has moved.
+    /// Estimated seconds remaining; `null` before any progress.
     pub seconds_left: Option<f64>,
     /// The other node; `null` for imports.
     pub peer: Option<String>,
-    /// When it began here.
+    /// Start time.
     pub begun: String,
 }
 
-/// An object that is known.
+/// A known object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Blob {
     /// BLAKE3 hash of its content, 64 hex digits; `null` when its author can't read it.
     pub hash: Option<String>,
-    /// Its bytes.
+    /// Size in bytes.
     pub size: u64,
     /// The local bucket.
     pub bucket: String,
-    /// Its key there.
+    /// Object key.
     pub key: String,
-    /// The public key of the node that it comes from; for an object of a published bucket, this node.
+    /// Public key of the publisher; this node's for a published bucket.
     pub origin: String,
-    /// Whether the local bucket holds it. It does not while it has still to be brought here.
+    /// Whether it is stored in the local bucket.
     pub here: bool,
-    /// Why it is not here, when it is more than that its turn has not come.
+    /// Why it failed to replicate; `null` if it is stored or only queued.
     #[serde(default)]
     pub problem: Option<String>,
-    /// The same as a code that stays when the words change.
+    /// Stable error code.
     #[serde(default)]
     pub code: Option<String>,
 }
 
-/// All objects that are known.
+/// Totals of all known objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlobTotals {
-    /// How many.
+    /// Number of objects.
     pub count: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: u64,
 }

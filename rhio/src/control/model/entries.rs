@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What an entry is about.
+/// Kind of publication or subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -19,15 +19,15 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EntryState {
-    /// Not begun yet.
+    /// Starting up.
     Starting,
-    /// At work.
+    /// Running.
     Active,
-    /// It can't go on by itself; it is tried again all the time.
+    /// Blocked by an error and retrying.
     Waiting,
 }
 
-/// Where in its log an entry stands, durably.
+/// Checkpointed position in a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogPosition {
     /// The log, 64 hex digits.
@@ -36,66 +36,66 @@ pub struct LogPosition {
     pub operation: Option<u64>,
     /// Messages that the log describes up to there, or a catalog's entries.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: u64,
     /// Sequence number of the last message in the author's stream; `null` for buckets.
     pub source_sequence: Option<u64>,
 }
 
-/// How far behind an entry is. Every value is `null` while it is not known.
+/// Replication lag. Unknown values are `null`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Lag {
-    /// Messages that are missing; `null` for buckets.
+    /// Pending messages; `null` for buckets.
     pub messages: Option<u64>,
-    /// Changes of objects that are missing; `null` for subjects.
+    /// Pending object changes; `null` for subjects.
     pub objects: Option<u64>,
-    /// Bytes of what is missing, as far as the author has signed it.
+    /// Pending bytes that the author has signed.
     pub bytes: Option<u64>,
-    /// What is missing is at most this old; 0 when nothing is.
+    /// Upper bound on the age of the oldest pending item; 0 if there is none.
     pub seconds: Option<f64>,
 }
 
-/// What was done since the process started.
+/// Totals since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Totals {
     /// Messages, or objects.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: u64,
 }
 
-/// A node that reads a publication.
+/// A connected subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reader {
     /// Its public key.
     pub public_key: String,
-    /// Since when it reads.
+    /// When its subscription started.
     pub since: String,
-    /// The last operation that it says to hold durably; `null` while it has not said.
+    /// Last operation that it acknowledged as stored; `null` before the first acknowledgement.
     pub applied_operation: Option<u64>,
 }
 
-/// An object that is not where it should be, or something in a bucket that can't be one.
+/// An object that fails to replicate, or a bucket entry that is not a valid object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Obstacle {
     /// Its key or name.
     pub name: String,
     /// What is wrong.
     pub problem: String,
-    /// The same as a code that stays when the words change.
+    /// Stable error code.
     pub code: String,
     /// What to do about it.
     pub remedy: String,
-    /// Since when this process knows of it.
+    /// When this process first detected it.
     pub since: String,
 }
 
-/// Something that this node offers.
+/// A subject or bucket that this node publishes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Publication {
-    /// Names it in `/api/v1/history`.
+    /// Identifier, as used in `/api/v1/history`.
     pub id: String,
-    /// What it is about.
+    /// Subject or bucket.
     pub kind: Kind,
     /// The subject filter, or the bucket.
     pub name: String,
@@ -105,48 +105,48 @@ pub struct Publication {
     pub bucket: Option<String>,
     /// Its state.
     pub state: EntryState,
-    /// Why it waits; `null` unless it does.
+    /// The blocking error; `null` unless the state is `waiting`.
     pub waits_for: Option<String>,
-    /// The same as a code that stays when the words change.
+    /// Stable error code.
     pub code: Option<String>,
-    /// What to do about that.
+    /// Suggested fix.
     pub remedy: Option<String>,
     /// Where its log ends; `null` while that is not known.
     pub position: Option<LogPosition>,
-    /// What is not sealed yet.
+    /// Backlog that is not signed yet.
     pub lag: Lag,
-    /// What was sealed.
+    /// Totals signed.
     pub sealed: Totals,
-    /// Operations that this took.
+    /// Operations signed.
     pub sealed_operations: u64,
-    /// What was sent to other nodes.
+    /// Totals sent to peers.
     pub sent: Totals,
     /// Messages that can't be replicated.
     pub unreplicable: Option<u64>,
     /// Messages that the stream no longer held when they were to be signed, or sent; `null` where `losses` only has bounds.
     #[serde(default)]
     pub gone: Option<u64>,
-    /// What does not come, by reason.
+    /// Lost messages, by reason.
     #[serde(default)]
     pub losses: Losses,
-    /// Who reads it now.
+    /// Connected subscribers.
     pub readers: Vec<Reader>,
-    /// Until when other nodes may forward it if they hear nothing more from this one; `null` while they may not.
+    /// Expiry of the forwarding grant unless it is renewed; `null` without a grant.
     pub forwardable_until: Option<String>,
-    /// When something was sealed last.
+    /// Time of the last signed operation.
     pub last_progress: Option<String>,
-    /// The last trouble.
+    /// Message of the last error.
     pub last_error: Option<String>,
-    /// The same as a code.
+    /// Stable code of the last error.
     pub last_error_code: Option<String>,
-    /// What to do about it, if it lasts.
+    /// Suggested fix if the error persists.
     pub last_error_remedy: Option<String>,
-    /// When that was.
+    /// Time of the last error.
     pub last_error_at: Option<String>,
-    /// How often it ran into troubles, by code; one that lasts counts once. Those that did not occur are left out.
+    /// Error counts by code. A persistent error counts once; zero counts are omitted.
     #[serde(default)]
     pub troubles: BTreeMap<String, u64>,
-    /// How many objects of a bucket are known not to come, each for a reason of its own. At most 10,000 are counted.
+    /// Number of objects that fail to replicate, capped at 10,000.
     #[serde(default)]
     pub obstacle_count: u64,
     /// The first 100 of them, by name; `/api/v1/obstacles` has all.
@@ -154,21 +154,19 @@ pub struct Publication {
     pub obstacles: Vec<Obstacle>,
 }
 
-/// Messages that do not come, by reason, since the process began. A reason is `null` where it is not known how many there are:
-/// where a stream has other subjects, too, nobody can say whose the messages were that it dropped unseen.
+/// Messages lost since the process started, by reason. A count is `null` if the source stream also has other subjects, so
+/// that discarded messages cannot be attributed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Losses {
-    /// The author's stream no longer held them when they were to be signed: expired, discarded or deleted. What newer
-    /// messages replaced, in a stream with a limit for each subject, is not among them.
+    /// Expired, discarded or deleted at the source before signing. Excludes messages superseded under a per-subject limit.
     pub gone_before_signing: Option<u64>,
-    /// The author's stream no longer held them when they were to be fetched. An author counts them once for each
-    /// subscriber that it tells.
+    /// Removed at the source before they were fetched. The publisher counts them once per subscriber.
     pub gone_before_fetching: Option<u64>,
-    /// They can't be replicated; the log says why, here or at the author.
+    /// Not replicable; the log of this node or of the publisher has the reason.
     pub not_replicable: Option<u64>,
-    /// At least so many are lost, for whatever reason.
+    /// Lower bound on all losses.
     pub at_least: u64,
-    /// At most so many are: more than at least where a reason is `null`.
+    /// Upper bound on all losses; can exceed `at_least` if a count is `null`.
     pub at_most: u64,
 }
 
@@ -179,12 +177,12 @@ impl Losses {
     }
 }
 
-/// Something that this node wants of another one.
+/// A subject or bucket that this node replicates from a publisher.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Subscription {
-    /// Names it in `/api/v1/history`.
+    /// Identifier, as used in `/api/v1/history`.
     pub id: String,
-    /// What it is about.
+    /// Subject or bucket.
     pub kind: Kind,
     /// The subject filter, or the author's bucket.
     pub name: String,
@@ -194,61 +192,60 @@ pub struct Subscription {
     pub bucket: Option<String>,
     /// The author's public key.
     pub author: String,
-    /// The node that it comes from at present: the author, or one that holds the author's messages too; `null` while it
-    /// comes from nobody.
+    /// The peer that currently serves it, either the author or a replica; `null` if there is none.
     pub provider: Option<String>,
-    /// Nodes that get the author's messages from this one.
+    /// Subscribers to which this node forwards it.
     #[serde(default)]
     pub readers: Vec<Reader>,
-    /// Until when this node may forward them if it hears nothing more from the author; `null` while it may not.
+    /// Expiry of the author's forwarding grant unless it is renewed; `null` without a grant.
     pub forwardable_until: Option<String>,
     /// Its state.
     pub state: EntryState,
-    /// Why it waits; `null` unless it does.
+    /// The blocking error; `null` unless the state is `waiting`.
     pub waits_for: Option<String>,
-    /// The same as a code that stays when the words change.
+    /// Stable error code.
     pub code: Option<String>,
-    /// What to do about that.
+    /// Suggested fix.
     pub remedy: Option<String>,
-    /// What of the author's newest log is stored here; `null` while that is not known.
+    /// Checkpoint in the author's newest log; `null` if unknown.
     pub position: Option<LogPosition>,
-    /// How far it is behind the author, by what is verified and durably stored here.
+    /// Lag between the author and the data verified and stored here.
     pub lag: Lag,
-    /// What was verified.
+    /// Totals verified.
     pub verified: Totals,
-    /// What was stored.
+    /// Totals stored.
     pub applied: Totals,
     /// Messages that the author's stream no longer held when they were to be signed, or fetched; `null` where `losses` only has
     /// bounds.
     pub gone: Option<u64>,
-    /// Messages that can't be replicated, says the author; `null` like `gone`.
+    /// Messages that the author reports as not replicable; `null` like `gone`.
     #[serde(default)]
     pub unreplicable: Option<u64>,
-    /// What does not come, by reason.
+    /// Lost messages, by reason.
     #[serde(default)]
     pub losses: Losses,
-    /// What the author sent that was not accepted.
+    /// Number of times that data from the publisher was rejected.
     pub refused: u64,
     /// The same by reason: `protocol`, `signature`, `digest`, `order`, `other`. Reasons that did not occur are left out.
     pub refused_by_reason: BTreeMap<String, u64>,
-    /// Times that it was begun anew because nothing moved.
+    /// Restarts after a stall.
     pub restarts: u64,
-    /// A mass delete waits for an operator's word.
+    /// Whether a mass delete is held until an operator confirms it.
     pub held_deletes: bool,
-    /// When something was stored last.
+    /// Time of the last write.
     pub last_progress: Option<String>,
-    /// The last trouble.
+    /// Message of the last error.
     pub last_error: Option<String>,
-    /// The same as a code.
+    /// Stable code of the last error.
     pub last_error_code: Option<String>,
-    /// What to do about it, if it lasts.
+    /// Suggested fix if the error persists.
     pub last_error_remedy: Option<String>,
-    /// When that was.
+    /// Time of the last error.
     pub last_error_at: Option<String>,
-    /// How often it ran into troubles, by code; one that lasts counts once. Those that did not occur are left out.
+    /// Error counts by code. A persistent error counts once; zero counts are omitted.
     #[serde(default)]
     pub troubles: BTreeMap<String, u64>,
-    /// How many objects of a bucket are known not to come, each for a reason of its own. At most 10,000 are counted.
+    /// Number of objects that fail to replicate, capped at 10,000.
     #[serde(default)]
     pub obstacle_count: u64,
     /// The first 100 of them, by name; `/api/v1/obstacles` has all.

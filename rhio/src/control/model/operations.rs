@@ -36,24 +36,24 @@ pub struct Operation {
     pub first_sequence: Option<u64>,
     /// Sequence number of its last message.
     pub last_sequence: Option<u64>,
-    /// Its own bytes, header and body.
+    /// Size of its header and body in bytes.
     pub bytes: u64,
 }
 
-/// The answer of `/api/v1/operations/count`.
+/// Response of `/api/v1/operations/count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationCount {
-    /// Operations that the state stream holds for this node, own and others'; `null` while it does not answer.
+    /// Own and replicated operations in the state stream; `null` while it is unavailable.
     pub count: Option<u64>,
 }
 
-/// What is wrong with two signed operations.
+/// How two signed operations conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Contradiction {
-    /// They have one number.
+    /// Both have the same sequence number.
     SameNumber,
-    /// The second has the next number, and follows another operation than the first.
+    /// The second has the next sequence number, but its backlink is not the first.
     BrokenChain,
 }
 

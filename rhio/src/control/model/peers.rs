@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Which way a connection was made.
+/// Direction of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
@@ -13,13 +13,13 @@ pub enum Side {
     Out,
 }
 
-/// How packets get to another node.
+/// Network path to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Way {
-    /// Straight there.
+    /// Direct.
     Direct,
-    /// By a relay, because there is no other way, or none yet.
+    /// Through a relay, because no direct path is available.
     Relayed,
 }
 
@@ -27,16 +27,16 @@ pub enum Way {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Origin {
-    /// The node has signed that it is there; others may have handed it on.
+    /// From the peer's signed address record, possibly forwarded by other peers.
     Told,
-    /// Heard on the local network.
+    /// From mDNS.
     Nearby,
 }
 
-/// What a node says to hold of a log.
+/// A log position that a peer advertises.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeldLog {
-    /// Whose log it is.
+    /// Public key of the log's author.
     pub author: String,
     /// The log, 64 hex digits.
     pub log: String,
@@ -44,13 +44,13 @@ pub struct HeldLog {
     pub name: Option<String>,
     /// The number of its last operation there.
     pub operation: u64,
-    /// Messages of the log up to there: the node holds those of them that it wants.
+    /// Messages in the log up to that operation; the peer stores those that it subscribes to.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: u64,
 }
 
-/// An address that nobody configured.
+/// A discovered address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LearntAddress {
     /// The address.
@@ -59,28 +59,28 @@ pub struct LearntAddress {
     pub origin: Origin,
 }
 
-/// Another node.
+/// A peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Peer {
     /// Its public key, 64 hex digits.
     pub public_key: String,
-    /// Whether the configuration names it; readers of the same author may be here too, and in an open network anybody.
+    /// Whether it is configured. Other subscribers of the same author, or any node in an open network, can appear too.
     pub configured: bool,
-    /// The addresses of it that are configured.
+    /// Configured addresses.
     pub addresses: Vec<String>,
-    /// The others that are known of it, which nobody configured.
+    /// Discovered addresses.
     #[serde(default)]
     pub learnt_addresses: Vec<LearntAddress>,
-    /// What it says to hold of whose logs, its own included; at most 64.
+    /// Log positions that it advertises, including its own; at most 64.
     #[serde(default)]
     pub holds: Vec<HeldLog>,
     /// Whether there is a connection with it.
     pub connected: bool,
-    /// Whether something is subscribed there, so that a connection is kept.
+    /// Whether this node subscribes to it and therefore maintains a connection.
     pub wanted: bool,
-    /// The address that is talked to now.
+    /// Remote address of the current connection.
     pub remote_address: Option<String>,
-    /// Who made the present connection.
+    /// Direction of the current connection.
     pub direction: Option<Side>,
     /// Since when it is connected.
     pub connected_since: Option<String>,
@@ -89,13 +89,13 @@ pub struct Peer {
     /// The capabilities that it advertises, sorted, including those unknown to this node. Empty on protocol version 1;
     /// `null` while it is not connected or its list has not arrived.
     pub capabilities: Option<Vec<String>>,
-    /// Whether the present connection goes there directly or by a relay.
+    /// Whether the current connection is direct or relayed.
     pub path: Option<Way>,
     /// Round-trip time of the present connection.
     pub round_trip_seconds: Option<f64>,
     /// Share of the packets sent on the present connection that were lost, from 0 to 1.
     pub loss: Option<f64>,
-    /// What the way there is thought to carry, in bytes per second; known once something was sent.
+    /// Estimated bandwidth in bytes per second; `null` until data has been sent.
     pub path_bytes_per_second: Option<u64>,
     /// UDP payload received from it since the process started.
     pub received_bytes: u64,
@@ -103,13 +103,13 @@ pub struct Peer {
     pub sent_bytes: u64,
     /// Connections made with it since the process started.
     pub connects: u64,
-    /// Why there is no connection, as far as that is known.
+    /// Last connection error, if known.
     pub last_error: Option<String>,
-    /// The same as a code that stays when the words change; `null` while connected.
+    /// Stable error code; `null` while connected.
     pub code: Option<String>,
 }
 
-/// The answer of `/api/v1/peers/count`.
+/// Response of `/api/v1/peers/count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerCount {
     /// Nodes that are listed by `/api/v1/peers`.

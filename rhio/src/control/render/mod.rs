@@ -53,8 +53,8 @@ fn verdict(health: &Health, view: &View<'_>) -> Vec<String> {
     };
     let ready = if health.ready { "ready" } else { "not ready" };
     let how = match health.problems.len() {
-        0 if health.status == Verdict::Running => "everything that is configured works".to_owned(),
-        0 => "no problem is named".to_owned(),
+        0 if health.status == Verdict::Running => "no problems".to_owned(),
+        0 => "no details available".to_owned(),
         n => counted(n as u64, "problem"),
     };
     let mut lines = vec![format!("{}, {ready}: {how}", paint(view.colour, tone, word))];
@@ -79,13 +79,13 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let operations = status.operations.count.map_or_else(|| "unknown".to_owned(), count);
     let facts = [
         ("node", status.public_key.clone()),
-        ("network", format!("{}, listens on {listens} (UDP)", status.network_id)),
+        ("network", format!("{}, listening on {listens} (UDP)", status.network_id)),
         ("rhio", format!("{}, up {}", status.version, duration(status.uptime_seconds))),
-        ("needs", needs(&status.health)),
+        ("checks", needs(&status.health)),
         (
-            "holds",
+            "state",
             format!(
-                "{operations} signed operations; knows {} ({})",
+                "{operations} signed operations; {} ({})",
                 counted(status.blobs.count, "object"),
                 bytes(status.blobs.bytes)
             ),
@@ -109,7 +109,7 @@ fn needs(health: &Health) -> String {
     let word = |check: &Check| match check.state {
         CheckState::Ok => "ok",
         CheckState::Failing => "FAILING",
-        CheckState::Unknown => "not looked at yet",
+        CheckState::Unknown => "not checked yet",
     };
     let many = |name: &str, checks: &[Check]| {
         let number = |state| checks.iter().filter(|check| check.state == state).count() as u64;

@@ -76,7 +76,7 @@ fn trouble(
         // One problem may hold up many entries.
         let told = |remedy: &&str| status.health.problems.iter().any(|problem| problem.remedy == **remedy);
         let remedy = remedy.filter(|remedy| !told(remedy)).map(|remedy| (Tone::Plain, format!("→ {remedy}")));
-        return [(Tone::Odd, format!("waits: {reason}"))].into_iter().chain(remedy).collect();
+        return [(Tone::Odd, format!("waiting: {reason}"))].into_iter().chain(remedy).collect();
     }
     let age = last_error_at.and_then(|at| seconds_between(at, &status.time)).filter(|age| *age < OLD_ERROR);
     let last = last_error.zip(age);
@@ -97,7 +97,7 @@ fn obstacles(count: u64, first: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
     let shown = first.len().min(FEW_OBSTACLES) as u64;
     if count > shown {
         let place = if count > first.len() as u64 { "/api/v1/obstacles" } else { "`rhio status --json`" };
-        notes.push((Tone::Dim, format!("and {} more: {place} has their reasons", count - shown)));
+        notes.push((Tone::Dim, format!("and {} more; see {place}", count - shown)));
     }
 }
 
@@ -125,23 +125,28 @@ fn unclear(losses: Losses, whose: &str) -> Option<(Tone, String)> {
     (at_most > at_least).then(|| {
         let range = if at_least == 0 { "up to".to_owned() } else { format!("{} to", count(at_least)) };
         let what = counted(at_most, "message");
-        (Tone::Odd, format!("unknown how many are lost, {range} {what}: {whose} them, and others' were among them"))
+        (Tone::Odd, format!("{range} {what} lost: {whose} messages whose subjects are unknown"))
     })
 }
 
 /// Who feeds a subscription when that is not its author, and how long others may have it from here.
 fn handed_on(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String)> {
     let holder = entry.provider.as_ref().filter(|provider| **provider != entry.author);
-    let from = holder.map(|holder| format!("comes from {}, which holds it", short(holder)));
+    let from = holder.map(|holder| format!("served by replica {}", short(holder)));
     let to = time_left(status, entry.forwardable_until.as_deref());
-    let to = to.map(|left| format!("may be forwarded to others for {left}"));
+    let to = to.map(|left| format!("forwarding grant expires in {left}"));
     let words: Vec<String> = from.into_iter().chain(to).collect();
     (!words.is_empty()).then(|| (Tone::Dim, words.join("; ")))
 }
 
 pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
-    let columns =
-        [Column::name("WHAT"), Column::text("OF"), Column::name("INTO"), Column::text("STATE"), Column::text("BEHIND")];
+    let columns = [
+        Column::name("NAME"),
+        Column::text("AUTHOR"),
+        Column::name("INTO"),
+        Column::text("STATE"),
+        Column::text("LAG"),
+    ];
     let row = |entry: &Subscription| {
         let into = match (&entry.bucket, &entry.stream) {
             (Some(bucket), _) => format!("bucket {bucket}"),
@@ -156,20 +161,20 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         );
         without_told(&mut notes, &entry.obstacles);
         if let (true, Some(bucket)) = (entry.held_deletes, &entry.bucket) {
-            notes.push((Tone::Odd, "many objects would be deleted at once; nothing is until you say so".to_owned()));
+            notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
             notes.push((Tone::Plain, format!("→ nats request rhio.deletes {bucket}")));
         }
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
         let known = |count: Option<u64>| count.unwrap_or_default();
         let odd = [
-            (known(entry.losses.gone_before_signing), "gone at the author before they were signed"),
-            (known(entry.losses.gone_before_fetching), "gone at the author before they were fetched"),
-            (known(entry.unreplicable), "can't be replicated, says the author"),
-            (entry.refused, "refused because they failed verification"),
-            (entry.restarts, "begun anew because nothing moved"),
+            (known(entry.losses.gone_before_signing), "lost at the source before signing"),
+            (known(entry.losses.gone_before_fetching), "lost at the source before replication"),
+            (known(entry.unreplicable), "not replicable"),
+            (entry.refused, "rejected by verification"),
+            (entry.restarts, "restarts after a stall"),
         ];
         let odd: Vec<_> = odd.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{} {what}", count(*n))).collect();
-        notes.extend(unclear(entry.losses, "the author's stream no longer has"));
+        notes.extend(unclear(entry.losses, "the source stream discarded"));
         if !odd.is_empty() {
             notes.push((Tone::Dim, odd.join("; ")));
         }
@@ -191,10 +196,10 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
 
 pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let columns = [
-        Column::name("WHAT"),
+        Column::name("NAME"),
         Column::name("FROM"),
         Column::text("STATE"),
-        Column::text("SEALED"),
+        Column::text("SIGNED"),
         Column::number("READERS"),
     ];
     let row = |entry: &Publication| {
@@ -213,16 +218,16 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         without_told(&mut notes, &entry.obstacles);
         if let Some(unreplicable) = entry.unreplicable.filter(|count| *count > 0) {
             let what = counted(unreplicable, noun(entry.kind));
-            notes.push((Tone::Odd, format!("{what} can't be replicated; the log says why")));
+            notes.push((Tone::Odd, format!("{what} cannot be replicated; see the log")));
         }
         if let Some(gone) = entry.losses.gone_before_signing.filter(|count| *count > 0) {
             let what = counted(gone, noun(entry.kind));
-            notes.push((Tone::Odd, format!("{what} left the stream before they were signed; give it larger limits")));
+            notes.push((Tone::Odd, format!("{what} discarded before signing; raise the stream's limits")));
         }
-        notes.extend(unclear(entry.losses, "the stream no longer has"));
+        notes.extend(unclear(entry.losses, "the stream discarded"));
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
         let left = time_left(status, entry.forwardable_until.as_deref());
-        notes.extend(left.map(|left| (Tone::Dim, format!("others may forward it for {left}"))));
+        notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));
         let before = view.before.and_then(|before| before.publications.iter().find(|other| other.id == entry.id));
         notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.sealed), entry.sealed));
         let cells = vec![
@@ -250,7 +255,7 @@ pub(super) fn transfers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let columns = [
         Column::name("OBJECT"),
         Column::text("DONE"),
-        Column::number("OF"),
+        Column::number("SIZE"),
         Column::number("RATE"),
         Column::text("TIME LEFT"),
     ];
@@ -291,15 +296,15 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let row = |peer: &Peer| {
         let (state, tone) = match (peer.connected, peer.wanted) {
             (true, _) => ("connected", Tone::Good),
-            (false, true) => ("away", Tone::Bad),
+            (false, true) => ("offline", Tone::Bad),
             // Nothing is subscribed there, so it is for that node to connect.
-            (false, false) => ("not here", Tone::Dim),
+            (false, false) => ("idle", Tone::Dim),
         };
         let address = match (&peer.remote_address, peer.direction) {
             (Some(relay), _) if peer.path == Some(Way::Relayed) => {
                 // There is little room, and every relay is asked over HTTP.
                 let place = relay.split_once("://").map_or(relay.as_str(), |(_, place)| place);
-                format!("by {}", place.trim_end_matches('/'))
+                format!("via {}", place.trim_end_matches('/'))
             }
             (Some(address), Some(Side::In)) => format!("from {address}"),
             (Some(address), _) => address.clone(),
@@ -310,8 +315,8 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
             }
         };
         let error = peer.last_error.as_ref().filter(|_| !peer.connected && peer.wanted);
-        let loss = peer.loss.map(|loss| format!("loses {:.1} % of the packets", loss * 100.0));
-        let rate = peer.path_bytes_per_second.map(|rate| format!("carries {}/s", bytes(rate)));
+        let loss = peer.loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
+        let rate = peer.path_bytes_per_second.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
         let path: Vec<_> = loss.into_iter().chain(rate).collect();
         let cells = vec![
             Cell::new(short(&peer.public_key)),

@@ -248,9 +248,9 @@ fn what_is_not_known_of_losses_is_said() {
     ];
     status.publications = vec![Publication { losses: bounds(5, 20), ..publication("c", Kind::Subject, "s.>") }];
     let text = shown(&status, 200);
-    assert!(text.contains("unknown how many are lost, up to 20 messages: the author's stream"), "{text}");
-    assert!(text.contains("unknown how many are lost, 5 to 20 messages: the stream"), "{text}");
-    assert_eq!(text.matches("unknown how many").count(), 2, "{text}");
+    assert!(text.contains("up to 20 messages lost: the source stream"), "{text}");
+    assert!(text.contains("5 to 20 messages lost: the stream"), "{text}");
+    assert_eq!(text.matches("messages lost").count(), 2, "{text}");
 }
 
 #[test]
