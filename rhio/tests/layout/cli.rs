@@ -1,0 +1,29 @@
+//! The command-line reference is rendered from the clap definitions.
+
+use clap::{Command, CommandFactory};
+use rhio::cli::Cli;
+
+const INTRODUCTION: &str = "\
+# Command line
+
+The options of `rhio` may precede or follow any command. All but `--config` override the
+[configuration key](configuration.md) of the same name. `rhio-client` has [its own page](client-cli.md).
+";
+
+fn section(title: &str, command: Command) -> String {
+    let help = command.term_width(100).render_help().to_string();
+    let lines: Vec<_> = help.trim_end().lines().map(str::trim_end).collect();
+    format!("\n## {title}\n\n```text\n{}\n```\n", lines.join("\n"))
+}
+
+#[test]
+fn the_reference_matches_the_help() {
+    let mut page = INTRODUCTION.to_owned();
+    page.push_str(&section("rhio", Cli::command()));
+    // Taken before clap propagates the global options, so that the page lists those once.
+    for command in Cli::command().get_subcommands() {
+        let name = format!("rhio {}", command.get_name());
+        page.push_str(&section(&name, command.clone().bin_name(&name)));
+    }
+    crate::generated::check("docs/reference/cli.md", &page);
+}
