@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod encoding;
 pub mod home;
 pub mod memory;
 pub mod redact;
@@ -139,7 +140,8 @@ fn check_path(path: &Path) -> io::Result<()> {
 }
 
 fn parse(bytes: &[u8]) -> Result<SigningKey, String> {
-    let text = bytes.trim_ascii();
+    let decoded = encoding::decode(bytes);
+    let text = decoded.as_ref().map_or(bytes.trim_ascii(), |text| text.trim().as_bytes());
     let mut key = [0; 32];
     match hex::decode_to_slice(text, &mut key) {
         Ok(()) => Ok(SigningKey::from_bytes(&key)),
