@@ -13,8 +13,9 @@ use crate::settings::{Credentials, DEFAULT_NATS_PORT, Endpoint, Transport};
 /// Says what is wrong with it, without showing a secret.
 pub fn parse(text: &str) -> Result<(Endpoint, Option<Credentials>), String> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("nats", text));
-    let (tls, is_websocket, default_port) = match scheme {
-        "nats" => (false, false, DEFAULT_NATS_PORT),
+    let (tls, is_websocket, default_port) = match scheme.to_ascii_lowercase().as_str() {
+        // Kubernetes service links and older NATS clients write tcp://.
+        "nats" | "tcp" => (false, false, DEFAULT_NATS_PORT),
         "tls" => (true, false, DEFAULT_NATS_PORT),
         "ws" => (false, true, 80),
         "wss" => (true, true, 443),
