@@ -1,203 +1,210 @@
-# rhio's configuration. As it is, this file changes nothing: every value in it is the default or an example, behind a #.
+# Example rhio configuration. Every key is commented out and shows its default or an example value.
+# Full reference: docs/reference/configuration.md
 #
-# rhio reads the file given with --config; else config.yaml in its working directory; else
-# $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml); else it runs with defaults.
+# rhio reads the file given with --config, else ./config.yaml, else $XDG_CONFIG_HOME/rhio/config.yaml
+# (~/.config/rhio/config.yaml). Without a file it uses the defaults.
 #
-# An option on the command line wins over an environment variable, that over this file. A variable is called RHIO_ and
-# the key, with two underscores between levels: RHIO_BIND_PORT=9103, RHIO_NATS__CREDENTIALS__PASSWORD=secret. Lists and
-# whole sections are given as YAML or JSON: RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
+# Precedence: command-line option, environment variable, this file. A variable is RHIO_ plus the key, with two underscores
+# between levels: RHIO_BIND_PORT=9103, RHIO_NATS__CREDENTIALS__PASSWORD=secret. Lists and sections are YAML or JSON:
+# RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
 #
-# Changes of nodes, publish, subscribe and network.max_rate take effect while rhio runs, within seconds or on SIGHUP. Everything else
-# needs a restart.
+# Changes to nodes, publish, subscribe and network.max_rate apply within seconds or on SIGHUP. Other keys need a restart.
+#
+# Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
+# Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #.
 
 # ---- This node --------------------------------------------------------------------------------------------------------
 
-# UDP port for other nodes. 0 picks a free one; a port that is taken is an error.
+# UDP port for peers. 0 picks a free port. rhio fails to start if the port is in use.
 #bind_port: 9102
 
-# TCP port for health, metrics, status and the dashboard. 0 turns HTTP off.
+# TCP port for health checks, metrics, status and the dashboard. 0 disables HTTP.
 #http_bind_port: 3000
 
-# Address that HTTP listens on. Default: all of them, IPv6 and IPv4. HTTP is read-only and asks nobody for a password:
-# in a network that is not yours alone, choose "127.0.0.1", or let a NetworkPolicy or firewall decide who may ask.
+# HTTP listen address. Default: all IPv4 and IPv6 addresses. The API is read-only and unauthenticated: on a shared
+# network, use "127.0.0.1", or restrict access with a NetworkPolicy or firewall.
 #http_bind_address: "127.0.0.1"
 
-# Nodes with different ids never talk to each other.
+# Nodes with different network ids do not connect.
 #network_id: "rhio-default-network-1"
 
-# File with this node's Ed25519 private key, 64 hex digits. It is the node's identity: keep it, and keep it secret.
-# Generated when missing, for its owner's eyes only. `rhio id` prints the public key that belongs to it.
+# File with the node's Ed25519 private key (64 hex digits), generated with mode 0600 if missing. The key is the node's
+# identity: back it up and keep it secret. `rhio id` prints the public key.
 #private_key_path: "private-key.txt"
 
-# ERROR, WARN, INFO, DEBUG or TRACE, for rhio itself; "=TRACE" for everything, libraries included; or a filter by module
-# such as "rhio=INFO,async_nats=DEBUG".
+# ERROR, WARN, INFO, DEBUG or TRACE for rhio; "=TRACE" to include libraries; or a per-module filter such as
+# "rhio=INFO,async_nats=DEBUG".
 #log_level: "INFO"
 
-# "text" for people, "json" for one JSON object per line. Logs go to standard error.
+# "text", or "json" for one object per line. Logs go to standard error.
 #log_format: "text"
 
-# Who may read what has no "allow" list of its own: "known" is the nodes listed below, "open" any node with our network id.
+# Who may read a publication that has no "allow" list: "known" (the peers in "nodes") or "open" (any node with this network id).
 #access: "known"
 
-# Nodes serve to each other what they hold of others, when an author is away or out of reach. "enabled": this node does it.
-# "valid_for": how long others may go on forwarding what we publish without hearing from us, from 1s to 3650d; 0 forbids
-# it. A node that is taken off our readers gets nothing more from us at once, and from others after this time at the latest.
+# Replicas forward an author's data to other subscribers while the author is unreachable.
 #forwarding:
+  # Whether this node forwards other authors' data.
 #  enabled: true
+  # Validity of this node's forwarding grants, 1s to 3650d; 0 forbids forwarding. A subscriber whose access is revoked
+  # stops receiving from this node immediately, and from replicas within this time.
 #  valid_for: "7d"
 
-# Folder for hash trees of large objects. A cache: rebuilt when missing.
+# Cache directory for the hash trees of large objects. Rebuilt if missing.
 #blobs_dir: "blobs"
 
-# ---- The way to other nodes -------------------------------------------------------------------------------------------
+# ---- Network ----------------------------------------------------------------------------------------------------------
 
 #network:
-  # Nodes tell each other which of them holds what of which author: whom to ask first when an author is away. An author with many
-  # readers sends some of them to others, and tells them where those are, if "forwarding" is enabled there.
+  # Advertise which logs this node holds, so that subscribers can pick a replica while an author is unreachable. An author
+  # with many subscribers redirects some of them to replicas that have forwarding enabled.
 #  gossip: true
 
-  # Nodes that know each other by key tell each other where they are, also through nodes that both know. Then an entry in
-  # "nodes" needs no "endpoints", as long as there is one way in, and a node that moves is found again.
+  # Exchange addresses with known peers, also through peers in common. Entries in "nodes" then need no "endpoints" as
+  # long as one peer is reachable, and a peer is found again after its address changes.
 #  discovery: false
 
-  # Look for known nodes on the local network, by multicast. Everybody there sees this node's public key and addresses.
+  # Find known peers on the local network by mDNS. This node's public key and addresses are visible to that whole network.
 #  mdns: false
 
-  # Where others reach this node, for "discovery" and for other readers of an author with many: needed when it is behind a load
-  # balancer or a NAT that nobody has dialled through yet. What the machine knows, and where others see this node, is told anyway.
+  # Public addresses to advertise for discovery and to redirected subscribers. Needed behind a load balancer, or a NAT that
+  # no peer has connected through yet. Interface addresses and addresses observed by peers are advertised anyway.
 #  addresses: ["rhio.example.org:9102"]
 
-  # Relays, by which nodes reach each other that can't do so directly, or whose UDP is blocked: `rhio relay`. It carries sealed
-  # packets and can't read them. Both nodes must name it.
+  # Relays (`rhio relay`) for peers that cannot connect directly or whose UDP is blocked. Traffic stays end-to-end
+  # encrypted. Both peers must list the relay.
 #  relays: ["https://relay.example.org"]
 
-  # The authority that vouches for the relays' certificates, PEM, when it is none that browsers know.
+  # PEM file with the relays' CA. Default: the public web PKI roots.
 #  relay_ca: "/etc/rhio/relay-ca.pem"
 
-  # Whether messages are compressed on their way: "auto" where the path is slow enough to gain from it, "always", "never".
+  # Message compression: "auto" (on slow paths), "always" or "never".
 #  compression: "auto"
 
-  # What this node sends at most, to all others together: such as 500kbit/s, 10Mbit/s or 2MB/s. Default: no limit.
+  # Send rate limit for all peers together. Default: unlimited.
 #  max_rate: "10Mbit/s"
 
-# ---- A relay of one's own ---------------------------------------------------------------------------------------------
+# ---- Relay ------------------------------------------------------------------------------------------------------------
 
-# What `rhio relay` does, a process of its own; the daemon does not look at it. Those listed under "nodes" may use it.
+# Settings for `rhio relay`, a separate process that admits the peers in "nodes". The daemon does not use this section.
 #relay:
-  # TCP port for nodes, which name it under network.relays: "https://relay.example.org:9443".
+  # TCP port. Nodes list it in network.relays: "https://relay.example.org:9443".
 #  bind_port: 9443
 
-  # Its certificate, with those between it and its authority, and its key. PEM, read again when they change. Without this
-  # section it speaks plain HTTP, for an ingress that has the certificate.
+  # PEM files with the certificate chain and its key, reloaded when they change. Without them the relay serves plain HTTP,
+  # for use behind an ingress that terminates TLS.
 #  tls: { cert: "/etc/rhio/relay.pem", key: "/etc/rhio/relay-key.pem" }
 
-  # UDP port at which nodes ask how they are seen from outside, so that they find a direct way through their routers. They
-  # ask at 7842. 0: they can't. Without a certificate they can't either.
+  # UDP port on which nodes discover their public address for NAT traversal. Nodes always query 7842. Requires "tls";
+  # 0 disables it.
 #  address_port: 7842
 
-  # Connections of nodes at once.
+  # Maximum number of concurrent connections.
 #  max_connections: 1024
 
-  # What each node may send by it: such as 500kbit/s, 10Mbit/s or 2MB/s. Default: no limit.
+  # Send rate limit per node. Default: unlimited.
 #  max_rate: "10Mbit/s"
 
-# ---- The local NATS ---------------------------------------------------------------------------------------------------
+# ---- NATS -------------------------------------------------------------------------------------------------------------
 
 #nats:
-  # host:port, nats://host:port or tls://host:port; several servers of one cluster separated by commas. The port defaults
-  # to 4222. A WebSocket is ws://host:port/path or wss://host:port/path, by default on port 80 or 443.
+  # Servers of the local cluster, separated by commas: host:port, nats://host:port or tls://host:port (default port 4222).
+  # For WebSocket, ws://host:port/path or wss://host:port/path (default port 80 or 443).
 #  endpoint: "localhost:4222"
 
-  # How to log in: one of username with password, token, nkey (the seed of a user's nkey, SU…) and creds_file (a user's
-  # JWT and seed, as `nsc` writes them; read again on every connect). With several of them the first in this order is used.
+  # One login method: username and password, token, nkey (a user seed) or creds_file (as `nsc` writes it; re-read on every
+  # connect). Of several, the first in this order is used.
 #  credentials:
 #    username: "rhio"
-#    password: "secret"
-#    token: "secret"
-#    nkey: "SU…"
+#    password: 'secret'
+#    token: 'secret'
+#    nkey: 'SU…'
 #    creds_file: "/etc/rhio/user.creds"
 
-  # With this section TLS is required. All files are PEM and are read again on every connect.
+  # This section makes TLS mandatory. The files are PEM and are re-read on every connect.
 #  tls:
-    # The CA of the server's certificate, or that certificate itself. Default: the system's CAs.
+    # The server's CA or its self-signed certificate. Default: the system CAs.
 #    ca: "/etc/rhio/nats-ca.pem"
-    # Our own certificate with its key, when the server asks for one.
+    # Client certificate and key for mutual TLS.
 #    cert: "/etc/rhio/nats-client.pem"
 #    key: "/etc/rhio/nats-client-key.pem"
-    # Start with the TLS handshake, for a server with `handshake_first: true`. Default: detected when connecting.
+    # Start with the TLS handshake, for a server with `handshake_first: true`. Default: detected.
 #    handshake_first: true
 
-  # What the subjects of answers begin with, and the JetStream domain that the streams are in.
+  # Prefix of reply subjects.
 #  inbox_prefix: "_INBOX"
+
+  # JetStream domain of the streams. Default: the server's.
 #  domain: "hub"
 
-  # Where rhio keeps its own operation log: a stream that it creates when it is missing. How many replicas (1 to 5), and
-  # whether on disk ("file") or in memory ("memory": lost when the server restarts), matters only then.
+  # The state stream, which holds rhio's operation log and is created if missing. replicas, storage and max_bytes apply
+  # only at creation.
 #  state:
 #    stream: "RHIO"
+    # 1 to 5.
 #    replicas: 1
+    # "file", or "memory" (lost when the server restarts).
 #    storage: "file"
-    # For accounts that want every stream to have a limit. Also only for when rhio creates it.
+    # Size limit, for accounts that require one on every stream.
 #    max_bytes: "1GiB"
 
-# ---- The local S3 -----------------------------------------------------------------------------------------------------
+# ---- S3 ---------------------------------------------------------------------------------------------------------------
 
 #s3:
-  # http:// or https://; or file:///a/folder, where each folder in it is a bucket, for sites without S3.
+  # An http:// or https:// URL. For sites without S3, file:///path, where each subfolder is a bucket.
 #  endpoint: "http://localhost:9000"
 #  region: "eu-central-1"
 
-  # Without them rhio looks where every S3 tool looks: AWS_… variables, a web identity (EKS), ~/.aws, the container, the
-  # instance. Where nothing is found, requests are not signed.
+  # Default: the AWS credential chain (AWS_* variables, web identity, ~/.aws, container role, instance role). If it has no
+  # credentials, requests are unsigned.
 #  credentials:
 #    access_key: "rhio"
-#    secret_key: "secret"
-    # For keys of a temporary session only.
-#    session_token: "secret"
+#    secret_key: 'secret'
+    # Only for temporary credentials.
+#    session_token: 'secret'
 
-  # Time between two listings of a bucket: 100ms to 1d.
+  # Interval between bucket listings, 100ms to 1d.
 #  poll_interval: "5s"
 
-  # An object, or a file that may still be written to, is left alone until it has been still for this long: up to 1h. By
-  # default 2s in folders and 0s on S3.
+  # How long an object or file must be unchanged before rhio reads it, up to 1h. Default: 2s for folders, 0s for S3.
 #  settle: "2s"
 
-  # The CA that signed the server's certificate, PEM; by default the system's CAs.
+  # PEM file with the server's CA. Default: the system CAs.
 #  ca: "/etc/rhio/s3-ca.pem"
 
-  # How requests name the bucket: "path" (http://host/bucket/key) or "virtual-hosted" (http://bucket.host/key).
+  # Addressing style: "path" (http://host/bucket/key) or "virtual-hosted" (http://bucket.host/key).
 #  style: "path"
 
-  # Where the S3 server tells of changes at once, in the shape that MinIO sends to NATS. Listings go on all the same.
-  # Without it, tags that are changed alone are found slowly: ten objects are looked at for each listing.
+  # NATS subject of MinIO-format bucket notifications, which trigger an immediate check; polling continues. Without
+  # notifications, tag-only changes are detected slowly: rhio checks the tags of ten objects per listing.
 #  events: "minio.events"
 
-# What the NATS service rhio.import may read: files below these folders. And the bucket that they go to, if the request
-# names none; by default the first published one.
+# The rhio.import NATS service.
 #import:
+  # Folders whose files may be imported.
 #  dirs: ["/import"]
+  # Destination for requests that name no bucket. Default: the first published bucket.
 #  bucket: "bucket-out-1"
 
-# ---- Traces -----------------------------------------------------------------------------------------------------------
+# ---- Tracing ----------------------------------------------------------------------------------------------------------
 
-# Export of traces to an OpenTelemetry collector, or whatever else takes OTLP over HTTP. Without this section nothing is
-# traced. With it in both nodes, a message's way through both is one trace: see docs/tracing.md.
+# Export traces over OTLP/HTTP. Default: disabled. With tracing on both nodes, one trace covers a message from source to
+# destination; see docs/tracing.md.
 #tracing:
-  # The collector; rhio appends /v1/traces.
+  # Collector URL; rhio appends /v1/traces.
 #  otlp_endpoint: "http://collector:4318"
 
-  # The share of batches that is traced, from 0 to 1. With the same share, both nodes trace the same batches.
+  # Fraction of batches to trace, 0 to 1. Nodes with the same value trace the same batches.
 #  sample: 1.0
 
-  # Headers of every request, for collectors that want a key. Their values are never shown.
+  # HTTP headers for the collector. Their values are never logged.
 #  headers:
-#    Authorization: "Bearer secret"
+#    Authorization: 'Bearer secret'
 
-# ---- Other nodes ------------------------------------------------------------------------------------------------------
+# ---- Peers ------------------------------------------------------------------------------------------------------------
 
-# Nodes that this one knows: their public keys, and where to reach them. Names are resolved again on every connect, the
-# port defaults to 9102. Without addresses a node can only be reached by a relay, or once it has
-# dialled us. max_rate is what is sent there at most.
+# Known peers. Host names are resolved on every connection attempt; the default port is 9102. A peer without endpoints must
+# connect to this node, or be reachable through a relay or discovery. max_rate limits the send rate to that peer.
 #nodes:
 #  - public_key: "d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"
 #    endpoints:
@@ -206,47 +213,47 @@
 #      - "[2001:db8::1]:9103"
 #    max_rate: "2Mbit/s"
 
-# ---- What we offer ----------------------------------------------------------------------------------------------------
+# ---- Publications -----------------------------------------------------------------------------------------------------
 
 #publish:
-  # Local buckets, by name, or with a list of the nodes that may read them.
+  # Source buckets, by name or with an "allow" list of the peers that may read them.
 #  s3_buckets:
 #    - "bucket-out-1"
 #    - bucket: "bucket-out-2"
 #      allow: ["d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"]
 
-  # Subjects, and the local stream that captures them. "*" stands for one token, ">" for all that follow. Messages from
-  # before are offered too. On one stream, two subjects must be apart, or one inside of the other. An app can sign its
-  # messages with its own key: signatures: "check" leaves out those whose signature is wrong, "require" also those without
-  # one, "ignore" none.
+  # Subject filters and their source streams. Existing messages are published too. Two filters on one stream must be
+  # disjoint or nested.
 #  nats_subjects:
 #    - subject: "workload.*.energy"
 #      stream: "workload"
 #    - subject: "data.berlin.>"
 #      stream: "data"
+      # Application signatures: "check" skips messages with an invalid signature, "require" also skips unsigned ones,
+      # "ignore" skips none.
 #      signatures: "check"
 #      allow: ["d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"]
-      # Readers that this node serves itself, 1 to 1024. Further ones are sent to readers that have it all, and come back when
-      # these fail. They need not know each other.
+      # Subscribers served directly, 1 to 1024. Further ones are redirected to up-to-date replicas, which they need not
+      # list as peers, and fall back to this node if those fail.
 #      max_direct: 8
 
-# ---- What we want -----------------------------------------------------------------------------------------------------
+# ---- Subscriptions ----------------------------------------------------------------------------------------------------
 
 #subscribe:
-  # The buckets of other nodes, each into a local bucket of its own. When the author deletes an object, ours stays
-  # (deletes: "keep") or goes too ("follow").
+  # Each remote bucket needs its own destination bucket. public_key is the publisher's.
 #  s3_buckets:
 #    - remote_bucket: "bucket-out-1"
 #      local_bucket: "bucket-in-1"
 #      public_key: "d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"
+      # When the publisher deletes an object: "keep" the local copy, or "follow" and delete it.
 #      deletes: "keep"
 
-  # The subjects of other nodes. "stream" is the local stream that must capture them; rhio does not create it. From one
-  # author into one stream, subjects must not overlap.
+  # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
+  # publisher into one stream must not overlap.
 #  nats_subjects:
 #    - subject: "workload.>"
 #      stream: "workload"
 #      public_key: "d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"
-#      # When the author is away and no other node has what comes next: "wait" for it, or "skip" it, because the author is
-#      # gone for good. What is skipped is counted as lost.
+      # When the publisher is unreachable and no replica has the next message: "wait", or "skip" if the publisher is
+      # permanently gone. Skipped messages are counted as lost.
 #      missing: "wait"

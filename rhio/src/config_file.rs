@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A file that is looked at now and then.
+/// A file that is polled for changes.
 pub struct Watched {
     path: Option<PathBuf>,
     seen: Option<blake3::Hash>,

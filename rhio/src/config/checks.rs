@@ -37,7 +37,7 @@ fn each_pair<T>(
             let ((before, other), (at, entry)) = (&entries[earlier], &entries[later]);
             compared += COMPARISON + len.min(other_len);
             if compared > MAX_COMPARED {
-                let message = "too many entries are alike to check them for overlaps, expected fewer and wider ones";
+                let message = "too many entries share a prefix to check them for overlaps; combine them with wildcards";
                 return notes.problem(&at.origin, &at.key, message.into());
             }
             if !reported[later]
@@ -69,7 +69,11 @@ pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
             }
             Entry::Occupied(place) => {
                 let known = &mut nodes[*place.get()];
-                notes.warning(&at.origin, &at.key, format!("{} is listed before: addresses joined", node.public_key));
+                notes.warning(
+                    &at.origin,
+                    &at.key,
+                    format!("{} is listed twice; the endpoints of both entries are used", node.public_key),
+                );
                 known.endpoints.extend(node.endpoints);
                 known.max_rate = known.max_rate.or(node.max_rate);
             }
@@ -86,7 +90,7 @@ pub(super) fn published_buckets(notes: &Notes, entries: Located<PublishBucket>) 
         |entry, other, before| {
             let same = entry.bucket == other.bucket;
             same.then(|| {
-                format!("\"{}\" is published already by {}, expected it once", entry.bucket, before.describe())
+                format!("\"{}\" is already published by {}, expected it once", entry.bucket, before.describe())
             })
         },
     );
@@ -108,13 +112,13 @@ pub(super) fn published_subjects(notes: &Notes, entries: Located<PublishSubject>
             let (stream, before) = (&entry.stream, before.describe());
             if a == b {
                 return Some(format!(
-                    "\"{a}\" of stream \"{stream}\" is published already by {before}, expected it once"
+                    "\"{a}\" of stream \"{stream}\" is already published by {before}, expected it once"
                 ));
             }
             (!a.covers(b) && !b.covers(a)).then(|| {
                 format!(
-                    "\"{a}\" overlaps in part with \"{b}\" of the same stream \"{stream}\" ({before}), \
-                 expected subjects that are apart, or one inside of the other"
+                    "\"{a}\" partly overlaps \"{b}\" of the same stream \"{stream}\" ({before}), \
+                 expected disjoint or nested subject filters"
                 )
             })
         },
@@ -131,7 +135,7 @@ pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket
             let same = entry.local_bucket == other.local_bucket;
             same.then(|| {
                 let (bucket, before) = (&entry.local_bucket, before.describe());
-                format!("two subscriptions into the bucket \"{bucket}\" ({before}), expected a bucket for each")
+                format!("two subscriptions into the bucket \"{bucket}\" ({before}), expected a separate local_bucket for each")
             })
         },
     );
@@ -148,7 +152,7 @@ pub(super) fn subscribed_subjects(notes: &Notes, entries: Located<SubscribeSubje
             (same && entry.subject.overlaps(&other.subject)).then(|| {
                 format!(
                     "\"{}\" overlaps with \"{}\" from the same author into the same stream \"{}\" ({}), \
-                 expected subjects that are apart, else messages would arrive twice",
+                 expected disjoint subject filters, or messages would arrive twice",
                     entry.subject,
                     other.subject,
                     entry.stream,

@@ -15,16 +15,16 @@ use rhio_router::telemetry::Sample;
 use super::network::parse_node_endpoint;
 use super::reader::{At, Item, Notes, Table};
 use super::tree::Node as Tree;
-use super::units::{duration, parse_rate, parse_size, short_time, validity};
+use super::units::{boolean, duration, parse_rate, parse_size, short_time, validity};
 use super::*;
 
 const PUBLIC_KEY: &str = "a public key: 64 hex digits, as `rhio id` prints it";
 const SUBJECT: &str = "a NATS subject such as \"workload.*.energy\" or \"workload.>\"";
-const PREFIX: &str = "what subjects of answers begin with, such as _INBOX_rhio: no spaces, wildcards or dots at an end";
+const PREFIX: &str = "a reply subject prefix such as _INBOX_rhio, without spaces, wildcards or outer dots";
 const DOMAIN: &str = "the name of a JetStream domain: no spaces, dots, '*' or '>'";
 const NODE_ADDRESS: &str = "the address of a node: host, host:port or [IPv6]:port";
-const SIZE: &str = "a number of bytes, such as 1073741824, 512MiB or 1GiB; at least 1MiB";
-const RATE: &str = "a rate from 64kbit/s on, such as 10Mbit/s or 2MB/s";
+const SIZE: &str = "a size of at least 1MiB, such as 512Mi, 1GB or 1073741824";
+const RATE: &str = "a rate from 64kbit/s to 1TB/s, such as 10Mbit/s or 2MB/s";
 const STREAM: &str = "the name of a JetStream stream: no spaces, dots, slashes, '*' or '>'";
 const BUCKET: &str = "the name of a bucket, such as \"bucket-out-1\"";
 const PATH: &str = "a path";
@@ -45,7 +45,7 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     let address = "an IP address such as \"127.0.0.1\" or \"::\"";
     config.http_bind_address =
         table.get("http_bind_address").and_then(|item| item.parse(address, str::parse::<std::net::IpAddr>));
-    set(&mut config.network_id, table.get("network_id").and_then(|item| item.parse(TEXT, not_empty)));
+    set(&mut config.network_id, table.get("network_id").and_then(|item| item.verbatim().parse(TEXT, not_empty)));
     set(&mut config.private_key_path, table.get("private_key_path").and_then(path));
     let level =
         "ERROR, WARN, INFO, DEBUG or TRACE, \"=TRACE\" for everything, or a filter like \"rhio=INFO,async_nats=DEBUG\"";
@@ -55,48 +55,48 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     set(&mut config.log_format, table.get("log_format").and_then(|item| choice(&item, &formats)));
     let accesses = [("known", Access::Known), ("open", Access::Open)];
     set(&mut config.access, table.get("access").and_then(|item| choice(&item, &accesses)));
-    if let Some(section) = section(&table, "forwarding", "enabled, valid_for") {
+    if let Some(section) = section(&table, "forwarding") {
         config.forwarding = forwarding(section);
     }
     set(&mut config.blobs_dir, table.get("blobs_dir").and_then(path));
-    if let Some(section) = section(&table, "network", "gossip, discovery, mdns, relays") {
+    if let Some(section) = section(&table, "network") {
         config.network = network(section);
     }
-    if let Some(section) = section(&table, "relay", "bind_port, tls, address_port, max_connections, max_rate") {
+    if let Some(section) = section(&table, "relay") {
         config.relay = relay(section);
     }
-    if let Some(section) = section(&table, "nats", "endpoint, credentials, tls, state") {
+    if let Some(section) = section(&table, "nats") {
         config.nats = nats(section);
     }
-    config.s3 = section(&table, "s3", "endpoint, region, credentials, poll_interval").map(s3);
-    if let Some(section) = section(&table, "import", "dirs, bucket") {
+    config.s3 = section(&table, "s3").map(s3);
+    if let Some(section) = section(&table, "import") {
         config.import = import(&section);
-        section.done(&[]);
+        section.done();
     }
-    config.tracing = section(&table, "tracing", "otlp_endpoint, sample, headers").and_then(tracing);
+    config.tracing = section(&table, "tracing").and_then(tracing);
     if let Some(item) = table.get("nodes") {
         config.nodes = checks::nodes(notes, item.list("a list of nodes").iter().filter_map(node).collect());
     }
-    if let Some(section) = section(&table, "publish", "s3_buckets, nats_subjects") {
+    if let Some(section) = section(&table, "publish") {
         config.publish = publish(notes, section, &config.nats.state.stream);
     }
-    if let Some(section) = section(&table, "subscribe", "s3_buckets, nats_subjects") {
+    if let Some(section) = section(&table, "subscribe") {
         config.subscribe = subscribe(notes, section, &config.nats.state.stream);
     }
     if config.s3.is_none() && !(config.publish.s3_buckets.is_empty() && config.subscribe.s3_buckets.is_empty()) {
-        notes.warning(&table.at().origin, "s3", "is missing, so no bucket can be published or subscribed".into());
+        notes.warning(&table.at().origin, "s3", "is missing, so no bucket is replicated; add an s3 section".into());
     }
-    let gone = "rhio reacts at once and needs no polling";
+    let gone = "peers push changes, so rhio does not poll them";
     for (key, inner) in [
         ("protocol", &["poll_interval_seconds", "resync_interval_seconds"][..]),
         ("discovery", &["query_interval_seconds"]),
     ] {
-        if let Some(section) = section(&table, key, &inner.join(", ")) {
+        if let Some(section) = section(&table, key) {
             inner.iter().for_each(|key| section.accept(key, gone));
-            section.done(&[]);
+            section.done();
         }
     }
-    table.done(&["protocol", "discovery"]);
+    table.done();
     config
 }
 
@@ -106,13 +106,17 @@ fn set<T>(target: &mut T, value: Option<T>) {
     }
 }
 
-fn section<'a>(table: &Table<'a>, key: &'static str, keys: &str) -> Option<Table<'a>> {
+fn section<'a>(table: &Table<'a>, key: &'static str) -> Option<Table<'a>> {
     // What stands in place of a section may be an address or a key with a secret in it.
-    table.get_secret(key)?.table(&format!("a section with keys like {keys}"))
+    let item = table.get_secret(key)?;
+    match keys::children(&item.at().key).join(", ").as_str() {
+        "" => item.table("a section"),
+        keys => item.table(&format!("a section with \"key: value\" lines for {keys}")),
+    }
 }
 
 fn network(table: Table) -> Network {
-    let relays = table.get("relays").map(|item| item.list("a list of relays' addresses")).unwrap_or_default();
+    let relays = table.get("relays").map(|item| item.list("a list of relay URLs")).unwrap_or_default();
     let addresses = table.get("addresses").map(|item| item.list("a list of addresses")).unwrap_or_default();
     let default = Network::default();
     let compressions = [("auto", Compression::Auto), ("always", Compression::Always), ("never", Compression::Never)];
@@ -126,7 +130,7 @@ fn network(table: Table) -> Network {
         compression: table.get("compression").and_then(|item| choice(&item, &compressions)).unwrap_or_default(),
         max_rate: table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate)),
     };
-    table.done(&[]);
+    table.done();
     network
 }
 
@@ -138,34 +142,36 @@ fn relay(table: Table) -> Relay {
     if let Some(port) = table.get("address_port").and_then(|item| item.number(0, 65535, "a UDP port")) {
         relay.address_port = port as u16;
     }
-    if let Some(section) = section(&table, "tls", "cert, key") {
+    if let Some(section) = section(&table, "tls") {
         match (section.require("cert", PATH).and_then(path), section.require("key", PATH).and_then(path)) {
             (Some(cert), Some(key)) => relay.tls = Some(RelayTls { cert, key }),
             _ => relay.tls = None,
         }
-        section.done(&[]);
+        section.done();
     }
     let most = table.get("max_connections").and_then(|item| item.number(1, 100_000, "a number of connections"));
     set(&mut relay.max_connections, most.map(|most| most as usize));
     relay.max_rate = table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate));
-    table.done(&[]);
+    table.done();
     relay
 }
 
 /// A relay's address is logged and shown in the status, so it keeps no credentials. A relay admits nodes by their keys.
 fn relay_url(item: &Item) -> Option<String> {
     item.parse("the address of a relay, such as \"https://relay.example.org\"", |text| {
-        let mut url = Url::parse(text).map_err(|_| "is no URL")?;
+        let mut url = Url::parse(text).map_err(|_| "is not a URL")?;
         if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
-            return Err("is no https:// address");
+            return Err("is not an http:// or https:// URL");
         }
         if !text.contains('@') {
             return Ok(text.to_owned());
         }
         if url.set_username("").and(url.set_password(None)).is_err() || url.as_str().contains('@') {
-            return Err("has credentials in it, which a relay does not use");
+            return Err("contains credentials, which relays do not use");
         }
-        item.warning("the credentials in the address are ignored: a relay does not use any");
+        item.warning(
+            "the credentials in the address are ignored, because relays authenticate nodes by public key; remove them",
+        );
         Ok(url.into())
     })
 }
@@ -183,25 +189,28 @@ fn nats(table: Table) -> Nats {
             }
             let (is_websocket, tls) = *first.get_or_insert((endpoint.is_websocket(), endpoint.tls));
             if is_websocket != endpoint.is_websocket() {
-                item.problem("mixes WebSocket and TCP addresses, expected all servers the same".into());
+                item.problem("mixes WebSocket and TCP addresses, expected one transport for all servers".into());
             } else if tls != endpoint.tls {
                 let schemes = if is_websocket { "ws:// and wss://" } else { "nats:// and tls://" };
-                item.problem(format!("mixes {schemes}, expected all servers the same; or set nats.tls"));
+                item.problem(format!(
+                    "mixes {schemes}, expected one scheme for all servers; nats.tls requires TLS for all"
+                ));
             }
             nats.endpoint.push(endpoint);
             in_address = in_address.or(user);
         }
     }
-    nats.credentials =
-        section(&table, "credentials", "username and password, token, nkey, creds_file").and_then(credentials);
+    nats.credentials = section(&table, "credentials").and_then(credentials);
     match (in_address, &nats.credentials) {
         (Some(_), Some(_)) => {
-            table.warning("the credentials in the address are not used, because nats.credentials is set");
+            table.warning(
+                "the credentials in the address are not used, because nats.credentials is set; remove one of them",
+            );
         }
         (in_address @ Some(_), None) => nats.credentials = in_address,
         (None, _) => {}
     }
-    if let Some(section) = section(&table, "tls", "ca, cert, key, handshake_first") {
+    if let Some(section) = section(&table, "tls") {
         if section.get("handshake_first").and_then(|item| switch(&item)) == Some(true) {
             nats.handshake_first();
         }
@@ -209,7 +218,7 @@ fn nats(table: Table) -> Nats {
     }
     set(&mut nats.inbox_prefix, table.get("inbox_prefix").and_then(|item| item.parse(PREFIX, subject_prefix)));
     nats.domain = table.get("domain").and_then(|item| item.parse(DOMAIN, domain));
-    if let Some(section) = section(&table, "state", "stream, replicas, storage, max_bytes") {
+    if let Some(section) = section(&table, "state") {
         set(&mut nats.state.stream, section.get("stream").and_then(|item| item.parse(STREAM, stream_name)));
         if let Some(replicas) = section.get("replicas").and_then(|item| item.number(1, 5, "a number of replicas")) {
             nats.state.replicas = replicas as u8;
@@ -217,16 +226,16 @@ fn nats(table: Table) -> Nats {
         let storages = [("file", Storage::File), ("memory", Storage::Memory)];
         set(&mut nats.state.storage, section.get("storage").and_then(|item| choice(&item, &storages)));
         nats.state.max_bytes = section.get("max_bytes").and_then(|item| item.parse(SIZE, parse_size));
-        section.done(&[]);
+        section.done();
     }
-    table.done(&[]);
+    table.done();
     nats
 }
 
 fn credentials(table: Table) -> Option<Credentials> {
-    let username = table.get("username").and_then(|item| item.text(TEXT).map(str::to_owned));
-    let password = table.get_secret("password").and_then(|item| item.text(TEXT).map(Secret::new));
-    let token = table.get_secret("token").and_then(|item| item.text(TEXT).map(Secret::new));
+    let username = table.credential("username").map(str::to_owned);
+    let password = table.credential("password").map(Secret::new);
+    let token = table.credential("token").map(Secret::new);
     let nkey = table.get_secret("nkey");
     let creds_file = table.get("creds_file").and_then(path);
 
@@ -250,7 +259,7 @@ fn credentials(table: Table) -> Option<Credentials> {
         // What is not used is not checked either: example files have placeholders there.
         if chosen.is_none() {
             let seed = |text: &str| nkey_seed(text).map(|()| Secret::new(text));
-            chosen = item.parse("the seed of a user's nkey, which begins with SU", seed).map(Credentials::Nkey);
+            chosen = item.parse("an nkey user seed, which starts with SU", seed).map(Credentials::Nkey);
         }
     }
     if let Some(path) = creds_file {
@@ -258,18 +267,19 @@ fn credentials(table: Table) -> Option<Credentials> {
         chosen = chosen.or(Some(Credentials::CredsFile(path)));
     }
     if let [first, _, ..] = &ways[..] {
-        let message = format!("has several ways to authenticate ({}), of which only {first} is used", ways.join(", "));
+        let message =
+            format!("has several login methods ({}); only {first} is used, so remove the others", ways.join(", "));
         table.warning(&message);
     }
-    table.done(&[]);
+    table.done();
     chosen
 }
 
 fn nkey_seed(text: &str) -> Result<(), &'static str> {
     match nkeys::KeyPair::from_seed(text).map(|key| key.key_pair_type()) {
         Ok(nkeys::KeyPairType::User) => Ok(()),
-        Ok(_) => Err("is an nkey, but not a user's"),
-        Err(_) => Err("is no nkey seed"),
+        Ok(_) => Err("is an nkey seed of another type"),
+        Err(_) => Err("is not an nkey seed"),
     }
 }
 
@@ -281,7 +291,7 @@ fn tls(table: Table) -> Tls {
         (Some(_), None) => table.problem("has a \"cert\" but no \"key\", expected both".into()),
         (None, Some(_)) => table.problem("has a \"key\" but no \"cert\", expected both".into()),
     }
-    table.done(&[]);
+    table.done();
     tls
 }
 
@@ -294,12 +304,12 @@ fn s3(table: Table) -> S3 {
     set(&mut s3.path_style, table.get("style").and_then(|item| choice(&item, &styles)));
     s3.events = table.get("events").and_then(|item| item.parse("a NATS subject", Filter::parse));
     set(&mut s3.region, table.get("region").and_then(|item| item.parse(TEXT, not_empty)));
-    if let Some(section) = section(&table, "credentials", "access_key, secret_key") {
-        let access_key = section.get("access_key").and_then(|item| item.text(TEXT).map(str::to_owned));
-        let secret_key = section.get_secret("secret_key").and_then(|item| item.text(TEXT).map(Secret::new));
-        let session_token = section.get_secret("session_token").and_then(|item| item.text(TEXT).map(Secret::new));
-        let security_token = section.get_secret("security_token").and_then(|item| item.text(TEXT).map(Secret::new));
-        section.accept("expiration", "the server decides how long keys are good for");
+    if let Some(section) = section(&table, "credentials") {
+        let access_key = section.credential("access_key").map(str::to_owned);
+        let secret_key = section.credential("secret_key").map(Secret::new);
+        let session_token = section.credential("session_token").map(Secret::new);
+        let security_token = section.credential("security_token").map(Secret::new);
+        section.accept("expiration", "the S3 server enforces the expiry");
         match (access_key, secret_key) {
             (Some(access_key), Some(secret_key)) => {
                 let session_token = session_token.or(security_token);
@@ -308,24 +318,25 @@ fn s3(table: Table) -> S3 {
             (None, None) => {}
             _ => section.problem("has only one of \"access_key\" and \"secret_key\", expected both".into()),
         }
-        section.done(&["security_token", "expiration"]);
+        section.done();
     }
-    let interval =
-        table.get("poll_interval").and_then(|item| item.parse("a time from 100ms to 1d, such as 5s", duration));
+    let interval = table
+        .get("poll_interval")
+        .and_then(|item| item.parse("a duration from 100ms to 1d, such as 5s or 1m30s", duration));
     let old = table.get("watcher_poll_interval_millis").and_then(|item| item.number(1, 86_400_000, "milliseconds"));
     let old = old.map(|millis| Duration::from_millis(millis.max(100)));
     set(&mut s3.poll_interval, interval.or(old));
-    s3.settle = table.get("settle").and_then(|item| item.parse("a time up to 1h, such as 2s, or 0s", short_time));
-    table.done(&["watcher_poll_interval_millis"]);
+    s3.settle = table.get("settle").and_then(|item| item.parse("a duration from 0s to 1h, such as 2s", short_time));
+    table.done();
     s3
 }
 
 fn forwarding(table: Table) -> Forwarding {
     let mut forwarding = Forwarding::default();
     set(&mut forwarding.enabled, table.get("enabled").and_then(|item| switch(&item)));
-    let expected = "a time from 1s to 3650d, such as 7d, or 0 to forbid it";
+    let expected = "a duration from 1s to 3650d, such as 7d, or 0 to forbid forwarding";
     set(&mut forwarding.valid_for, table.get("valid_for").and_then(|item| item.parse(expected, validity)));
-    table.done(&[]);
+    table.done();
     forwarding
 }
 
@@ -338,42 +349,43 @@ fn import(table: &Table) -> Import {
 }
 
 fn tracing(table: Table) -> Option<Tracing> {
-    let expected = "the collector's address for OTLP over HTTP, such as \"http://collector:4318\"";
+    let expected = "the URL of an OTLP/HTTP collector, such as \"http://collector:4318\"";
     let otlp_endpoint = table.get_secret("otlp_endpoint");
     if otlp_endpoint.is_none() {
         table.problem(format!("has no \"otlp_endpoint\", expected {expected}"));
     }
     let otlp_endpoint = otlp_endpoint.and_then(|item| item.parse(expected, otlp_url));
-    let sample = table.get("sample").and_then(|item| item.parse("a share from 0 to 1, such as 0.1", str::parse));
+    let sample =
+        table.get("sample").and_then(|item| item.parse("a sampling ratio from 0 to 1, such as 0.1", str::parse));
     let headers = table.get_secret("headers").and_then(|item| item.table("headers and their values"));
     let headers = headers.map(|headers| headers.all_secret()).unwrap_or_default();
     let headers = headers.into_iter().filter_map(|(name, item)| header(name, &item)).collect();
-    table.done(&[]);
+    table.done();
     Some(Tracing { otlp_endpoint: otlp_endpoint?, sample: sample.unwrap_or(Sample::ALL), headers })
 }
 
 fn header(name: &str, item: &Item) -> Option<(String, Secret)> {
     match name.parse::<HeaderName>() {
-        Err(_) => item.problem("is no name of an HTTP header".into()),
-        Ok(own) if otlp::is_own_header(&own) => item.problem("is a header that rhio sets itself".into()),
+        Err(_) => item.problem("is not a valid HTTP header name".into()),
+        Ok(own) if otlp::is_own_header(&own) => item.problem("is a header that rhio sets itself; remove it".into()),
         Ok(_) => {}
     }
-    let value = item.parse("a header's value", |text| {
-        HeaderValue::from_str(text).map_err(|_| "is none").map(|_| text.to_owned())
+    let value = item.parse("an HTTP header value", |text| {
+        HeaderValue::from_str(text).map_err(|_| "contains a control character").map(|_| text.to_owned())
     })?;
     Some((name.to_owned(), Secret::new(value)))
 }
 
 fn otlp_url(text: &str) -> Result<String, &'static str> {
-    let url = Url::parse(text).map_err(|_| "is no URL")?;
+    let url = Url::parse(text).map_err(|_| "is not a URL")?;
     if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
-        return Err("is no http:// or https:// address");
+        return Err("is not an http:// or https:// URL");
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err("has credentials in it, which belong under tracing.headers");
+        return Err("contains credentials, which belong under tracing.headers");
     }
     if url.query().is_some() || url.fragment().is_some() {
-        return Err("has more in it than host, port and path");
+        return Err("has a query or a fragment");
     }
     Ok(text.trim_end_matches('/').to_owned())
 }
@@ -384,14 +396,14 @@ fn node(item: &Item) -> Option<(At, Node)> {
     let endpoints = table.get("endpoints").map(|item| item.list("a list of addresses")).unwrap_or_default();
     let endpoints = endpoints.iter().filter_map(|item| item.parse(NODE_ADDRESS, parse_node_endpoint)).collect();
     let max_rate = table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate));
-    table.done(&[]);
+    table.done();
     Some((item.at().clone(), Node { public_key: public_key?, endpoints, max_rate }))
 }
 
 fn publish(notes: &Notes, table: Table, state_stream: &str) -> Publish {
     let buckets = table.get("s3_buckets").map(|item| item.list("a list of buckets")).unwrap_or_default();
     let subjects = table.get("nats_subjects").map(|item| item.list("a list of subjects")).unwrap_or_default();
-    table.done(&[]);
+    table.done();
     let buckets = buckets.iter().filter_map(publish_bucket).collect();
     let subjects = subjects.iter().filter_map(|item| publish_subject(item, state_stream)).collect();
     Publish {
@@ -408,7 +420,7 @@ fn publish_bucket(item: &Item) -> Option<(At, PublishBucket)> {
     let table = item.table("the name of a bucket, or bucket and allow")?;
     let bucket = table.require("bucket", BUCKET).and_then(|item| item.parse(BUCKET, bucket_name));
     let (allow, max_direct) = (allow(&table), max_direct(&table));
-    table.done(&[]);
+    table.done();
     Some((item.at().clone(), PublishBucket { bucket: bucket?, allow, max_direct }))
 }
 
@@ -421,12 +433,12 @@ fn publish_subject(item: &Item, state_stream: &str) -> Option<(At, PublishSubjec
     let (allow, max_direct) = (allow(&table), max_direct(&table));
     let demands = [("check", Signatures::Check), ("require", Signatures::Require), ("ignore", Signatures::Ignore)];
     let signatures = table.get("signatures").and_then(|item| choice(&item, &demands)).unwrap_or_default();
-    table.done(&[]);
+    table.done();
     Some((at, PublishSubject { subject: subject?, stream: stream?, allow, max_direct, signatures }))
 }
 
 fn max_direct(table: &Table) -> u32 {
-    let max = table.get("max_direct").and_then(|item| item.number(1, 1024, "a number of readers"));
+    let max = table.get("max_direct").and_then(|item| item.number(1, 1024, "a number of subscribers"));
     max.map_or(DEFAULT_MAX_DIRECT, |max| max as u32)
 }
 
@@ -438,7 +450,7 @@ fn allow(table: &Table) -> Option<Vec<PublicKey>> {
 fn subscribe(notes: &Notes, table: Table, state_stream: &str) -> Subscribe {
     let buckets = table.get("s3_buckets").map(|item| item.list("a list of buckets")).unwrap_or_default();
     let subjects = table.get("nats_subjects").map(|item| item.list("a list of subjects")).unwrap_or_default();
-    table.done(&[]);
+    table.done();
     let buckets = buckets.iter().filter_map(subscribe_bucket).collect();
     let subjects = subjects.iter().filter_map(|item| subscribe_subject(item, state_stream)).collect();
     Subscribe {
@@ -456,7 +468,7 @@ fn subscribe_bucket(item: &Item) -> Option<(At, SubscribeBucket)> {
     let public_key = table.require("public_key", PUBLIC_KEY).and_then(|item| public_key(&item));
     let choices = [("keep", Deletes::Keep), ("follow", Deletes::Follow)];
     let deletes = table.get("deletes").and_then(|item| choice(&item, &choices)).unwrap_or_default();
-    table.done(&[]);
+    table.done();
     Some((at, SubscribeBucket { remote_bucket: remote?, local_bucket: local?, public_key: public_key?, deletes }))
 }
 
@@ -469,7 +481,7 @@ fn subscribe_subject(item: &Item, state_stream: &str) -> Option<(At, SubscribeSu
     let public_key = table.require("public_key", PUBLIC_KEY).and_then(|item| public_key(&item));
     let choices = [("wait", Missing::Wait), ("skip", Missing::Skip)];
     let missing = table.get("missing").and_then(|item| choice(&item, &choices)).unwrap_or_default();
-    table.done(&[]);
+    table.done();
     Some((at, SubscribeSubject { subject: subject?, stream: stream?, public_key: public_key?, missing }))
 }
 
@@ -477,56 +489,60 @@ fn stream(table: &Table, state_stream: &str) -> Option<String> {
     let item = table.require("stream", STREAM)?;
     let name = item.parse(STREAM, stream_name)?;
     if name == state_stream {
-        item.problem(format!("\"{name}\" is rhio's own stream (nats.state.stream), expected another one"));
+        item.problem(format!("\"{name}\" is rhio's state stream (nats.state.stream), expected another stream"));
         return None;
     }
     Some(name)
 }
 
 fn switch(item: &Item) -> Option<bool> {
-    choice(item, &[("true", true), ("false", false)])
+    item.parse("true or false", boolean)
 }
 
 fn choice<T: Copy>(item: &Item, choices: &[(&str, T)]) -> Option<T> {
     let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
     item.parse(&names.join(" or "), |text| {
         let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
-        found.map(|(_, value)| *value).ok_or("is not known here")
+        found.map(|(_, value)| *value).ok_or("is not a valid choice")
     })
 }
 
 fn public_key(item: &Item) -> Option<PublicKey> {
     // The reason is put into our own words, because "expected …, expected …" would read badly.
-    item.parse(PUBLIC_KEY, |text| text.parse::<PublicKey>().map_err(|_| "is no public key"))
+    item.parse(PUBLIC_KEY, |text| text.parse::<PublicKey>().map_err(|_| "is not a public key"))
 }
 
 fn path(item: Item) -> Option<PathBuf> {
-    item.path(PATH)
+    item.verbatim().path(PATH)
 }
 
 fn not_empty(text: &str) -> Result<String, &'static str> {
     if text.trim().is_empty() { Err("is empty") } else { Ok(text.to_owned()) }
 }
 
-/// What nats-server takes as a stream name; a longer one than 255 bytes is no file name.
 fn subject_prefix(text: &str) -> Result<String, &'static str> {
     match Filter::parse(text) {
         Ok(_) if text.contains(['*', '>']) => Err("has a wildcard"),
         Ok(_) => Ok(text.to_owned()),
-        Err(_) => Err("is no subject"),
+        Err(_) => Err("is not a valid subject"),
     }
 }
 
 fn domain(text: &str) -> Result<String, &'static str> {
-    if text.contains('.') { Err("is no domain") } else { subject_prefix(text).map_err(|_| "is no domain") }
+    if text.contains('.') {
+        Err("is not a valid domain")
+    } else {
+        subject_prefix(text).map_err(|_| "is not a valid domain")
+    }
 }
 
+/// What nats-server accepts as a stream name.
 fn stream_name(text: &str) -> Result<String, &'static str> {
     let bad = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '.' | '*' | '>' | '/' | '\\');
     match text {
         "" => Err("is empty"),
         _ if text.len() > 255 => Err("is longer than 255 bytes"),
-        _ if text.contains(bad) => Err("is no stream name"),
+        _ if text.contains(bad) => Err("is not a valid stream name"),
         _ => Ok(text.to_owned()),
     }
 }
@@ -537,7 +553,7 @@ fn bucket_name(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("is empty"),
         _ if text.len() > 255 => Err("is longer than 255 bytes"),
-        _ if text.starts_with('.') || !text.chars().all(good) => Err("is no bucket name"),
+        _ if text.starts_with('.') || !text.chars().all(good) => Err("is not a valid bucket name"),
         _ => Ok(text.to_owned()),
     }
 }
@@ -549,9 +565,36 @@ fn s3_endpoint(text: &str) -> Result<S3Endpoint, &'static str> {
     }
     let host = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
     match host.map(|host| host.strip_suffix('/').unwrap_or(host)) {
-        None => Err("has no scheme that rhio knows"),
+        None => Err("has a missing or unsupported scheme"),
         Some(host) if host.is_empty() || host.contains(char::is_whitespace) => Err("has no host"),
-        Some(host) if host.contains('@') => Err("has credentials in it, which belong under s3.credentials"),
+        Some(host) if host.contains('@') => Err("contains credentials, which belong under s3.credentials"),
         Some(_) => Ok(S3Endpoint::Server(text.strip_suffix('/').unwrap_or(text).to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::tree::{self, Origin};
+    use super::*;
+
+    /// Opens every described key as a section and as a list of sections, so the decoder asks for all that is below it.
+    #[test]
+    fn the_decoder_reads_exactly_the_keys_that_are_described() {
+        let notes = Notes::default();
+        for key in keys::all() {
+            for leaf in ["{}", "[{}]"] {
+                let text = key.path.rsplit('.').fold(leaf.to_owned(), |inner, name| match name.strip_suffix("[]") {
+                    Some(list) => format!("{{{list}: [{inner}]}}"),
+                    None => format!("{{{name}: {inner}}}"),
+                });
+                config(&notes, &tree::parse(&text, Origin::File).unwrap());
+            }
+        }
+        let read: BTreeSet<String> = notes.asked.take().iter().map(|path| path.replace("[0]", "[]")).collect();
+        let described: BTreeSet<String> = keys::all().map(|key| key.path.to_owned()).collect();
+        let different: Vec<_> = read.symmetric_difference(&described).collect();
+        assert!(different.is_empty(), "in only one of decode.rs and keys.rs: {different:?}");
     }
 }

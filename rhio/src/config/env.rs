@@ -5,99 +5,17 @@
 use rhio_key::redact::REDACTED;
 
 use super::given::{Environment, Overrides};
+use super::keys::{self, KeyInfo, KeyKind};
 use super::names;
 use super::reader::{Notes, nearest};
 use super::tree::{self, Key, Node, Origin, Value};
 
 const PREFIX: &str = "RHIO_";
 
-/// How the text of a variable is read.
-#[derive(Clone, Copy, PartialEq)]
-enum Shape {
-    /// As it is: no quoting, no escapes.
-    Text,
-    /// As YAML, of which JSON is a part: lists and whole sections.
-    Yaml,
-}
-
 /// Every key that a variable can set.
-const KEYS: &[(&str, Shape)] = &[
-    ("bind_port", Shape::Text),
-    ("http_bind_port", Shape::Text),
-    ("http_bind_address", Shape::Text),
-    ("network_id", Shape::Text),
-    ("private_key_path", Shape::Text),
-    ("log_level", Shape::Text),
-    ("log_format", Shape::Text),
-    ("access", Shape::Text),
-    ("blobs_dir", Shape::Text),
-    ("forwarding", Shape::Yaml),
-    ("forwarding.enabled", Shape::Text),
-    ("forwarding.valid_for", Shape::Text),
-    ("network", Shape::Yaml),
-    ("network.gossip", Shape::Text),
-    ("network.discovery", Shape::Text),
-    ("network.mdns", Shape::Text),
-    ("network.addresses", Shape::Yaml),
-    ("network.relays", Shape::Yaml),
-    ("network.relay_ca", Shape::Text),
-    ("network.compression", Shape::Text),
-    ("network.max_rate", Shape::Text),
-    ("relay", Shape::Yaml),
-    ("relay.bind_port", Shape::Text),
-    ("relay.tls", Shape::Yaml),
-    ("relay.tls.cert", Shape::Text),
-    ("relay.tls.key", Shape::Text),
-    ("relay.address_port", Shape::Text),
-    ("relay.max_connections", Shape::Text),
-    ("relay.max_rate", Shape::Text),
-    ("nats", Shape::Yaml),
-    ("nats.endpoint", Shape::Text),
-    ("nats.credentials", Shape::Yaml),
-    ("nats.credentials.username", Shape::Text),
-    ("nats.credentials.password", Shape::Text),
-    ("nats.credentials.token", Shape::Text),
-    ("nats.credentials.nkey", Shape::Text),
-    ("nats.credentials.creds_file", Shape::Text),
-    ("nats.tls", Shape::Yaml),
-    ("nats.tls.ca", Shape::Text),
-    ("nats.tls.cert", Shape::Text),
-    ("nats.tls.key", Shape::Text),
-    ("nats.tls.handshake_first", Shape::Text),
-    ("nats.inbox_prefix", Shape::Text),
-    ("nats.domain", Shape::Text),
-    ("nats.state", Shape::Yaml),
-    ("nats.state.stream", Shape::Text),
-    ("nats.state.replicas", Shape::Text),
-    ("nats.state.storage", Shape::Text),
-    ("nats.state.max_bytes", Shape::Text),
-    ("s3", Shape::Yaml),
-    ("s3.endpoint", Shape::Text),
-    ("s3.region", Shape::Text),
-    ("s3.credentials", Shape::Yaml),
-    ("s3.credentials.access_key", Shape::Text),
-    ("s3.credentials.secret_key", Shape::Text),
-    ("s3.credentials.session_token", Shape::Text),
-    ("s3.poll_interval", Shape::Text),
-    ("s3.settle", Shape::Text),
-    ("s3.ca", Shape::Text),
-    ("s3.style", Shape::Text),
-    ("s3.events", Shape::Text),
-    ("import", Shape::Yaml),
-    ("import.dirs", Shape::Yaml),
-    ("import.bucket", Shape::Text),
-    ("tracing", Shape::Yaml),
-    ("tracing.otlp_endpoint", Shape::Text),
-    ("tracing.sample", Shape::Text),
-    ("tracing.headers", Shape::Yaml),
-    ("nodes", Shape::Yaml),
-    ("publish", Shape::Yaml),
-    ("publish.s3_buckets", Shape::Yaml),
-    ("publish.nats_subjects", Shape::Yaml),
-    ("subscribe", Shape::Yaml),
-    ("subscribe.s3_buckets", Shape::Yaml),
-    ("subscribe.nats_subjects", Shape::Yaml),
-];
+fn settable() -> impl Iterator<Item = &'static KeyInfo> {
+    keys::all().filter(|key| matches!(key.kind, KeyKind::Text | KeyKind::Yaml))
+}
 
 /// The ways to authenticate at NATS: a variable that sets one takes the place of whatever the file has.
 const AUTH: &[&[&str]] = &[&["username", "password"], &["token"], &["nkey"], &["creds_file"]];
@@ -107,28 +25,34 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
     let mut found = Vec::new();
     for (name, text) in environment {
         let Some(rest) = name.strip_prefix(PREFIX) else { continue };
-        if text.is_empty() || is_foreign(rest, text) {
+        if text.is_empty() {
             continue;
         }
         let key = rest.to_ascii_lowercase().replace("__", ".");
-        match KEYS.iter().find(|(known, _)| *known == key) {
-            Some((known, shape)) => found.push((*known, *shape, name, text)),
+        match settable().find(|known| known.path == key) {
+            // A nested key's variable is never a service link, whatever it holds.
+            known if is_foreign(rest, text) && !(known.is_some() && key.contains('.')) => {}
+            Some(_) if text.contains(char::REPLACEMENT_CHARACTER) => {
+                notes.problem(&Origin::Env(name.clone()), &key, "is not valid UTF-8; re-encode the value".into());
+            }
+            Some(known) => found.push((known.path, known.kind, name, text)),
             None => unknown(notes, name, &key),
         }
     }
     // A whole section first, then what is in it.
     found.sort_by_key(|(key, ..)| key.matches('.').count());
-    for (key, shape, name, text) in found {
+    for (key, kind, name, text) in found {
         let origin = Origin::Env(name.clone());
-        let node = match shape {
-            Shape::Text => Node { origin: origin.clone(), value: Value::Text { text: text.clone(), plain: true } },
-            Shape::Yaml => match tree::parse(text, |_| origin.clone()) {
+        let node = if kind == KeyKind::Text {
+            Node::new(origin.clone(), Value::Text { text: text.clone(), plain: true })
+        } else {
+            match tree::parse(text, |_| origin.clone()) {
                 Ok(node) => node,
                 Err(error) => {
                     notes.problem(&origin, key, error.to_string());
                     continue;
                 }
-            },
+            }
         };
         insert(root, key, node, &origin);
         if let Some(way) = key.strip_prefix("nats.credentials.") {
@@ -151,7 +75,7 @@ pub(super) fn overlay_options(root: &mut Node, overrides: &Overrides) {
     for (key, flag, text) in options {
         if let Some(text) = text {
             let origin = Origin::Flag(flag);
-            insert(root, key, Node { origin: origin.clone(), value: Value::Text { text, plain: true } }, &origin);
+            insert(root, key, Node::new(origin.clone(), Value::Text { text, plain: true }), &origin);
         }
     }
 }
@@ -163,9 +87,8 @@ fn is_foreign(rest: &str, text: &str) -> bool {
     let link = rest.ends_with("SERVICE_HOST")
         || rest.contains("SERVICE_PORT")
         || ports.iter().any(|port| rest.ends_with(port) || rest.contains(&format!("{port}_")));
-    link || ["tcp://", "udp://", "sctp://"].iter().any(|scheme| text.starts_with(scheme))
-        || rest.starts_with("TEST_")
-        || rest == "FAILPOINTS"
+    let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| text.starts_with(scheme));
+    link || is_url && rest.ends_with("PORT") || rest.starts_with("TEST_") || rest == "FAILPOINTS"
 }
 
 /// A name with `__` in it can only be meant for us, and one that nearly is a key is a typing mistake: both are errors.
@@ -174,7 +97,7 @@ fn unknown(notes: &Notes, name: &str, key: &str) {
     // A mistyped assignment can leave the value in the name.
     if names::shown(name, names::Context::default()) == REDACTED {
         let origin = Origin::Env(format!("{PREFIX}{REDACTED}"));
-        let message = "sets no key of rhio, and its name may hold a secret".to_owned();
+        let message = "sets no key in the configuration; its name is hidden because it may contain a secret".to_owned();
         return if key.contains('.') {
             notes.problem(&origin, "", message)
         } else {
@@ -182,12 +105,12 @@ fn unknown(notes: &Notes, name: &str, key: &str) {
         };
     }
     let origin = Origin::Env(name.to_owned());
-    let known: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
+    let known: Vec<&str> = settable().map(|key| key.path).collect();
     let variable = |key: &str| format!("{PREFIX}{}", key.to_ascii_uppercase().replace('.', "__"));
     let guess = nearest(key, &known).or_else(|| known.iter().copied().find(|known| known.replace('.', "_") == key));
     match guess {
         Some(guess) => {
-            let message = format!("sets no key of rhio, expected {} (did you mean that?)", variable(guess));
+            let message = format!("sets no key in the configuration; did you mean {}?", variable(guess));
             notes.problem(&origin, key, message);
         }
         None if key.contains('.') => {
@@ -195,9 +118,13 @@ fn unknown(notes: &Notes, name: &str, key: &str) {
             let inside = known.iter().filter(|known| known.split('.').next() == Some(section)).count() > 1;
             let shown = known.iter().filter(|known| !inside || known.split('.').next() == Some(section));
             let names: Vec<String> = shown.map(|key| variable(key)).collect();
-            notes.problem(&origin, key, format!("sets no key of rhio, expected one of {}", names.join(", ")));
+            notes.problem(
+                &origin,
+                key,
+                format!("sets no key in the configuration, expected one of {}", names.join(", ")),
+            );
         }
-        None => notes.warning(&origin, key, "sets no key of rhio and is ignored".into()),
+        None => notes.warning(&origin, key, "sets no key in the configuration and is ignored".into()),
     }
 }
 
@@ -208,12 +135,12 @@ fn insert(root: &mut Node, path: &str, node: Node, origin: &Origin) {
     let mut keys = path.split('.').peekable();
     while let Some(key) = keys.next() {
         if matches!(place.value, Value::Null) {
-            *place = Node { origin: origin.clone(), value: Value::Map(Vec::new()) };
+            *place = Node::new(origin.clone(), Value::Map(Vec::new()));
         }
         let Value::Map(entries) = &mut place.value else { return };
         let index = entries.iter().position(|(entry, _)| entry.name == key).unwrap_or_else(|| {
             let name = Key { name: key.to_owned(), origin: origin.clone() };
-            entries.push((name, Node { origin: origin.clone(), value: Value::Null }));
+            entries.push((name, Node::new(origin.clone(), Value::Null)));
             entries.len() - 1
         });
         place = &mut entries[index].1;
@@ -251,20 +178,5 @@ mod tests {
         assert!(is_foreign("BIND_PORT", "tcp://10.0.0.1:3000"));
         assert!(!is_foreign("BIND_PORT", "9102"));
         assert!(!is_foreign("NATS__ENDPOINT", "nats://10.0.0.1:4222"));
-    }
-
-    /// A key that a variable sets but the reader does not know would be an error that no operator can put right.
-    #[test]
-    fn the_reader_knows_every_key_that_a_variable_can_set() {
-        for (key, _) in KEYS {
-            let notes = Notes::default();
-            let mut root = Node { origin: Origin::File(1), value: Value::Null };
-            let origin = Origin::Env("X".into());
-            insert(&mut root, key, Node { origin: origin.clone(), value: Value::List(Vec::new()) }, &origin);
-            super::super::decode::config(&notes, &root);
-            let problems = notes.problems.into_inner().into_vec();
-            let unknown = problems.iter().find(|problem| problem.to_string().contains("is not a key"));
-            assert!(unknown.is_none(), "{unknown:?}");
-        }
     }
 }

@@ -35,6 +35,11 @@ impl Problem {
         Self { place: path.display().to_string(), line: 0, key: String::new(), message }
     }
 
+    /// Whether it is about the file rather than a variable or an option.
+    pub(super) fn is_in_file(&self) -> bool {
+        self.line != usize::MAX
+    }
+
     /// The file and line (`config.yaml:12`), the environment variable or the option that it is about.
     pub fn place(&self) -> &str {
         &self.place

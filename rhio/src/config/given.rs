@@ -1,6 +1,7 @@
 //! What is given to the process beside a file: options and environment variables.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// What the command line sets. `None` leaves it to environment, file and default.
@@ -23,7 +24,13 @@ pub struct Overrides {
 /// Environment variables.
 pub type Environment = BTreeMap<String, String>;
 
-/// The process's own variables. One that is not UTF-8 is of no use to us and left out.
+/// The process's own variables. One that is not UTF-8 is left out, unless it is rhio's: the loader rejects that by name.
 pub fn environment() -> Environment {
-    std::env::vars_os().filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?))).collect()
+    let variable = |(name, text): (OsString, OsString)| {
+        let name = name.into_string().ok()?;
+        let text =
+            if name.starts_with("RHIO_") { text.to_string_lossy().into_owned() } else { text.into_string().ok()? };
+        Some((name, text))
+    };
+    std::env::vars_os().filter_map(variable).collect()
 }

@@ -7,7 +7,7 @@ use super::{DEFAULT_BIND_PORT, NodeEndpoint};
 /// Reads the address of a node: `host` or `host:port`.
 pub(super) fn parse_node_endpoint(text: &str) -> Result<NodeEndpoint, String> {
     if text.contains("://") {
-        return Err("has a scheme, but nodes talk over UDP only".into());
+        return Err("has a URL scheme, which a peer address (QUIC over UDP) does not take".into());
     }
     let (host, port) = parse_host_port(text, DEFAULT_BIND_PORT)?;
     Ok(NodeEndpoint { host, port })

@@ -11,8 +11,8 @@ use rhio_key::home::expand_with;
 use rhio_key::redact;
 
 use super::error::{Problem, Problems};
-use super::names;
-use super::tree::{Key, Node, Origin, Value};
+use super::tree::{Key, Node, Origin, Swallowed, Value};
+use super::{keys, mistakes, names, units};
 
 /// Longest value that is parsed, in bytes.
 const MAX_PARSED: usize = 64 << 10;
@@ -25,6 +25,9 @@ pub(super) struct Notes {
     pub home: Option<PathBuf>,
     pub problems: RefCell<Problems>,
     pub warnings: RefCell<Problems>,
+    /// The path of every key that the decoder asked for.
+    #[cfg(test)]
+    pub asked: RefCell<Vec<String>>,
 }
 
 impl Notes {
@@ -69,6 +72,8 @@ pub(super) struct Item<'a> {
     at: At,
     node: &'a Node,
     secret: bool,
+    /// A newline at the end is part of the value.
+    verbatim: bool,
 }
 
 impl<'a> Table<'a> {
@@ -78,7 +83,10 @@ impl<'a> Table<'a> {
             Value::Map(entries) => Some(Self { notes, at, entries, asked: RefCell::default() }),
             Value::Null => Some(Self { notes, at, entries: &[], asked: RefCell::default() }),
             other => {
-                let message = format!("found {}, expected keys such as \"nats\" and their values", other.kind());
+                let message = format!(
+                    "found {}, expected YAML with \"key: value\" lines, as in config.example.yaml",
+                    other.kind()
+                );
                 notes.problem(&node.origin, "", message);
                 None
             }
@@ -92,12 +100,14 @@ impl<'a> Table<'a> {
     /// The value of a key; `None` when it is not there or null.
     pub fn get(&self, key: &'static str) -> Option<Item<'a>> {
         self.asked.borrow_mut().push(key);
+        #[cfg(test)]
+        self.notes.asked.borrow_mut().push(self.path(key));
         let (_, node) = self.entries.iter().find(|(entry, _)| entry.name == key)?;
         if matches!(node.value, Value::Null) {
             return None;
         }
         let at = At { origin: node.origin.clone(), key: self.path(key) };
-        Some(Item { notes: self.notes, at, node, secret: false })
+        Some(Item { notes: self.notes, at, node, secret: false, verbatim: false })
     }
 
     /// The value of a key that must never be shown.
@@ -105,12 +115,36 @@ impl<'a> Table<'a> {
         self.get(key).map(Item::hidden)
     }
 
+    /// A user name, password or token: any text, so nothing else would notice that YAML or a shell has altered it.
+    pub fn credential(&self, key: &'static str) -> Option<&'a str> {
+        let item = self.get_secret(key);
+        let (name, node) = self.entries.iter().find(|(entry, _)| entry.name == key)?;
+        let cause = node.swallowed.map(|swallowed| match swallowed {
+            Swallowed::Anchor(_) => "YAML reads the word that starts with \"&\" as an anchor",
+            Swallowed::Comment => "YAML reads the text from \"#\" on as a comment",
+        });
+        let Some(item) = item else {
+            let message = format!("has no value, because {}; put the value in single quotes", cause?);
+            self.notes.problem(&name.origin, &self.path(key), message);
+            return Some("");
+        };
+        if let Some(cause) = cause {
+            item.warning(&format!("may be incomplete, because {cause}; put the value in single quotes"));
+        }
+        let text = item.text("text; put a value that starts with [ or { in single quotes")?;
+        if matches!(&node.value, Value::Text { text: whole, .. } if whole.len() > text.len()) {
+            item.warning("ends in a newline, which rhio removed; create the value without one (echo -n)");
+        }
+        item.warn_if_odd(text);
+        Some(text)
+    }
+
     /// Every key, whatever it is called, with its value, which must never be shown.
     pub fn all_secret(&self) -> Vec<(&'a str, Item<'a>)> {
         self.report_duplicates(|_| true);
         let item = |(key, node): &'a (Key, Node)| {
             let at = At { origin: node.origin.clone(), key: self.path(self.name(key, node, false)) };
-            (key.name.as_str(), Item { notes: self.notes, at, node, secret: true })
+            (key.name.as_str(), Item { notes: self.notes, at, node, secret: true, verbatim: false })
         };
         self.entries.iter().map(item).collect()
     }
@@ -127,7 +161,7 @@ impl<'a> Table<'a> {
     /// A key that the original rhio knew and that has no meaning here.
     pub fn accept(&self, key: &'static str, why: &str) {
         if let Some(item) = self.get(key) {
-            self.notes.warning(&item.at.origin, &item.at.key, format!("has no effect: {why}"));
+            self.notes.warning(&item.at.origin, &item.at.key, format!("has no effect and can be removed: {why}"));
         }
     }
 
@@ -140,11 +174,14 @@ impl<'a> Table<'a> {
         self.notes.warning(&self.at.origin, &self.at.key, message.to_owned());
     }
 
-    /// Reports every key that was not asked for, or is repeated. `hidden` keys are accepted but not advertised.
-    pub fn done(self, hidden: &[&str]) {
+    /// Reports every key that was not asked for, or is repeated.
+    pub fn done(self) {
         let asked = self.asked.borrow();
         self.report_duplicates(|name| asked.contains(&name));
-        let known: Vec<&str> = asked.iter().copied().filter(|key| !hidden.contains(key)).collect();
+        if self.entries.iter().all(|(key, _)| asked.contains(&key.name.as_str())) {
+            return;
+        }
+        let known: Vec<&str> = asked.iter().copied().filter(|key| !keys::is_legacy(&self.path(key))).collect();
         for (key, node) in self.entries.iter().filter(|(key, _)| !asked.contains(&key.name.as_str())) {
             // Guessing is slow, and of no use for a problem that is only counted.
             let guess = if self.notes.problems.borrow().is_full() { None } else { nearest(&key.name, &known) };
@@ -153,7 +190,7 @@ impl<'a> Table<'a> {
                 (None, Some(guess)) => format!(" (did you mean \"{guess}\"?)"),
                 (None, None) => String::new(),
             };
-            let message = format!("is not a key of rhio{hint}, expected one of {}", known.join(", "));
+            let message = format!("is not a key in the configuration{hint}, expected one of {}", known.join(", "));
             self.notes.problem(&key.origin, &self.path(self.name(key, node, guess.is_some())), message);
         }
     }
@@ -163,7 +200,7 @@ impl<'a> Table<'a> {
         for (key, node) in self.entries.iter().filter(|(key, _)| is_known(&key.name)) {
             let before = match seen.insert(&key.name, &key.origin) {
                 None => continue,
-                Some(Origin::File(line)) => format!(" (before in line {line})"),
+                Some(Origin::File(line)) => format!(" (first in line {line})"),
                 Some(_) => String::new(),
             };
             let is_ours = self.asked.borrow().contains(&key.name.as_str());
@@ -171,7 +208,7 @@ impl<'a> Table<'a> {
             self.notes.problem(
                 &key.origin,
                 &self.path(name),
-                format!("is here a second time{before}, expected it once"),
+                format!("is set a second time{before}, expected it once"),
             );
         }
     }
@@ -205,6 +242,17 @@ impl<'a> Item<'a> {
         Self { secret: true, ..self }
     }
 
+    /// The same, with any newline at its end: removing one would change a node's network or key file.
+    pub fn verbatim(self) -> Self {
+        Self { verbatim: true, ..self }
+    }
+
+    fn warn_if_odd(&self, text: &str) {
+        if let Some(cause) = mistakes::in_value(text) {
+            self.warning(&format!("is used as written, but it {cause}"));
+        }
+    }
+
     pub fn table(&self, expected: &str) -> Option<Table<'a>> {
         match &self.node.value {
             Value::Map(entries) => {
@@ -216,11 +264,13 @@ impl<'a> Item<'a> {
 
     pub fn list(&self, expected: &str) -> Vec<Item<'a>> {
         let Value::List(nodes) = &self.node.value else {
-            return self.unexpected(expected).unwrap_or_default();
+            return self
+                .unexpected(&format!("{expected}, written as [a, b] or one \"- \" line each"))
+                .unwrap_or_default();
         };
         let item = |(i, node): (usize, &'a Node)| {
             let at = At { origin: node.origin.clone(), key: format!("{}[{i}]", self.at.key) };
-            Item { notes: self.notes, at, node, secret: self.secret }
+            Item { notes: self.notes, at, node, secret: self.secret, verbatim: false }
         };
         nodes.iter().enumerate().map(item).collect()
     }
@@ -243,44 +293,40 @@ impl<'a> Item<'a> {
         matches!(self.node.value, Value::Text { .. })
     }
 
-    pub fn text(&self, expected: &str) -> Option<&'a str> {
-        match &self.node.value {
-            Value::Text { text, .. } => Some(text),
-            _ => self.unexpected(expected),
+    /// The text, without the newline that a block scalar, `echo` or a mounted Secret leaves at its end.
+    fn text(&self, expected: &str) -> Option<&'a str> {
+        let Value::Text { text, plain } = &self.node.value else { return self.unexpected(expected) };
+        if *plain && matches!(self.at.origin, Origin::File(_)) && mistakes::has_typographic_quotes(text) {
+            self.problem(
+                "is in typographic quotes, which YAML reads as part of the value; use straight quotes (\")".into(),
+            );
+            return None;
         }
+        Some(if self.verbatim { text.as_str() } else { text.trim_end_matches(['\n', '\r']) })
     }
 
-    /// Text that a function turns into a value or says why not.
-    pub fn parse<T, E: Display>(&self, expected: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
+    /// Text that a function turns into a value or says why not. Padding is ignored where it makes the value invalid.
+    pub fn parse<T, E: Display>(&self, expected: &str, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
         let text = self.text(expected)?;
         if text.len() > MAX_PARSED {
             self.problem(format!("is longer than {MAX_PARSED} bytes, expected {expected}"));
             return None;
         }
-        match parse(text) {
+        let read = |text: &str| parse(text).inspect(|_| self.warn_if_odd(text));
+        let trimmed = mistakes::trim(text);
+        match read(text).or_else(|why| if trimmed == text { Err(why) } else { read(trimmed) }) {
             Ok(value) => Some(value),
             Err(why) => {
-                self.problem(format!("{} {why}, expected {expected}", self.shown(text)));
+                let cause = mistakes::in_value(trimmed).map(|cause| format!(" (it {cause})")).unwrap_or_default();
+                self.problem(format!("{} {why}{cause}, expected {expected}", self.shown(text)));
                 None
             }
         }
     }
 
-    /// A whole number, not in quotes.
+    /// A whole number, quoted or not.
     pub fn number(&self, min: u64, max: u64, what: &str) -> Option<u64> {
-        let expected = format!("{what} from {min} to {max}");
-        let Value::Text { text, plain } = &self.node.value else {
-            return self.unexpected(&expected);
-        };
-        if !plain {
-            self.problem(format!("{} is text, expected {expected}, without quotes", self.shown(text)));
-            return None;
-        }
-        let number = text.parse::<u64>().ok().filter(|number| (min..=max).contains(number));
-        if number.is_none() {
-            self.problem(format!("found {}, expected {expected}", self.shown(text)));
-        }
-        number
+        self.parse(&format!("{what} from {min} to {max}"), |text| units::integer(text, min, max))
     }
 
     /// Never quotes the value: what stands in place of a list or a section may be a secret.

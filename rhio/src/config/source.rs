@@ -3,18 +3,23 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use rhio_key::encoding;
+
 use super::env::{overlay_environment, overlay_options};
 use super::error::{ConfigError, Problem};
 use super::given::{Environment, Overrides};
 use super::reader::Notes;
-use super::tree::{self, Node, Origin, Value};
-use super::{Config, decode};
+use super::tree::{self, Origin};
+use super::{Config, decode, mistakes};
 
 /// Name of the file, where no path is given.
 const FILE_NAME: &str = "config.yaml";
 
 /// Largest file that is read, in bytes.
 const MAX_FILE: u64 = 8 << 20;
+
+/// Most lines that are reported for characters that only look like YAML syntax.
+const MAX_CAUSES: usize = 10;
 
 /// A configuration without errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,31 +53,65 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
     };
     let home = environment.get("HOME").map(PathBuf::from);
     let notes = Notes { file: file.clone(), home, ..Notes::default() };
-    let (mut root, digest) = match &file {
+    let (text, digest) = match &file {
         Some(path) => {
-            let (root, digest) = read(path).map_err(|problem| ConfigError::new(vec![problem]))?;
-            (root, Some(digest))
+            let (text, digest) = read(path).map_err(|problem| ConfigError::new(vec![problem]))?;
+            (text, Some(digest))
         }
-        None => (Node { origin: Origin::File(1), value: Value::Null }, None),
+        None => (String::new(), None),
     };
+    let mut root = tree::parse(&text, Origin::File).map_err(|error| {
+        explain(file.as_ref(), &text, vec![Problem::new(file.as_ref(), &Origin::File(error.line), "", error.message)])
+    })?;
     overlay_environment(&notes, &mut root, environment);
     overlay_options(&mut root, overrides);
     let config = decode::config(&notes, &root);
     let problems = notes.problems.into_inner().into_vec();
     if problems.is_empty() {
-        let warnings = notes.warnings.into_inner().into_vec().iter().map(ToString::to_string).collect();
+        let mut warnings = notes.warnings.into_inner().into_vec();
+        if file.is_none() {
+            warnings.extend(misnamed(environment, folder));
+        }
+        let warnings = warnings.iter().map(ToString::to_string).collect();
         Ok(Loaded { config, file, digest, warnings })
     } else {
-        Err(ConfigError::new(problems))
+        Err(explain(file.as_ref(), &text, problems))
     }
 }
 
+/// Adds the causes that only the file's raw text shows.
+fn explain(file: Option<&PathBuf>, text: &str, mut problems: Vec<Problem>) -> ConfigError {
+    if let Some(path) = file.filter(|_| problems.iter().any(Problem::is_in_file)) {
+        if let Some(message) = mistakes::other_format(text) {
+            return ConfigError::new(vec![Problem::about_file(path, message)]);
+        }
+        let causes = mistakes::lookalikes(text).take(MAX_CAUSES);
+        problems.splice(..0, causes.map(|(line, cause)| Problem::new(file, &Origin::File(line), "", cause)));
+    }
+    ConfigError::new(problems)
+}
+
+/// A file that was probably meant as the configuration, when none was found.
+fn misnamed(environment: &Environment, folder: &Path) -> Option<Problem> {
+    let with_other_extensions = |path: PathBuf| ["toml", "yml", "json"].map(|extension| path.with_extension(extension));
+    let path = places(environment, folder).flat_map(with_other_extensions).find(|path| path.exists())?;
+    let fix = match path.extension().is_some_and(|extension| extension == "toml") {
+        true => mistakes::MIGRATION,
+        false => "rename it or pass it with --config",
+    };
+    Some(Problem::about_file(&path, format!("is ignored, because rhio reads YAML from {FILE_NAME}; {fix}")))
+}
+
 fn find(environment: &Environment, folder: &Path) -> Option<PathBuf> {
+    places(environment, folder).find(|path| path.exists())
+}
+
+fn places(environment: &Environment, folder: &Path) -> impl Iterator<Item = PathBuf> {
     let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // The XDG specification: a path that is not absolute is to be ignored.
     let config_home = absolute("XDG_CONFIG_HOME").or_else(|| absolute("HOME").map(|home| home.join(".config")));
     let places = [Some(folder.join(FILE_NAME)), config_home.map(|home| home.join("rhio").join(FILE_NAME))];
-    places.into_iter().flatten().find(|path| path.exists())
+    places.into_iter().flatten()
 }
 
 /// The content of a configuration file; of one that is too large, only enough to tell that it is.
@@ -85,15 +124,20 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What the file says, and the hash of its text.
-fn read(path: &Path) -> Result<(Node, blake3::Hash), Problem> {
-    let failed = |error: &dyn std::error::Error| Problem::about_file(path, format!("cannot be read: {error}"));
-    let bytes = read_file(path).map_err(|error| failed(&error))?;
+/// The file's text, and the hash of its bytes.
+fn read(path: &Path) -> Result<(String, blake3::Hash), Problem> {
+    let bytes = read_file(path).map_err(|error| {
+        Problem::about_file(path, format!("cannot be read: {error}; check the path (--config) and its permissions"))
+    })?;
     if bytes.len() as u64 > MAX_FILE {
-        return Err(Problem::about_file(path, format!("is larger than {MAX_FILE} bytes, expected a configuration")));
+        return Err(Problem::about_file(
+            path,
+            format!("is larger than {MAX_FILE} bytes, expected a YAML configuration"),
+        ));
     }
-    let text = String::from_utf8(bytes).map_err(|error| failed(&error))?;
-    let root = tree::parse(&text, Origin::File)
-        .map_err(|error| Problem::new(Some(&path.to_path_buf()), &Origin::File(error.line), "", error.message))?;
-    Ok((root, blake3::hash(text.as_bytes())))
+    let text = encoding::decode(&bytes).map_err(|line| {
+        let message = "is not UTF-8 or UTF-16 text; save the file as UTF-8".to_owned();
+        Problem::new(Some(&path.to_path_buf()), &Origin::File(line), "", message)
+    })?;
+    Ok((text, blake3::hash(&bytes)))
 }

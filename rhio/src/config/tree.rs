@@ -9,6 +9,8 @@ use std::fmt;
 
 use granit_parser::{Event, Parser, ScalarStyle, Span};
 
+use super::mistakes;
+
 // Limits on a text with its aliases expanded, far beyond any real configuration. Every copy counts: one for an anchor,
 // and one for each alias.
 
@@ -35,6 +37,33 @@ pub(super) enum Origin {
 pub(super) struct Node {
     pub origin: Origin,
     pub value: Value,
+    /// Syntax next to the value that may have been meant as part of it.
+    pub swallowed: Option<Swallowed>,
+}
+
+impl Node {
+    pub fn new(origin: Origin, value: Value) -> Self {
+        Self { origin, value, swallowed: None }
+    }
+
+    /// An anchor that an alias refers to is intended.
+    fn clear_used_anchors(&mut self, used: &HashSet<usize>) {
+        self.swallowed.take_if(|swallowed| matches!(swallowed, Swallowed::Anchor(id) if used.contains(id)));
+        match &mut self.value {
+            Value::List(items) => items.iter_mut().for_each(|item| item.clear_used_anchors(used)),
+            Value::Map(entries) => entries.iter_mut().for_each(|(_, node)| node.clear_used_anchors(used)),
+            Value::Null | Value::Text { .. } => {}
+        }
+    }
+}
+
+/// Text that YAML does not count as part of an unquoted value.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Swallowed {
+    /// `&word` before it, which no alias refers to.
+    Anchor(usize),
+    /// `#word` after it or in its place.
+    Comment,
 }
 
 /// A key of a mapping and where it was written.
@@ -50,7 +79,7 @@ pub(super) enum Value {
     Null,
     Text {
         text: String,
-        /// Neither quoted nor tagged as a string: may be read as a number.
+        /// Neither quoted nor tagged.
         plain: bool,
     },
     List(Vec<Node>),
@@ -88,7 +117,8 @@ impl fmt::Display for SyntaxError {
 pub(super) fn parse(text: &str, origin: impl Fn(usize) -> Origin) -> Result<Node, SyntaxError> {
     let options = granit_parser::options! { emit_comments: false };
     let parser = Parser::new_from_str_with_options(text, options);
-    let mut builder = Builder { parser, origin, anchors: HashMap::new(), used: Size::default() };
+    let mut builder =
+        Builder { text, parser, origin, anchors: HashMap::new(), aliased: HashSet::new(), used: Size::default() };
     let mut root = None;
     while let Some((event, span)) = builder.next()? {
         match event {
@@ -99,17 +129,26 @@ pub(super) fn parse(text: &str, origin: impl Fn(usize) -> Origin) -> Result<Node
             event => root = Some(builder.node(event, &span, 0)?),
         }
     }
-    Ok(root.unwrap_or_else(|| Node { origin: (builder.origin)(1), value: Value::Null }))
+    let mut root = root.unwrap_or_else(|| Node::new((builder.origin)(1), Value::Null));
+    root.clear_used_anchors(&builder.aliased);
+    Ok(root)
 }
 
 fn at(span: &Span, message: impl Into<String>) -> SyntaxError {
     SyntaxError { line: span.start.line(), message: message.into() }
 }
 
+/// Whether a tag is one of YAML's own, such as `!!str`.
+fn is_core_tag(tag: &str) -> bool {
+    matches!(tag.strip_prefix("tag:yaml.org,2002:"), Some("str" | "int" | "float" | "bool" | "null"))
+}
+
 struct Builder<'a, F> {
+    text: &'a str,
     parser: Parser<'a, granit_parser::StrInput<'a>>,
     origin: F,
     anchors: HashMap<usize, (Node, Size)>,
+    aliased: HashSet<usize>,
     used: Size,
 }
 
@@ -147,10 +186,24 @@ impl Size {
 
 impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
     fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, SyntaxError> {
-        self.parser.next().transpose().map_err(|error| SyntaxError {
-            line: error.marker().line(),
-            message: format!("is not valid YAML: {}", error.info()),
+        self.parser.next().transpose().map_err(|error| {
+            let line = error.marker().line();
+            let info = error.info().replace(char::is_control, " ");
+            let cause = match mistakes::near_syntax_error(self.text, line) {
+                // Such a message quotes a character, which may be part of a secret.
+                Some(hint) if info.contains("character") => hint.to_owned(),
+                Some(hint) => format!("{info}; likely cause: {hint}"),
+                None => format!("{info}; check the indentation, brackets and quotes"),
+            };
+            SyntaxError { line, message: format!("is not valid YAML: {cause}") }
         })
+    }
+
+    /// Whether a `#` with no space after it follows a key or a value.
+    fn is_before_comment(&self, span: &Span) -> bool {
+        let rest = span.end.byte_offset().and_then(|end| self.text.get(end..)).unwrap_or_default();
+        let comment = rest.trim_start_matches([':', ' ', '\t']).strip_prefix('#');
+        comment.is_some_and(|comment| comment.starts_with(|c: char| !c.is_whitespace()))
     }
 
     /// The next event inside of a list or a mapping, which the parser never leaves open.
@@ -175,6 +228,11 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
         let (value, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
                 self.count(Size::of_text(&text), depth, span)?;
+                if tag.as_ref().is_some_and(|tag| !is_core_tag(&tag.to_string())) {
+                    let cause =
+                        "a value starts with \"!\", which YAML reads as a tag, and rhio supports no custom tags";
+                    return Err(at(span, format!("{cause}; put the value in single quotes")));
+                }
                 let plain = style == ScalarStyle::Plain && tag.is_none();
                 let null = plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 (if null { Value::Null } else { Value::Text { text: text.into_owned(), plain } }, anchor)
@@ -188,14 +246,21 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
                 (self.map(span, depth + 1)?, anchor)
             }
             Event::Alias(anchor) => {
-                let incomplete = || at(span, "refers to something that is not complete yet");
+                self.aliased.insert(anchor);
+                let incomplete = || at(span, "an alias is inside the anchor that it refers to; move it out");
                 self.count(self.anchors.get(&anchor).ok_or_else(incomplete)?.1, depth, span)?;
                 return self.anchors.get(&anchor).map(|(node, _)| node.clone()).ok_or_else(incomplete);
             }
             _ => return Err(at(span, "is not valid YAML: expected a value")),
         };
-        let node = Node { origin: (self.origin)(span.start.line()), value };
+        let mut node = Node::new((self.origin)(span.start.line()), value);
+        if matches!(node.value, Value::Text { plain: true, .. }) && self.is_before_comment(span) {
+            node.swallowed = Some(Swallowed::Comment);
+        }
         if anchor != 0 {
+            if matches!(node.value, Value::Null | Value::Text { plain: true, .. }) {
+                node.swallowed = Some(Swallowed::Anchor(anchor));
+            }
             let size = Size::of(&node);
             self.count(size, depth, span)?;
             self.anchors.insert(anchor, (node.clone(), size));
@@ -222,20 +287,25 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
                 (Event::Scalar(name, ScalarStyle::Plain, ..), span) if name == "<<" => {
                     let (event, _) = self.inside(start)?;
                     merged.extend(merge(self.node(event, &span, depth)?).ok_or_else(|| {
-                        at(
-                            &span,
-                            "\"<<\" takes over the keys of a section: expected a name such as *base, or a list of them",
-                        )
+                        at(&span, "\"<<\" merges a section: expected an alias such as *base, or a list of them")
                     })?);
                     continue;
                 }
                 (Event::Scalar(name, ..), span) => (name.into_owned(), span),
-                (_, span) => return Err(at(&span, "a key must be plain text")),
+                (_, span) => {
+                    return Err(at(
+                        &span,
+                        "a key is a list or a section, expected plain text; render {{ templates }}, and quote values that start with {",
+                    ));
+                }
             };
             let origin = (self.origin)(span.start.line());
             self.count(Size::of_text(&name), depth, &span)?;
-            let (event, span) = self.inside(start)?;
-            let node = self.node(event, &span, depth)?;
+            let (event, value_span) = self.inside(start)?;
+            let mut node = self.node(event, &value_span, depth)?;
+            if matches!(node.value, Value::Null) && self.is_before_comment(&span) {
+                node.swallowed = Some(Swallowed::Comment);
+            }
             entries.push((Key { name, origin }, node));
         }
         // What is written here goes before what is taken over, and that in its order.

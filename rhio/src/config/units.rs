@@ -1,83 +1,161 @@
-//! Times, sizes and rates as an operator writes them.
+//! Numbers, durations, sizes and rates in the notations of Go, Kubernetes and NATS.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+const SECOND: u128 = 1_000_000_000;
+const DAY: u128 = 86_400 * SECOND;
+const OUT_OF_RANGE: &str = "is out of range";
+
+/// A non-negative number, exactly: `digits` times ten to the power of `exponent`.
+#[derive(Clone, Copy)]
+struct Decimal {
+    digits: u128,
+    exponent: i32,
+}
+
+impl Decimal {
+    /// Splits `12`, `1.5`, `.5`, `1_000` or `1.5e+09` off the start of a text.
+    fn split(text: &str) -> Option<(Self, &str)> {
+        let text = text.strip_prefix('+').unwrap_or(text);
+        let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != '_').unwrap_or(text.len());
+        let (number, mut rest) = text.split_at(end);
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if whole.starts_with('_') || whole.ends_with('_') {
+            return None;
+        }
+        let digits = format!("{}{fraction}", whole.replace('_', "")).parse().ok()?;
+        let mut exponent = -i32::try_from(fraction.len()).ok()?;
+        if let Some(power) = rest.strip_prefix(['e', 'E']) {
+            let unsigned = power.strip_prefix(['+', '-']).unwrap_or(power);
+            let after = unsigned.trim_start_matches(|c: char| c.is_ascii_digit());
+            // Without digits, the letter belongs to a unit.
+            if after.len() < unsigned.len() {
+                exponent = exponent.checked_add(power.strip_suffix(after)?.parse().ok()?)?;
+                rest = after;
+            }
+        }
+        Some((Self { digits, exponent }, rest.trim_start()))
+    }
+
+    /// The product, rounded down; `None` on overflow.
+    fn times(self, unit: u128) -> Option<u128> {
+        let (product, scale) = (self.digits.checked_mul(unit)?, 10_u128.checked_pow(self.exponent.unsigned_abs())?);
+        if self.exponent < 0 { Some(product / scale) } else { product.checked_mul(scale) }
+    }
+
+    fn is_whole(self) -> bool {
+        self.exponent >= 0
+            || 10_u128.checked_pow(self.exponent.unsigned_abs()).and_then(|by| self.digits.checked_rem(by)) == Some(0)
+    }
+}
+
+fn within(value: Option<u128>, range: RangeInclusive<u128>) -> Result<u64, &'static str> {
+    value.filter(|value| range.contains(value)).and_then(|value| value.try_into().ok()).ok_or(OUT_OF_RANGE)
+}
+
+/// Reads a whole number. Helm and JSON encoders may write one as `9102.0` or `1e+06`.
+pub(super) fn integer(text: &str, min: u64, max: u64) -> Result<u64, &'static str> {
+    match Decimal::split(text) {
+        Some((number, "")) if number.is_whole() => within(number.times(1), min.into()..=max.into()),
+        _ if text.starts_with('-') => Err(OUT_OF_RANGE),
+        _ => Err("is not a whole decimal number"),
+    }
+}
+
+/// Reads a boolean as YAML 1.1, Go or NATS write it.
+pub(super) fn boolean(text: &str) -> Result<bool, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "on" | "enabled" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "disabled" | "0" => Ok(false),
+        _ => Err("is not a boolean"),
+    }
+}
+
+/// A poll interval.
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
-    match time(text)? {
-        time if (100..=86_400_000).contains(&time.as_millis()) => Ok(time),
-        _ => Err("is too short or too long"),
-    }
+    within(Some(nanoseconds(text)?), SECOND / 10..=DAY).map(Duration::from_nanos)
 }
 
+/// A duration of at most an hour.
 pub(super) fn short_time(text: &str) -> Result<Duration, &'static str> {
-    match time(text)? {
-        time if time <= Duration::from_secs(3600) => Ok(time),
-        _ => Err("is too long"),
-    }
+    within(Some(nanoseconds(text)?), 0..=3600 * SECOND).map(Duration::from_nanos)
 }
 
-/// How long something is allowed; never with 0.
+/// The validity of a grant; 0 forbids grants.
 pub(super) fn validity(text: &str) -> Result<Duration, &'static str> {
-    match time(text)? {
-        time if time.is_zero() || (1..=315_360_000).contains(&time.as_secs()) => Ok(time),
-        _ => Err("is too short or too long"),
+    match nanoseconds(text)? {
+        0 => Ok(Duration::ZERO),
+        nanos => within(Some(nanos), SECOND..=3650 * DAY + SECOND - 1).map(Duration::from_nanos),
     }
 }
 
-fn time(text: &str) -> Result<Duration, &'static str> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| "is no time")?;
-    let unit = match unit.trim() {
-        "ms" => 1,
-        "s" | "" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("has a unit that is none of ms, s, m, h, d"),
-    };
-    number.checked_mul(unit).map(Duration::from_millis).ok_or("is too long")
+/// Reads Go's durations, with days, weeks and years added. A number alone is seconds.
+fn nanoseconds(text: &str) -> Result<u128, &'static str> {
+    let (mut rest, mut total, mut is_first) = (text.trim(), 0_u128, true);
+    loop {
+        let (number, tail) = Decimal::split(rest).ok_or("is not a duration")?;
+        let (unit, tail) = tail.split_at(tail.find(|c: char| !c.is_alphabetic()).unwrap_or(tail.len()));
+        let unit = match unit {
+            "" if is_first && tail.is_empty() => SECOND,
+            "" => return Err("has a number without a unit"),
+            "ns" => 1,
+            "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
+            "ms" => 1_000_000,
+            "s" | "sec" | "second" | "seconds" => SECOND,
+            "m" | "min" | "minute" | "minutes" => 60 * SECOND,
+            "h" | "hour" | "hours" => 3600 * SECOND,
+            "d" | "day" | "days" => DAY,
+            "w" | "week" | "weeks" => 7 * DAY,
+            "y" | "year" | "years" => 365 * DAY,
+            _ => return Err("has an unknown unit (use ns, us, ms, s, m, h, d, w or y, in lower case)"),
+        };
+        total = number.times(unit).and_then(|part| total.checked_add(part)).ok_or(OUT_OF_RANGE)?;
+        (rest, is_first) = (tail.trim_start(), false);
+        if rest.is_empty() {
+            return Ok(total);
+        }
+    }
 }
 
+/// Splits a prefix such as `k` or `G` off a unit, as its power of 1000 or 1024.
+fn prefix(unit: &str) -> (u32, &str) {
+    let stripped = |(power, letter): (u32, char)| {
+        unit.strip_prefix([letter, letter.to_ascii_uppercase()]).map(|rest| (power, rest))
+    };
+    (1..).zip("kmgtpe".chars()).find_map(stripped).unwrap_or((0, unit))
+}
+
+/// Reads a size in bytes as nats-server does, which agrees with Kubernetes: `1G` is 10^9; `1Gi`, `1GiB` and `1GB` are 2^30.
 pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| "is no number of bytes")?;
-    let unit = match unit.trim() {
-        "" | "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "TiB" => 1 << 40,
-        _ => return Err("has a unit that is none of KiB, MiB, GiB, TiB"),
+    let (number, unit) = Decimal::split(text.trim()).ok_or("is not a size (omit the key for no limit)")?;
+    let unit = match prefix(&unit.to_ascii_lowercase()) {
+        (power, "") => 1000_u128.pow(power),
+        (power, "b") | (power @ 1.., "i" | "ib") => 1024_u128.pow(power),
+        _ => return Err("has an unknown unit (use k, M, G, T or Ki, Mi, Gi, Ti)"),
     };
-    match number.checked_mul(unit) {
-        Some(bytes @ 0x10_0000..=0x7fff_ffff_ffff_ffff) => Ok(bytes),
-        _ => Err("is too little or too much"),
-    }
+    within(number.times(unit), 1 << 20..=(1 << 63) - 1)
 }
 
-/// Reads a rate such as `10Mbit/s`, as bytes per second.
+/// Reads a rate such as `10Mbit/s`, `100Mbps` or `10MiB/s`, as bytes per second.
 ///
 /// # Errors
 /// Says what is wrong with it.
 pub fn parse_rate(text: &str) -> Result<u64, &'static str> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| "does not begin with a whole number")?;
-    let (times, over) = match unit.trim() {
-        "kbit/s" => (1000, 8),
-        "Mbit/s" => (1_000_000, 8),
-        "Gbit/s" => (1_000_000_000, 8),
-        "kB/s" => (1000, 1),
-        "MB/s" => (1_000_000, 1),
-        "GB/s" => (1_000_000_000, 1),
-        _ => return Err("has a unit that is none of kbit/s, Mbit/s, Gbit/s, kB/s, MB/s, GB/s"),
+    let (number, unit) = Decimal::split(text.trim()).ok_or("is not a rate (omit the key for no limit)")?;
+    let (power, rest) = prefix(unit);
+    let (base, rest) = rest.strip_prefix('i').filter(|_| power > 0).map_or((1000_u128, rest), |rest| (1024, rest));
+    // Where the prefix is not in its proper case, the case of the b proves nothing: to tc, mbps is megabytes.
+    let is_cased = !unit.starts_with(['m', 'g', 't', 'p', 'e']);
+    let per_byte = match (rest, rest.to_ascii_lowercase().as_str()) {
+        (_, "bit" | "bits" | "bit/s" | "bits/s" | "bit/sec") => 8,
+        (_, "byte/s" | "bytes/s") | ("B/s" | "B/sec" | "Bps", _) => 1,
+        ("b/s" | "bps", _) if is_cased => 8,
+        ("B", _) => return Err("is a size, not a rate (append /s)"),
+        (_, "" | "b" | "b/s" | "bps" | "/s") => return Err("could mean bits or bytes (write Mbit/s or MB/s)"),
+        _ => return Err("has an unknown unit (use kbit/s, Mbit/s, Gbit/s, kB/s, MB/s, GB/s or KiB/s, MiB/s, GiB/s)"),
     };
-    match number.checked_mul(times).map(|rate| rate / over) {
-        Some(rate @ 8000..=1_000_000_000_000) => Ok(rate),
-        _ => Err("is too little or too much"),
-    }
+    within(number.times(base.pow(power)).map(|rate| rate / per_byte), 8000..=1_000_000_000_000)
 }
 
 #[cfg(test)]
@@ -85,12 +163,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_in_bits_and_bytes() {
-        assert_eq!(parse_rate("10Mbit/s"), Ok(1_250_000));
-        assert_eq!(parse_rate("256 kbit/s"), Ok(32_000));
-        assert_eq!(parse_rate("2MB/s"), Ok(2_000_000));
-        for wrong in ["", "10", "10M", "0Mbit/s", "63kbit/s", "-1MB/s", "1.5Mbit/s", "99999999999999999999GB/s"] {
-            assert!(parse_rate(wrong).is_err(), "{wrong}");
+    fn generated_values_read_back_exactly() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..2000 {
+            let (h, m, s, ms) = (random.u64(1..23), random.u64(..60), random.u64(..60), random.u64(..1000));
+            let millis = ((h * 60 + m) * 60 + s) * 1000 + ms;
+            assert_eq!(duration(&format!("{h}h{m}m{s}.{ms:03}s")), Ok(Duration::from_millis(millis)));
+            let n = random.u64(2..100_000);
+            assert_eq!(parse_size(&format!("{n}.{ms:03}M")), Ok(n * 1_000_000 + ms * 1000));
+            assert_eq!(parse_size(&format!("{n}Mi")), Ok(n << 20));
+            assert_eq!(parse_size(&format!("{:e}", (n << 20) as f64)), Ok(n << 20));
+            assert_eq!(parse_rate(&format!("{}Mbps", n * 8)), Ok(n * 1_000_000));
+            assert_eq!(integer(&format!("{n}.{ms:03}"), 0, u64::MAX).ok(), (ms == 0).then_some(n));
+        }
+    }
+
+    #[test]
+    fn arbitrary_text_is_rejected_or_in_range() {
+        let parts = "0|1|64|99999999999999999999|.|_|e|E|+|-| |k|M|Gi|B|bit|/s|ps|ms|h|y|\u{b5}s|\u{a0}|e2147483647";
+        let parts: Vec<&str> = parts.split('|').collect();
+        let mut random = fastrand::Rng::with_seed(2);
+        for _ in 0..30_000 {
+            let text: String = (0..random.usize(..7)).map(|_| parts[random.usize(..parts.len())]).collect();
+            assert!(parse_size(&text).ok().is_none_or(|size| size >= 1 << 20), "{text}");
+            assert!(parse_rate(&text).ok().is_none_or(|rate| rate >= 8000 && text.contains(['B', 'b'])), "{text}");
+            assert!(short_time(&text).ok().is_none_or(|time| time.as_secs() <= 3600), "{text}");
+            assert!(integer(&text, 1, 5).ok().is_none_or(|number| (1..=5).contains(&number)), "{text}");
         }
     }
 }

@@ -14,13 +14,13 @@ fn environment(variables: &[(&str, &str)]) -> Environment {
 }
 
 /// Loads a `config.yaml` with this text, and an environment.
-fn load_with(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
+pub fn load_with(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("config.yaml"), text).unwrap();
     config::load_from(&Overrides::default(), &environment(variables), folder.path())
 }
 
-fn load(text: &str) -> Config {
+pub fn load(text: &str) -> Config {
     load_with(text, &[]).unwrap_or_else(|error| panic!("{error}")).config
 }
 
@@ -194,7 +194,7 @@ fn the_originals_configuration_loads_unchanged() {
     assert_eq!(config.subscribe.s3_buckets.len() + config.subscribe.nats_subjects.len(), 4);
     let warned = |part: &str| loaded.warnings.iter().any(|warning| warning.contains(part));
     assert!(warned("protocol.poll_interval_seconds") && warned("discovery.query_interval_seconds"));
-    assert!(warned("several ways to authenticate"), "{:?}", loaded.warnings);
+    assert!(warned("several login methods"), "{:?}", loaded.warnings);
     assert_eq!(loaded.warnings.len(), 4, "{:?}", loaded.warnings);
 }
 
@@ -263,64 +263,6 @@ fn our_own_example_holds_the_defaults_and_loads_with_every_option_switched_on() 
     let config = loaded.config;
     assert!(config.s3.is_some() && config.nats.tls.is_some() && !config.nodes.is_empty());
     assert!(!config.publish.nats_subjects.is_empty() && !config.subscribe.s3_buckets.is_empty());
-    // Whatever can be set is explained.
-    for key in [
-        "bind_port",
-        "http_bind_port",
-        "network_id",
-        "private_key_path",
-        "log_level",
-        "log_format",
-        "access",
-        "enabled",
-        "valid_for",
-        "gossip",
-        "discovery",
-        "mdns",
-        "addresses",
-        "blobs_dir",
-        "relays",
-        "relay_ca",
-        "compression",
-        "max_rate",
-        "address_port",
-        "max_connections",
-        "endpoint",
-        "username",
-        "password",
-        "token",
-        "nkey",
-        "creds_file",
-        "ca",
-        "cert",
-        "key",
-        "stream",
-        "replicas",
-        "storage",
-        "region",
-        "access_key",
-        "secret_key",
-        "session_token",
-        "poll_interval",
-        "settle",
-        "otlp_endpoint",
-        "sample",
-        "headers",
-        "dirs",
-        "bucket",
-        "public_key",
-        "endpoints",
-        "allow",
-        "max_direct",
-        "subject",
-        "signatures",
-        "remote_bucket",
-        "local_bucket",
-        "deletes",
-        "missing",
-    ] {
-        assert!(example.contains(&format!("{key}:")), "config.example.yaml lacks {key}");
-    }
 }
 
 #[test]
@@ -403,7 +345,7 @@ fn every_path_may_begin_at_home() {
     let found = [&config.private_key_path, &config.blobs_dir, &config.import.dirs[0], &ca];
     assert_eq!(found, ["/home/me/key", "/home/me/others", "/home/me/in", "/home/me/ca"].map(Path::new));
     assert_problem("blobs_dir: ~you/blobs\n", "config.yaml:1: blobs_dir: ", &["another user's home"]);
-    assert_problem("blobs_dir: ~/blobs\n", "config.yaml:1: blobs_dir: ", &["HOME names no folder"]);
+    assert_problem("blobs_dir: ~/blobs\n", "config.yaml:1: blobs_dir: ", &["HOME is not set"]);
 }
 
 #[test]
@@ -430,7 +372,7 @@ fn wrong_types_name_what_was_found_and_what_was_expected() {
     assert_problem("\nbind_port: many\n", "config.yaml:2: bind_port: ", &["\"many\"", "from 0 to 65535"]);
     assert_problem("bind_port: 65536\n", "config.yaml:1: bind_port: ", &["from 0 to 65535"]);
     assert_problem("bind_port: -1\n", "config.yaml:1: bind_port: ", &["from 0 to 65535"]);
-    assert_problem("bind_port: \"9102\"\n", "config.yaml:1: bind_port: ", &["without quotes"]);
+    assert_problem("bind_port: 91.02\n", "config.yaml:1: bind_port: ", &["not a whole decimal number"]);
     assert_problem("bind_port: [1]\n", "config.yaml:1: bind_port: ", &["found a list"]);
     assert_problem("network_id: {a: 1}\n", "config.yaml:1: network_id: ", &["a section", "expected text"]);
     assert_problem("nats: here\n", "config.yaml:1: nats: ", &["expected a section", "endpoint"]);
@@ -480,7 +422,7 @@ fn bad_public_keys_and_subjects_are_errors() {
     let bad_stream = "publish: {nats_subjects: [{subject: a, stream: 'a.b'}]}\n";
     assert_problem(bad_stream, "config.yaml:1: publish.nats_subjects[0].stream: ", &["JetStream"]);
     let own_stream = "publish: {nats_subjects: [{subject: a, stream: RHIO}]}\n";
-    assert_problem(own_stream, "config.yaml:1: publish.nats_subjects[0].stream: ", &["rhio's own stream"]);
+    assert_problem(own_stream, "config.yaml:1: publish.nats_subjects[0].stream: ", &["rhio's state stream"]);
 }
 
 fn subscribe_buckets(locals: &[&str]) -> String {
@@ -505,8 +447,8 @@ fn publications_of_one_stream_must_not_overlap_in_part() {
     load(&publish_subjects(&[("a.b", "s"), ("a.c", "s"), ("a.b", "other")]));
     load(&publish_subjects(&[("a.>", "s"), ("a.b", "s")]));
     let key = "config.yaml:4: publish.nats_subjects[1].subject: ";
-    assert_problem(&publish_subjects(&[("a.*", "s"), ("*.b", "s")]), key, &["overlaps in part", "line 3"]);
-    assert_problem(&publish_subjects(&[("a.*", "s"), ("a.*", "s")]), key, &["published already", "line 3"]);
+    assert_problem(&publish_subjects(&[("a.*", "s"), ("*.b", "s")]), key, &["partly overlaps", "line 3"]);
+    assert_problem(&publish_subjects(&[("a.*", "s"), ("a.*", "s")]), key, &["already published", "line 3"]);
 }
 
 #[test]
@@ -532,8 +474,10 @@ fn all_problems_are_reported_at_once_in_the_order_of_the_file() {
 #[test]
 fn errors_of_the_environment_and_of_options_name_the_variable_and_the_option() {
     let from = |name: &str, text: &str| problems_with("", &[(name, text)]).remove(0);
-    assert!(from("RHIO_BIND_PORT", "x").starts_with("RHIO_BIND_PORT: bind_port: found \"x\""));
-    assert!(from("RHIO_NODES", "[{public_key: x}]").starts_with("RHIO_NODES: nodes[0].public_key: \"x\" is no public"));
+    assert!(from("RHIO_BIND_PORT", "x").starts_with("RHIO_BIND_PORT: bind_port: \"x\" is not a whole"));
+    assert!(
+        from("RHIO_NODES", "[{public_key: x}]").starts_with("RHIO_NODES: nodes[0].public_key: \"x\" is not a public")
+    );
     assert!(from("RHIO_NODES", "[1, 2").starts_with("RHIO_NODES: nodes: is not valid YAML"));
     let wrong = from("RHIO_NATS__ENDPONT", "x");
     assert!(wrong.starts_with("RHIO_NATS__ENDPONT: ") && wrong.contains("RHIO_NATS__ENDPOINT"), "{wrong}");
@@ -544,7 +488,7 @@ fn errors_of_the_environment_and_of_options_name_the_variable_and_the_option() {
     let overrides = Overrides { log_level: Some("x".into()), ..Overrides::default() };
     let folder = tempfile::tempdir().unwrap();
     let error = config::load_from(&overrides, &Environment::new(), folder.path()).unwrap_err().to_string();
-    assert!(error.starts_with("--log-level: log_level: \"x\" is no log level"), "{error}");
+    assert!(error.starts_with("--log-level: log_level: \"x\" is not a log level"), "{error}");
 }
 
 #[test]
@@ -620,7 +564,9 @@ fn traces_need_an_address_a_share_and_headers_that_are_some() {
         let text = format!("tracing: {{otlp_endpoint: 'http://h', sample: {wrong}}}");
         assert_problem(&text, "config.yaml:1: tracing.sample: ", &["from 0 to 1"]);
     }
-    for (wrong, why) in [("'a b': x", "no name"), ("Content-Type: x", "itself"), ("a: {b: c}", "a header's value")] {
+    for (wrong, why) in
+        [("'a b': x", "header name"), ("Content-Type: x", "itself"), ("a: {b: c}", "an HTTP header value")]
+    {
         let text = format!("tracing: {{otlp_endpoint: 'http://h', headers: {{{wrong}}}}}");
         assert_problem(&text, "config.yaml:1: tracing.headers.", &[why]);
     }

@@ -64,13 +64,13 @@ fn many_mistakes_make_few_lines_and_take_little_time() {
     let keys = repeated(30_000, |i| format!("k{i}: 1, "));
     refused(&format!("{{{keys}}}"), "at least 29950 more problems are not shown");
     refused(&format!("nats: {{<<: [{{{keys}}}, {{{keys}}}]}}"), "at least 29950 more problems");
-    refused(&format!("? {}\n: 1", "k".repeat(1 << 20)), "is not a key of rhio");
+    refused(&format!("? {}\n: 1", "k".repeat(1 << 20)), "is not a key in the configuration");
     let buckets = repeated(50_000, |i| format!("b{i}, "));
-    refused(&format!("publish: {{s3_buckets: [{buckets} b7]}}"), "\"b7\" is published already");
+    refused(&format!("publish: {{s3_buckets: [{buckets} b7]}}"), "\"b7\" is already published");
     let subjects = |start: &str| repeated(10_000, |i| format!("{{subject: '{start}.s{i}', stream: S}}, "));
     let duplicate = format!("publish: {{nats_subjects: [{}{{subject: a.s7, stream: S}}]}}", subjects("a"));
-    refused(&duplicate, "\"a.s7\" of stream \"S\" is published already");
-    refused(&format!("publish: {{nats_subjects: [{}]}}", subjects("*")), "too many entries are alike");
+    refused(&duplicate, "\"a.s7\" of stream \"S\" is already published");
+    refused(&format!("publish: {{nats_subjects: [{}]}}", subjects("*")), "too many entries share a prefix");
 }
 
 #[tokio::test]

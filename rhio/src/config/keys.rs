@@ -1,0 +1,209 @@
+//! Every configuration key, described once. Environment variables, error hints and the reference page derive from this table.
+//!
+//! To add a key: read it in `decode.rs`, add a row here and an example to `config.example.yaml`, and run `make docs`.
+
+/// How a key can be set besides in the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyKind {
+    /// By a variable, whose text is taken literally.
+    Text,
+    /// By a variable that holds YAML or JSON: a list or a section.
+    Yaml,
+    /// Only as part of its list entry.
+    Field,
+    /// A key of the original rhio: it has no variable, and errors do not suggest it.
+    Legacy,
+}
+
+/// A configuration key.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct KeyInfo {
+    /// The full path, such as `nats.tls.ca` or `nodes[].public_key`.
+    pub path: &'static str,
+    /// How it can be set.
+    pub kind: KeyKind,
+    /// The default, in Markdown. A test loads a default that is a single code span.
+    pub default: &'static str,
+    /// The meaning, in Markdown. Empty for a section that only groups keys.
+    pub meaning: &'static str,
+}
+
+const fn text(path: &'static str, default: &'static str, meaning: &'static str) -> KeyInfo {
+    KeyInfo { path, kind: KeyKind::Text, default, meaning }
+}
+
+const fn yaml(path: &'static str, default: &'static str, meaning: &'static str) -> KeyInfo {
+    KeyInfo { path, kind: KeyKind::Yaml, default, meaning }
+}
+
+const fn field(path: &'static str, default: &'static str, meaning: &'static str) -> KeyInfo {
+    KeyInfo { path, kind: KeyKind::Field, default, meaning }
+}
+
+const fn section(path: &'static str) -> KeyInfo {
+    yaml(path, "", "")
+}
+
+const fn legacy(path: &'static str, meaning: &'static str) -> KeyInfo {
+    KeyInfo { path, kind: KeyKind::Legacy, default: "none", meaning }
+}
+
+/// Every key, under its heading in the reference page.
+#[rustfmt::skip]
+pub const KEYS: &[(&str, &[KeyInfo])] = &[
+    ("Node", &[
+        text("bind_port", "`9102`", "UDP port for peers. `0` picks a free one."),
+        text("http_bind_port", "`3000`", "[HTTP](http-api.md) port. `0` disables HTTP."),
+        text("http_bind_address", "all", "Address of the HTTP listener."),
+        text("network_id", "`rhio-default-network-1`", "Nodes with different ids do not connect."),
+        text("private_key_path", "`private-key.txt`",
+            "Key file of 64 hex digits, generated with mode 0600 if missing. A path that looks like a key is rejected; prefix it with `./`."),
+        text("log_level", "`INFO`",
+            "`ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE` for rhio; `=TRACE` for libraries too; or a filter such as `rhio=INFO,async_nats=DEBUG`."),
+        text("log_format", "`text`", "`text`, or `json` for one object per line."),
+        text("access", "`known`",
+            "Who may read a publication without `allow`: `known` (those in `nodes`) or `open` (any node with this `network_id`)."),
+        yaml("tracing", "none", "Enables [tracing](../tracing.md)."),
+        text("tracing.otlp_endpoint", "required", "OTLP/HTTP collector."),
+        text("tracing.sample", "`1.0`", "Share of batches to trace."),
+        yaml("tracing.headers", "none", "Headers for the collector, such as `Authorization`."),
+    ]),
+    ("Peers and network", &[
+        yaml("nodes", "none", "Known peers."),
+        field("nodes[].public_key", "required", "The peer's public key."),
+        field("nodes[].endpoints", "none",
+            "`host`, `host:port` or `[IPv6]:port`; the default port is 9102. Names are resolved on every attempt."),
+        field("nodes[].max_rate", "unlimited", "Send rate to this peer."),
+        section("network"),
+        text("network.max_rate", "unlimited", "Send rate to all peers together, such as `500kbit/s` or `2MB/s`."),
+        text("network.compression", "`auto`", "Message compression: `auto` (on slow paths), `always` or `never`."),
+        text("network.gossip", "`true`", "Advertise which logs this node holds to those who may read them."),
+        text("network.discovery", "`false`",
+            "Exchange peer addresses; see [discovery](../guides/discovery-and-relays.md#discovery)."),
+        text("network.mdns", "`false`", "Find known peers on the local network."),
+        yaml("network.addresses", "none", "This node's public addresses, `host` or `host:port`."),
+        yaml("network.relays", "none",
+            "[Relay](../guides/discovery-and-relays.md#relays) URLs. Credentials in them are ignored."),
+        text("network.relay_ca", "public web PKI roots", "PEM file with the relays' CA."),
+        section("forwarding"),
+        text("forwarding.enabled", "`true`", "[Forward](../guides/forwarding.md) other authors' data."),
+        text("forwarding.valid_for", "`7d`",
+            "Validity of this node's forwarding grants, `1s` to `3650d`. `0` forbids forwarding."),
+    ]),
+    ("NATS", &[
+        section("nats"),
+        text("nats.endpoint", "`localhost:4222`",
+            "[Servers](../guides/nats.md) of one cluster, separated by commas: `host:port`, `nats://` (or `tcp://`), `tls://`, `ws://` or `wss://`. Servers that they advertise are the fallback."),
+        yaml("nats.credentials", "none",
+            "The login method. Of several, the first in the following order is used, with a warning."),
+        text("nats.credentials.username", "none", "User name; requires `password`."),
+        text("nats.credentials.password", "none", "The user's password."),
+        text("nats.credentials.token", "none", "Authentication token."),
+        text("nats.credentials.nkey", "none", "User seed (`SU…`)."),
+        text("nats.credentials.creds_file", "none", "File with a user JWT and seed, as `nsc` writes it."),
+        yaml("nats.tls", "none", "Makes TLS mandatory."),
+        text("nats.tls.ca", "system CAs", "PEM file with the CA, or the server's self-signed certificate."),
+        text("nats.tls.cert", "none", "PEM file with a client certificate; requires `key`."),
+        text("nats.tls.key", "none", "PEM file with the client certificate's key."),
+        text("nats.tls.handshake_first", "detected", "Start with the TLS handshake."),
+        text("nats.inbox_prefix", "`_INBOX`", "Prefix of reply subjects."),
+        text("nats.domain", "the server's", "JetStream domain of the streams."),
+        section("nats.state"),
+        text("nats.state.stream", "`RHIO`",
+            "The state stream, created if missing. The next three keys apply only at creation."),
+        text("nats.state.replicas", "`1`", "1 to 5."),
+        text("nats.state.storage", "`file`", "`file` or `memory`."),
+        text("nats.state.max_bytes", "unlimited, or [automatic](../guides/nats.md#accounts-that-require-a-size-limit)",
+            "Size limit, such as `1GiB`; see [sizing](../operations/sizing.md#state-stream)."),
+    ]),
+    ("S3", &[
+        yaml("s3", "none", "Required to publish or subscribe to buckets."),
+        text("s3.endpoint", "`http://localhost:9000`", "An HTTP or HTTPS URL, or `file:///path` for folders."),
+        text("s3.region", "`eu-central-1`", "Signing region."),
+        yaml("s3.credentials", "[credential chain](#s3-credentials)", "Static credentials."),
+        text("s3.credentials.access_key", "none", "Access key ID; requires `secret_key`."),
+        text("s3.credentials.secret_key", "none", "Secret access key."),
+        text("s3.credentials.session_token", "none", "Session token of temporary credentials."),
+        text("s3.ca", "system CAs", "PEM file with the server's CA."),
+        text("s3.style", "`path`", "`path` or `virtual-hosted`."),
+        text("s3.poll_interval", "`5s`", "Time between listings, `100ms` to `1d`."),
+        text("s3.settle", "`2s` for folders, `0s` for S3", "Minimum age of an object before it is read, up to `1h`."),
+        text("s3.events", "none",
+            "NATS subject of MinIO-format bucket notifications. They trigger an immediate check; polling continues."),
+        text("blobs_dir", "`blobs`", "Cache of hash trees."),
+        section("import"),
+        yaml("import.dirs", "none", "Folders that [`rhio.import`](nats-api.md#import) may read."),
+        text("import.bucket", "first published bucket",
+            "Default bucket for imports, and the bucket for [named blobs](nats-api.md#named-blobs)."),
+    ]),
+    ("Publications and subscriptions", &[
+        section("publish"),
+        yaml("publish.nats_subjects", "none",
+            "Published subjects. Two filters on one stream must be disjoint or nested."),
+        field("publish.nats_subjects[].subject", "required", "Subject filter; `*` and `>` are wildcards."),
+        field("publish.nats_subjects[].stream", "required", "Source stream."),
+        field("publish.nats_subjects[].signatures", "`check`",
+            "[Application signatures](../guides/signing.md#enforce-signatures): `check`, `require` or `ignore`."),
+        field("publish.nats_subjects[].allow", "per `access`", "The only public keys that may read."),
+        field("publish.nats_subjects[].max_direct", "`8`",
+            "Subscribers [served directly](../guides/forwarding.md#many-subscribers), 1 to 1024."),
+        yaml("publish.s3_buckets", "none", "Published buckets. An entry may also be just the name."),
+        field("publish.s3_buckets[].bucket", "required", "Source bucket."),
+        field("publish.s3_buckets[].allow", "per `access`", "As for subjects."),
+        field("publish.s3_buckets[].max_direct", "`8`", "As for subjects."),
+        section("subscribe"),
+        yaml("subscribe.nats_subjects", "none",
+            "Subscribed subjects. Two subscriptions to one author into one stream must be disjoint."),
+        field("subscribe.nats_subjects[].subject", "required",
+            "Subject filter, which may be narrower or wider than the publication's."),
+        field("subscribe.nats_subjects[].stream", "required", "Destination stream; it must capture the subjects."),
+        field("subscribe.nats_subjects[].public_key", "required", "The author."),
+        field("subscribe.nats_subjects[].missing", "`wait`",
+            "`wait` or `skip` when the author is unreachable and no replica has the next message."),
+        yaml("subscribe.s3_buckets", "none", "Subscribed buckets."),
+        field("subscribe.s3_buckets[].remote_bucket", "required", "The author's bucket."),
+        field("subscribe.s3_buckets[].local_bucket", "required", "Destination bucket; one subscription per bucket."),
+        field("subscribe.s3_buckets[].public_key", "required", "The author."),
+        field("subscribe.s3_buckets[].deletes", "`keep`", "`keep` or [`follow`](../guides/buckets.md#deletes)."),
+    ]),
+    ("Relay", &[
+        yaml("relay", "none", "Applies only to `rhio relay`, which admits the peers in `nodes`."),
+        text("relay.bind_port", "`9443`", "TCP port."),
+        yaml("relay.tls", "none", "Without it the relay serves plain HTTP."),
+        text("relay.tls.cert", "required", "PEM file with the certificate chain."),
+        text("relay.tls.key", "required", "PEM file with the certificate's key."),
+        text("relay.address_port", "`7842`", "UDP port for address discovery. `0` disables it."),
+        text("relay.max_connections", "`1024`", "Concurrent connections."),
+        text("relay.max_rate", "unlimited", "Send rate per node. Excess packets are dropped."),
+    ]),
+    ("Keys of the original rhio", &[
+        legacy("s3.watcher_poll_interval_millis",
+            "`s3.poll_interval` in milliseconds; `s3.poll_interval` takes precedence."),
+        legacy("s3.credentials.security_token", "Alias of `session_token`."),
+        legacy("s3.credentials.expiration", "Ignored, with a warning."),
+        legacy("protocol", "Has no effect."),
+        legacy("protocol.poll_interval_seconds", "Ignored, with a warning."),
+        legacy("protocol.resync_interval_seconds", "Ignored, with a warning."),
+        legacy("discovery", "Has no effect; see `network.discovery`."),
+        legacy("discovery.query_interval_seconds", "Ignored, with a warning."),
+    ]),
+];
+
+/// Every key.
+pub(super) fn all() -> impl Iterator<Item = &'static KeyInfo> {
+    KEYS.iter().flat_map(|(_, keys)| keys.iter())
+}
+
+/// The names of the current keys directly below a section.
+pub(super) fn children(section: &str) -> Vec<&'static str> {
+    let child =
+        |key: &KeyInfo| key.path.rsplit_once('.').filter(|(parent, _)| *parent == section).map(|(_, name)| name);
+    all().filter(|key| key.kind != KeyKind::Legacy).filter_map(child).collect()
+}
+
+/// Whether only the original rhio gave the key at this path a meaning.
+pub(super) fn is_legacy(path: &str) -> bool {
+    all().any(|key| key.kind == KeyKind::Legacy && key.path == path)
+}
