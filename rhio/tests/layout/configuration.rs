@@ -1,0 +1,105 @@
+//! The configuration reference is generated from `rhio::config::KEYS`, and the defaults that it states are the real ones.
+
+use rhio::config::{KEYS, KeyInfo, KeyKind};
+
+use crate::examples::load;
+
+const INTRODUCTION: &str = r#"# Configuration
+
+rhio reads one YAML file: `--config`, else `./config.yaml`, else `$XDG_CONFIG_HOME/rhio/config.yaml`
+(`~/.config/rhio/config.yaml`). Without one it uses the defaults. [`config.example.yaml`](../../config.example.yaml) shows every
+key. Paths may start with `~/`. Anchors and merge keys (`<<`) are supported.
+
+Precedence is option, environment variable, file, default. An invalid configuration exits with status 2 and lists each error with
+its file, line and key.
+
+A variable is `RHIO_` plus the key in capitals, with `__` between levels: `RHIO_NATS__CREDENTIALS__PASSWORD=secret`. Lists and
+sections are YAML or JSON: `RHIO_NODES='[{public_key: "…"}]'`. An empty variable is unset. A variable that sets a NATS login
+method replaces the file's method.
+
+## Notations
+
+| Type | Examples | Rules |
+| --- | --- | --- |
+| Number | `9102`, `"9102"`, `1_000`, `1e3` | Decimal, quoted or not. |
+| Boolean | `true`, `Yes`, `off`, `"false"` | `true`, `t`, `yes`, `y`, `on`, `enabled`, `1` and their opposites, in any case. |
+| Duration | `500ms`, `1m30s`, `1.5h`, `7d` | Go's notation, plus `d`, `w` and `y` (365 days). A number alone is seconds. |
+| Size | `1Gi`, `1.5GiB`, `1GB`, `500M`, `1e9` | As in nats-server, in any case: `1G` is 10⁹ bytes; `1Gi`, `1GiB` and `1GB` are 2³⁰. At least `1MiB`. |
+| Rate | `100Mbit/s`, `100Mbps`, `2MB/s`, `10MiB/s` | `bit` and `b` are bits, `B` is bytes. `MB/s` is 10⁶ bytes per second and `MiB/s` is 2²⁰. At least `64kbit/s`. `10M` and `10mbps` are ambiguous and rejected. |
+
+The file is YAML or JSON in UTF-8 or UTF-16, with or without a byte order mark, with LF or CRLF line endings. rhio does not expand
+`${VARIABLE}` in values. It ignores the service-link variables that Kubernetes sets, such as `RHIO_PORT=tcp://…` and
+`RHIO_SERVICE_HOST`.
+
+Put secrets in single quotes: unquoted, YAML reads a leading `!`, `&`, `*` or `#` as syntax, which rhio rejects. A secret that looks
+like a number is used as written. Newlines at the end of a secret are removed, with a warning. To send one to NATS, write `%0A` in
+the credentials of `nats.endpoint`.
+"#;
+
+const APPENDIX: &str = r"
+## Reload
+
+rhio checks the file every two seconds and on SIGHUP. It applies changes to `nodes`, `publish`, `subscribe` and
+`network.max_rate` without disturbing unchanged entries. Other keys need a restart (`config-restart-required`). An invalid file is
+rejected as a whole and the running configuration stays (`config-reload-refused`).
+
+The `nats.tls` files and `creds_file` are re-read on every connect. Passwords, tokens, `s3.credentials` and `s3.ca` are read only
+at startup.
+
+## S3 credentials
+
+Without `s3.credentials`, rhio uses the first configured source below and refreshes credentials before they expire. A configured
+source that fails is an error; later sources are not tried. With no source, requests are unsigned. The log and `rhio check` name
+the source in use.
+
+| Order | Source | Setup |
+| --- | --- | --- |
+| 1 | Environment | `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, optionally `AWS_SESSION_TOKEN`. |
+| 2 | Web identity | On EKS, annotate the service account with `eks.amazonaws.com/role-arn`. |
+| 3 | Shared files | `~/.aws/credentials` and `~/.aws/config`, re-read every minute. `AWS_PROFILE`, `AWS_SHARED_CREDENTIALS_FILE` and `AWS_CONFIG_FILE` apply; `credential_process` does not. |
+| 4 | Container | An ECS task role or an EKS pod identity association. |
+| 5 | Instance | An EC2 instance role; from a container, the metadata hop limit must be 2. `AWS_EC2_METADATA_DISABLED=true` skips it. |
+";
+
+fn keys() -> impl Iterator<Item = &'static KeyInfo> {
+    KEYS.iter().flat_map(|(_, keys)| keys.iter())
+}
+
+#[test]
+fn the_configuration_reference_is_current() {
+    let mut page = INTRODUCTION.to_owned();
+    for (heading, keys) in KEYS {
+        page += &format!("\n## {heading}\n\n| Key | Default | Meaning |\n| --- | --- | --- |\n");
+        for key in keys.iter().filter(|key| !key.meaning.is_empty()) {
+            page += &format!("| `{}` | {} | {} |\n", key.path, key.default, key.meaning);
+        }
+    }
+    crate::generated::check("docs/reference/configuration.md", &(page + APPENDIX));
+}
+
+#[test]
+fn every_key_has_a_description_and_an_example() {
+    let example = include_str!("../../../config.example.yaml");
+    for key in keys() {
+        let is_section = keys().any(|other| other.path.starts_with(&format!("{}.", key.path)));
+        assert!(is_section || !(key.meaning.is_empty() || key.default.is_empty()), "{} is not described", key.path);
+        let name = key.path.rsplit('.').next().unwrap();
+        let has_example = example.contains(&format!("{name}:"));
+        assert!(has_example || key.kind == KeyKind::Legacy, "config.example.yaml lacks {}", key.path);
+    }
+}
+
+#[test]
+fn setting_a_documented_default_changes_nothing() {
+    let base = "s3: {}\ntracing: {otlp_endpoint: 'http://collector'}\n";
+    let defaults = load(base, &[]).unwrap().config;
+    let mut compared = 0;
+    for key in keys().filter(|key| key.kind == KeyKind::Text) {
+        let literal = key.default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
+        let Some(literal) = literal.filter(|text| !text.contains('`')) else { continue };
+        let variable = format!("RHIO_{}", key.path.to_uppercase().replace('.', "__"));
+        assert_eq!(load(base, &[(&variable, literal)]).unwrap().config, defaults, "{}", key.path);
+        compared += 1;
+    }
+    assert!(compared > 20, "{compared}");
+}
