@@ -77,6 +77,11 @@ image-check: ## Lints the Dockerfile and the workflows, and looks at what a buil
 fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/src/lib.rs
 	dev/fuzz/run $(or $(TARGET),applier) $(or $(SECONDS),60)
 
+.PHONY: docs
+docs: ## Regenerates the reference pages and the OpenAPI document from the source
+	@RHIO_UPDATE_DOCS=1 scripts/nextest run --workspace \
+		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/^http::schema::/)'
+
 .PHONY: lint
 lint: ## Runs ruff, mypy, shellcheck, rustfmt, and clippy with warnings denied
 	@scripts/lint

@@ -9,7 +9,13 @@
 )]
 
 mod circles;
+mod cli;
+mod configuration;
+mod error_codes;
+mod examples;
+mod generated;
 mod links;
+mod log_events;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

@@ -13,7 +13,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
 #[test]
 fn the_checked_in_description_is_that_of_the_code() {
     let made = serde_json::to_string_pretty(&openapi::document()).expect("it is JSON") + "\n";
-    if std::env::var_os("RHIO_UPDATE_OPENAPI").is_some() {
+    if std::env::var_os("RHIO_UPDATE_DOCS").is_some() {
         std::fs::write(FILE, &made).expect("it can be written");
     }
     let checked_in = std::fs::read_to_string(FILE).unwrap_or_default();
