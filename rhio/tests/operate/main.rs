@@ -12,6 +12,7 @@ mod check;
 mod cli;
 mod config;
 mod config_limits;
+mod config_notations;
 mod dashboard;
 mod escaping;
 mod http;

@@ -17,7 +17,7 @@ fn the_checked_in_description_is_that_of_the_code() {
         std::fs::write(FILE, &made).expect("it can be written");
     }
     let checked_in = std::fs::read_to_string(FILE).unwrap_or_default();
-    assert!(made == checked_in, "docs/openapi.json is not up to date: run this test with RHIO_UPDATE_OPENAPI=1");
+    assert!(made == checked_in, "docs/openapi.json is not up to date: run `make docs`");
 }
 
 /// What validates the answer of a path with a status, by the description.
