@@ -1,32 +1,34 @@
-//! The data path: what is published and how it is sent, what is subscribed to and how it is stored, for messages and
-//! for buckets. It knows no HTTP, no configuration file and no command line.
+//! The data path of rhio, behind [`Router`]. It knows no HTTP, configuration file or command line.
+//!
+//! Imports point down this list, and `messages` and `objects` do not import each other:
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `router` | the facade: reconciles workers, dispatches peers' requests, runs commands, reports status |
+//! | `messages`, `objects` | publisher, subscriber and forwarder of each kind |
+//! | `replication` | log server and client, source selection, forwarding grants |
+//! | `runtime` | supervisor, timeouts, memory budgets |
+//! | `status` | entry status, diagnostics, metrics, traces |
 
 #![forbid(unsafe_code)]
 
-pub mod addresses;
-pub mod apply;
-pub mod blobs;
-pub mod budgets;
-pub mod deadlines;
-pub mod finding;
-pub mod follower;
-pub mod forks;
-pub mod forward;
-pub mod hearing;
-pub mod holdings;
-pub mod metrics;
-pub mod node;
-pub mod publish;
-pub mod quiet;
-mod records;
-pub mod refused;
-pub mod serving;
-pub mod session_error;
+mod messages;
+mod objects;
+mod replication;
+mod router;
+mod runtime;
 pub mod settings;
-pub mod shares;
-pub mod status;
-pub mod streams;
-pub mod supervise;
-pub mod telemetry;
-pub mod times;
-pub mod trouble;
+mod status;
+
+pub use objects::failures::ObjectFailure;
+pub use objects::import::file::FileImport;
+pub use objects::store::{ObjectStore, server as s3_server};
+pub use objects::transfers::{Direction, Transfer};
+pub use replication::readership::Reader;
+pub use router::{
+    Command, Kind, ObjectInfo, ObjectPage, PeerStatus, PublicationStatus, Resources, Router, Status, SubscriptionStatus,
+};
+pub use runtime::supervisor::{MAX_BACKOFF, backoff};
+pub use status::command_error::CommandError;
+pub use status::diagnostic::{Diagnostic, ErrorCode};
+pub use status::{Count, Lag, LastError, LogEnd, Rejection, Report, State, metrics::Metrics, traces};

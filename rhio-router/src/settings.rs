@@ -4,8 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use rhio_core::catalog::landing::Deletes;
+use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
+use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
+use rhio_net::settings::NodeEndpoint;
 
 /// Region that S3 requests are signed for, unless set.
 pub const DEFAULT_S3_REGION: &str = "eu-central-1";
@@ -14,6 +17,123 @@ pub const DEFAULT_S3_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long others may forward what this node publishes, unless set.
 pub const DEFAULT_VALID_FOR: Duration = Duration::from_secs(7 * 86_400);
+
+/// The settings that are fixed for the life of a router.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Nodes with another id never connect.
+    pub network_id: String,
+    /// Whether peers advertise the logs that they hold.
+    pub gossip: bool,
+    /// Whether peers exchange addresses.
+    pub discovery: bool,
+    /// Whether peers are discovered with mDNS.
+    pub mdns: bool,
+    /// This node's external addresses.
+    pub addresses: Vec<NodeEndpoint>,
+    /// Whether and how long logs are forwarded.
+    pub forwarding: Forwarding,
+    /// The local object store, if there is one.
+    pub s3: Option<S3>,
+    /// What may be imported.
+    pub import: Import,
+}
+
+/// The peers and entries that a router reconciles to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Desired {
+    /// Known peers.
+    pub nodes: Vec<Node>,
+    /// Whether any node may read a publication without an `allow` list.
+    pub is_open: bool,
+    /// Bytes per second that are sent to all peers together.
+    pub max_rate: Option<u64>,
+    /// Publications.
+    pub publish: Publish,
+    /// Subscriptions.
+    pub subscribe: Subscribe,
+}
+
+/// Another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Its public key.
+    pub public_key: PublicKey,
+    /// Where to reach it; empty when only it dials us, or a relay leads there.
+    pub endpoints: Vec<NodeEndpoint>,
+    /// Bytes per second that are sent there; `None`: as many as can be.
+    pub max_rate: Option<u64>,
+}
+
+/// What this node offers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Publish {
+    /// Local buckets.
+    pub s3_buckets: Vec<PublishBucket>,
+    /// Subjects of local streams. On one stream, no two of them are the same or overlap in part.
+    pub nats_subjects: Vec<PublishSubject>,
+}
+
+/// A bucket that this node offers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublishBucket {
+    /// The local bucket.
+    pub bucket: String,
+    /// Who may read it; `None`: as `access` says.
+    pub allow: Option<Vec<PublicKey>>,
+    /// Readers that get objects from this node itself; further ones are sent to those.
+    pub max_direct: u32,
+}
+
+/// A subject that this node offers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublishSubject {
+    /// What is offered.
+    pub subject: Filter,
+    /// The local stream that captures it.
+    pub stream: String,
+    /// Who may read it; `None`: as `access` says.
+    pub allow: Option<Vec<PublicKey>>,
+    /// Most readers that this node serves itself, when others hold it. Default 8.
+    pub max_direct: u32,
+    /// What is asked of apps' signatures. Default check.
+    pub signatures: Signatures,
+}
+
+/// What this node wants.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Subscribe {
+    /// Other nodes' buckets. No two go into the same local bucket.
+    pub s3_buckets: Vec<SubscribeBucket>,
+    /// Other nodes' subjects. No two of one author into one local stream overlap.
+    pub nats_subjects: Vec<SubscribeSubject>,
+}
+
+/// A bucket that this node wants.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscribeBucket {
+    /// Its name at the author.
+    pub remote_bucket: String,
+    /// The local bucket for its objects.
+    pub local_bucket: String,
+    /// The author.
+    pub public_key: PublicKey,
+    /// What becomes of an object here that the author deletes.
+    pub deletes: Deletes,
+}
+
+/// A subject that this node wants.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscribeSubject {
+    /// What is wanted.
+    pub subject: Filter,
+    /// The local stream that must capture it.
+    pub stream: String,
+    /// The author.
+    pub public_key: PublicKey,
+    /// What happens when the author is away and nobody who can be asked has what comes next.
+    pub missing: Missing,
+}
 
 /// Peers that serve what they hold of others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,13 +1,11 @@
 //! Puts the daemon together, keeps it together, and takes it apart.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
-use rhio_core::policy::Readers;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -17,34 +15,14 @@ use crate::config::{self, Access, Config, Loaded, Overrides};
 use crate::config_file::Watched;
 use crate::control::checks as check;
 use crate::control::conditions::ReloadStatus;
-use crate::control::overview::{self, Overview, Running};
+use crate::control::overview::{self, Overview};
+use crate::control::running::Running;
 use crate::control::{http, service};
-use crate::meeting::Meeting;
 use crate::otlp::Export;
 use crate::relay;
 use crate::shutdown::{Signals, Told};
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Directory, Links};
-use rhio_router::apply::following;
-use rhio_router::apply::subscription::Subscription;
-use rhio_router::blobs::follow::subscribing;
-use rhio_router::blobs::follow::subscription::BucketSubscription;
-use rhio_router::blobs::land::upload_note;
-use rhio_router::blobs::named::{bringing, wishes::Wishes};
-use rhio_router::blobs::publish::publication::BucketPublication;
-use rhio_router::blobs::publish::{chartering as charters_of_buckets, notifications, publishing};
-use rhio_router::blobs::store::Blobs;
-use rhio_router::forks::Forks;
-use rhio_router::forward::charters::Charters;
-use rhio_router::forward::issuing;
-use rhio_router::forward::shelf::Shelf;
-use rhio_router::holdings::Holdings;
-use rhio_router::metrics::Metrics;
-use rhio_router::node::{Node, now_micros};
-use rhio_router::publish::publication::Publication;
-use rhio_router::publish::{chartering, sealing};
-use rhio_router::streams;
-use rhio_router::supervise::{self, until_done};
+use rhio_router::{Metrics, ObjectStore, Resources, Router};
 
 mod nats;
 
@@ -52,16 +30,13 @@ mod nats;
 const GRACE: Duration = Duration::from_secs(5);
 /// How long the connections may take to close after that. Over a slow link it takes a few round trips.
 const CLOSE: Duration = Duration::from_secs(3);
-/// How often it is tried at least to end uploads that were broken off; a bucket may refuse that for long.
-const TIDY_AGAIN: Duration = Duration::from_secs(300);
 /// How often the configuration file is looked at.
 const WATCH_FILE: Duration = Duration::from_secs(2);
 
 /// Everything that was started from one configuration.
 struct App {
-    node: Node,
+    running: Running,
     config: Config,
-    stop: CancellationToken,
     tasks: TaskTracker,
     overview: Arc<Overview>,
     traces: Export,
@@ -105,7 +80,6 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
             return Ok(());
         }
     };
-    app.tasks.spawn(tidy_up(app.node.clone(), stop.clone()));
     info!(code = "running", "rhio is running");
     if let Some(why) = put_off {
         file.mark_seen();
@@ -114,7 +88,10 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     app.obey(&mut signals, &mut file, &overrides).await;
     stop.cancel();
     app.tasks.close();
-    if tokio::time::timeout(GRACE, app.tasks.wait()).await.is_err() {
+    if tokio::time::timeout(GRACE, async { tokio::join!(app.running.router.shutdown(), app.tasks.wait()) })
+        .await
+        .is_err()
+    {
         warn!(
             code = "shutdown_timeout",
             "tasks did not stop within the shutdown timeout; exiting anyway, no data is lost"
@@ -122,7 +99,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     }
     http.wait().await;
     tokio::join!(network.close(CLOSE), app.traces.shutdown());
-    let _ = tokio::time::timeout(Duration::from_millis(500), app.node.client.flush()).await;
+    let _ = tokio::time::timeout(Duration::from_millis(500), app.running.client.flush()).await;
     info!(code = "stopped", "rhio stopped");
     Ok(())
 }
@@ -140,16 +117,6 @@ fn observe(config: &Config, me: PublicKey, network: &Network) -> Result<Arc<Over
     overview.checks.name(check::Subject::Nats, servers.join(", "));
     expect(&overview, config);
     Ok(Arc::new(overview))
-}
-
-/// Ends uploads with which nobody goes on, such as those of files that were being imported when the process ended.
-async fn tidy_up(node: Node, stop: CancellationToken) {
-    let goes_on = |record: &upload_note::UploadNote| {
-        record.is_running_import(&node) || (!record.is_import() && node.blobs.is_destination(&record.bucket))
-    };
-    let sweep = || upload_note::sweep(&node, goes_on);
-    let tidying = until_done("failed to abort incomplete multipart uploads", TIDY_AGAIN, sweep);
-    let _ = stop.run_until_cancelled(tidying).await;
 }
 
 /// Waits for a signal to stop while the daemon starts, which may take as long as NATS is away. There is nothing to reload
@@ -221,58 +188,26 @@ async fn start(
     let exporting = Export::start(config.tracing.as_ref(), me, &metrics);
     let (telemetry, traces) =
         exporting.map_err(|reason| anyhow::anyhow!("cannot export traces: {reason}; check the 'tracing' section"))?;
-    let blobs = Blobs::open(config.s3.as_ref(), &config.blobs_dir, Arc::clone(&metrics), tasks.clone())?;
+    let store = ObjectStore::open(config.s3.as_ref(), &config.blobs_dir, Arc::clone(&metrics))?;
     let client = nats::reach(&config.nats, &overview.checks).await?;
     let state = Arc::new(nats::open_state(&client, &config.nats.state, me, &overview.checks).await);
-    let (streams, incoming) = mpsc::channel(64);
-    let links = Links::new(me, network, Arc::<Metrics>::clone(&metrics), streams, stop.clone());
-    // Before the first connection is looked at.
-    links.set_directory(directory(config));
-    let charters = Arc::new(Charters::new(me, Arc::clone(&state)));
-    let forks = Arc::new(Forks::new(Arc::clone(&state)));
-    if config.forwarding.enabled {
-        links.set_guests(Arc::<Charters>::clone(&charters));
-    }
-    let holdings = Arc::new(Holdings::default());
-    let shelf = Shelf::new(me, Arc::clone(&holdings), Arc::clone(&charters), config.forwarding.enabled);
-    let meeting = Meeting::new(config, &key, &links, shelf);
-    let node = Node {
-        me,
+    let resources = Resources {
         key,
-        client,
-        links: links.clone(),
+        client: client.clone(),
+        state: Arc::clone(&state),
+        store,
+        network,
+        connections,
         metrics,
-        telemetry,
-        holdings,
-        wishes: Arc::new(Wishes::new(Arc::clone(&state))),
-        state,
-        blobs: Arc::new(blobs),
-        started: now_micros() / 1000,
-        poll_interval: config.s3.as_ref().map_or(config::DEFAULT_S3_POLL_INTERVAL, |s3| s3.poll_interval),
-        settle: config.s3.as_ref().map_or(Duration::ZERO, config::S3::settle),
-        budgets: Arc::default(),
-        quiet: Arc::default(),
-        writers: Arc::default(),
-        refused: Arc::default(),
-        catch_ups: rhio_router::serving::catch_ups(),
-        charters: Arc::clone(&charters),
-        forks: Arc::clone(&forks),
-        gossip: Arc::clone(&meeting.gossip),
-        forwarding: config.forwarding,
+        traces: telemetry,
     };
-    tasks.spawn(async move { links.run(connections).await });
-    meeting.begin(&node, &config.network_id, &tasks, &stop);
-    let token = stop.clone();
-    tasks.spawn(async move { charters.keep(token).await });
-    let token = stop.clone();
-    tasks.spawn(async move { forks.load(token).await });
-    let mut app = App { node, config: config.clone(), stop, tasks, overview, traces };
-    app.answer();
-    app.reconcile().await;
-    app.tasks.spawn(bringing::run(app.node.clone(), config.import.clone(), app.stop.clone()));
-    // Only now it is known what there is for whom.
-    app.tasks.spawn(streams::serve(app.node.clone(), incoming, app.stop.clone(), app.tasks.clone()));
-    Ok(app)
+    let router = Arc::new(Router::start(config.router_settings(), resources, &config.desired()));
+    let running = Running { router, client, state };
+    overview.set_running(running.clone());
+    tasks.spawn(check::run(running.clone(), overview.checks.clone(), stop.clone()));
+    tasks.spawn(overview::record(Arc::clone(&overview), stop.clone()));
+    tasks.spawn(service::run(running.clone(), Arc::clone(&overview), stop));
+    Ok(App { running, config: config.clone(), tasks, overview, traces })
 }
 
 fn summarise(config: &Config, file: Option<&std::path::Path>, me: PublicKey) {
@@ -319,41 +254,7 @@ fn expect(overview: &Overview, config: &Config) {
     overview.checks.note(&check::Subject::Network, Ok(()));
 }
 
-fn directory(config: &Config) -> Directory {
-    let subjects = config.publish.nats_subjects.iter().map(|entry| &entry.allow);
-    let buckets = config.publish.s3_buckets.iter().map(|entry| &entry.allow);
-    let wanted = config.subscribe.nats_subjects.iter().map(|entry| entry.public_key);
-    Directory {
-        nodes: config.nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
-        open: config.access == Access::Open,
-        allowed: subjects.chain(buckets).flatten().flatten().copied().collect(),
-        wanted: wanted.chain(config.subscribe.s3_buckets.iter().map(|entry| entry.public_key)).collect(),
-        keeps_company: config.network.discovery,
-        max_rate: config.network.max_rate,
-        max_rates: config.nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
-    }
-}
-
 impl App {
-    /// Starts what answers whoever asks about the node, or asks it for something.
-    fn answer(&self) {
-        let Self { node, config, stop, tasks, overview, .. } = self;
-        let (subscriptions, buckets) =
-            (node.holdings.watch_subscriptions(), node.holdings.watch_bucket_subscriptions());
-        overview.set_running(Running { node: node.clone(), subscriptions, buckets: buckets.clone() });
-        tasks.spawn(check::run(node.clone(), overview.checks.clone(), stop.clone()));
-        tasks.spawn(overview::record(Arc::clone(overview), stop.clone()));
-        let asked = service::ServiceContext {
-            import: config.import.clone(),
-            subscriptions: buckets,
-            overview: Arc::clone(overview),
-        };
-        tasks.spawn(service::run(node.clone(), asked, stop.clone()));
-        if let Some(subject) = config.s3.as_ref().and_then(|s3| s3.events.clone()) {
-            tasks.spawn(notifications::run(node.clone(), subject, stop.clone()));
-        }
-    }
-
     /// Reloads the configuration when that is asked for or its file has changed, until the process is to stop.
     async fn obey(&mut self, signals: &mut Signals, file: &mut Watched, overrides: &Overrides) {
         loop {
@@ -370,112 +271,6 @@ impl App {
         }
     }
 
-    /// Makes what runs match the configuration; what is unchanged goes on undisturbed.
-    async fn reconcile(&mut self) {
-        let known: BTreeSet<PublicKey> = self.config.nodes.iter().map(|node| node.public_key).collect();
-        self.node.links.set_directory(directory(&self.config));
-        expect(&self.overview, &self.config);
-        self.reconcile_messages(&known);
-        self.reconcile_buckets(&known);
-        self.tasks.spawn(issuing::end_unpublished(self.node.clone(), self.stop.clone()));
-    }
-
-    fn reconcile_buckets(&self, known: &BTreeSet<PublicKey>) {
-        let blobs = &self.node.blobs;
-        let (published, subscribed) = (&self.config.publish.s3_buckets, &self.config.subscribe.s3_buckets);
-        // First who brings objects here, so that they are not taken for local ones.
-        blobs.set_destinations(subscribed.iter().map(|entry| entry.local_bucket.clone()).collect());
-        let publications = supervise::reconcile(
-            &self.node.holdings.buckets(),
-            published,
-            |running, entry| running.bucket.name() == entry.bucket,
-            |running, entry| {
-                running.set_max_direct(entry.max_direct);
-                running.set_readers(self.readers(known, entry.allow.as_deref()));
-            },
-            |entry| {
-                let readers = self.readers(known, entry.allow.as_deref());
-                let (publication, requests) =
-                    BucketPublication::new(blobs.bucket(&entry.bucket)?, readers, self.stop.child_token());
-                publication.set_max_direct(entry.max_direct);
-                let publication = Arc::new(publication);
-                self.tasks.spawn(publishing::run(self.node.clone(), Arc::clone(&publication), requests));
-                self.tasks.spawn(charters_of_buckets::run(self.node.clone(), Arc::clone(&publication)));
-                Some(publication)
-            },
-        );
-        self.node.holdings.set_buckets(publications);
-        let subscriptions = supervise::reconcile(
-            &self.node.holdings.bucket_subscriptions(),
-            subscribed,
-            |running, entry| {
-                running.remote == entry.remote_bucket
-                    && running.bucket.name() == entry.local_bucket
-                    && running.author == entry.public_key
-                    && running.deletes == entry.deletes
-            },
-            |_, _| {},
-            |entry| {
-                let (bucket, remote) = (blobs.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
-                let stop = self.stop.child_token();
-                let subscription = BucketSubscription::new(remote, bucket, entry.public_key, entry.deletes, stop);
-                let subscription = Arc::new(subscription);
-                self.tasks.spawn(subscribing::run(self.node.clone(), Arc::clone(&subscription)));
-                Some(subscription)
-            },
-        );
-        self.node.holdings.set_bucket_subscriptions(subscriptions);
-        if published.is_empty() {
-            // What an earlier process lent to others.
-            blobs.sweep_outboards(Vec::new());
-        }
-    }
-
-    fn reconcile_messages(&self, known: &BTreeSet<PublicKey>) {
-        let publications = supervise::reconcile(
-            &self.node.holdings.messages(),
-            &self.config.publish.nats_subjects,
-            |running, entry| running.filter == entry.subject && running.stream == entry.stream,
-            |running, entry| {
-                running.set_max_direct(entry.max_direct);
-                running.set_readers(self.readers(known, entry.allow.as_deref()));
-                running.demand(entry.signatures);
-            },
-            |entry| {
-                let readers = self.readers(known, entry.allow.as_deref());
-                let (filter, stream) = (entry.subject.clone(), entry.stream.clone());
-                let publication = Arc::new(Publication::new(filter, stream, readers, self.stop.child_token()));
-                publication.set_max_direct(entry.max_direct);
-                publication.demand(entry.signatures);
-                self.tasks.spawn(sealing::run(self.node.clone(), Arc::clone(&publication)));
-                self.tasks.spawn(chartering::run(self.node.clone(), Arc::clone(&publication)));
-                Some(publication)
-            },
-        );
-        self.node.holdings.set_messages(publications);
-        let subscriptions = supervise::reconcile(
-            &self.node.holdings.subscriptions(),
-            &self.config.subscribe.nats_subjects,
-            |running, entry| {
-                running.filter == entry.subject && running.stream == entry.stream && running.author == entry.public_key
-            },
-            |running, entry| running.set_missing(entry.missing),
-            |entry| {
-                let (filter, stream) = (entry.subject.clone(), entry.stream.clone());
-                let stop = self.stop.child_token();
-                let subscription = Arc::new(Subscription::new(filter, stream, entry.public_key, stop));
-                subscription.set_missing(entry.missing);
-                self.tasks.spawn(following::run(self.node.clone(), Arc::clone(&subscription)));
-                Some(subscription)
-            },
-        );
-        self.node.holdings.set_subscriptions(subscriptions);
-    }
-
-    fn readers(&self, known: &BTreeSet<PublicKey>, allow: Option<&[PublicKey]>) -> Readers {
-        Readers::of(self.config.access == Access::Open, known, allow)
-    }
-
     async fn reload(&mut self, overrides: &Overrides, why: &str) {
         let Some(new) = load(&self.config, overrides, &self.overview.reload) else { return };
         if new == self.config {
@@ -486,7 +281,8 @@ impl App {
         self.config.nodes = new.nodes;
         self.config.publish = new.publish;
         self.config.subscribe = new.subscribe;
-        self.reconcile().await;
+        expect(&self.overview, &self.config);
+        self.running.router.reconcile(&self.config.desired());
         info!(
             code = "config_reloaded",
             why,

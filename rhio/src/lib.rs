@@ -9,7 +9,6 @@ pub mod config;
 pub mod config_file;
 pub mod control;
 pub mod logging;
-mod meeting;
 pub mod otlp;
 pub mod relay;
 pub mod relaying;

@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use rhio_core::secret::Secret;
-use rhio_router::metrics::Metrics;
+use rhio_router::Metrics;
 
-use rhio_router::telemetry::{Sample, Telemetry, text};
+use rhio_router::traces::{Sample, Traces, text};
 
 /// Spans that wait to be sent, at most; what comes then is dropped.
 const QUEUE: usize = 4096;
@@ -66,14 +66,14 @@ impl Export {
     ///
     /// # Errors
     /// When what it says can't be used.
-    pub fn start(config: Option<&Tracing>, me: PublicKey, metrics: &Arc<Metrics>) -> Result<(Telemetry, Self), String> {
+    pub fn start(config: Option<&Tracing>, me: PublicKey, metrics: &Arc<Metrics>) -> Result<(Traces, Self), String> {
         let Some(config) = config else { return Ok(Default::default()) };
         let exporter = Exporter::new(config, me, Arc::clone(metrics))?;
         let (spans, queue) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
         let task = tokio::spawn(exporter.run(queue, stop.clone()));
         info!(code = "otlp_enabled", endpoint = config.otlp_endpoint, "exporting traces over OTLP");
-        Ok((Telemetry::new(config.sample, spans, Arc::clone(metrics)), Self(Some((task, stop)))))
+        Ok((Traces::new(config.sample, spans, Arc::clone(metrics)), Self(Some((task, stop)))))
     }
 
     /// Sends what is left and ends; takes at most two seconds.

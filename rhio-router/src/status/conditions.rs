@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::trouble::{Cause, Trouble};
+use super::diagnostic::{Diagnostic, ErrorCode};
 
 /// A trouble that lasts is logged again this often.
 pub(super) const REPEAT: Duration = Duration::from_secs(60);
@@ -14,31 +14,31 @@ const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// Counts losses until none has occurred for [`LOSS_WINDOW`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Recent(Option<(u64, Instant)>);
+pub struct Recent(Option<(u64, Instant)>);
 
 impl Recent {
-    pub(crate) fn add(&mut self, count: u64, now: Instant) {
+    pub fn add(&mut self, count: u64, now: Instant) {
         if count > 0 {
             self.0 = Some((self.count(now).unwrap_or(0).saturating_add(count), now));
         }
     }
 
     /// `None` once the window has passed.
-    pub(crate) fn count(self, now: Instant) -> Option<u64> {
+    pub fn count(self, now: Instant) -> Option<u64> {
         let window = failpoint::setting("RHIO_TEST_LOSS_SECONDS").map_or(LOSS_WINDOW, Duration::from_secs);
         self.0.filter(|(_, last)| now.saturating_duration_since(*last) < window).map(|(count, _)| count)
     }
 }
 
 /// One entry for each cause: the first trouble, and how many more there are.
-pub(crate) fn summarize<'a>(troubles: impl Iterator<Item = &'a Trouble>) -> Vec<Trouble> {
-    let mut by_cause: BTreeMap<Cause, (&Trouble, usize)> = BTreeMap::new();
-    for trouble in troubles {
-        by_cause.entry(trouble.cause()).and_modify(|(_, more)| *more += 1).or_insert((trouble, 0));
+pub fn summarize<'a>(troubles: impl Iterator<Item = &'a Diagnostic>) -> Vec<Diagnostic> {
+    let mut by_cause: BTreeMap<ErrorCode, (&Diagnostic, usize)> = BTreeMap::new();
+    for diagnostic in troubles {
+        by_cause.entry(diagnostic.cause()).and_modify(|(_, more)| *more += 1).or_insert((diagnostic, 0));
     }
-    let summary = |(first, more): (&Trouble, usize)| match more {
+    let summary = |(first, more): (&Diagnostic, usize)| match more {
         0 => first.clone(),
-        _ => Trouble::new(first.cause(), format!("{first} (and {more} more)")),
+        _ => Diagnostic::new(first.cause(), format!("{first} (and {more} more)")),
     };
     by_cause.into_values().map(summary).collect()
 }

@@ -8,7 +8,7 @@ use rhio_core::log::operation::Head;
 use tokio::time::Instant;
 
 use super::conditions::{REPEAT, Recent};
-use crate::trouble::{Cause, Trouble};
+use super::diagnostic::{Diagnostic, ErrorCode};
 
 /// Why messages that do not arrive may be absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,13 +124,13 @@ impl Losses {
     }
 
     /// The losses that degrade health now.
-    pub(super) fn conditions(&self, now: Instant) -> Vec<Trouble> {
+    pub(super) fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
         let kinds = [
-            (self.gone, Cause::MessagesLost, "removed from the source stream before they were replicated"),
-            (self.unreplicable, Cause::Unreplicable, "skipped because they cannot be replicated"),
+            (self.gone, ErrorCode::MessagesLost, "removed from the source stream before they were replicated"),
+            (self.unreplicable, ErrorCode::Unreplicable, "skipped because they cannot be replicated"),
         ];
-        let condition = |(recent, cause, what): (Recent, Cause, &str)| {
-            Some(Trouble::new(cause, format!("messages {what}: {}", recent.count(now)?)))
+        let condition = |(recent, cause, what): (Recent, ErrorCode, &str)| {
+            Some(Diagnostic::new(cause, format!("messages {what}: {}", recent.count(now)?)))
         };
         kinds.into_iter().filter_map(condition).collect()
     }

@@ -7,7 +7,7 @@ use rhio_core::apply::{Lost, Violation};
 use rhio_core::id::LogId;
 use rhio_core::log::operation::{Head, OperationError};
 
-use crate::trouble::{Tally, Trouble};
+use super::diagnostic::{Diagnostic, ErrorCounts};
 
 /// The state of a publication or subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum State {
     /// At work.
     Active,
     /// It can't go on by itself; what must happen is said. It is tried again all the time.
-    Waiting(Trouble),
+    Waiting(Diagnostic),
 }
 
 /// What is known of a subscription's lag.
@@ -118,7 +118,7 @@ pub struct LogEnd {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastError {
     /// What it was.
-    pub trouble: Trouble,
+    pub diagnostic: Diagnostic,
     /// When.
     pub at: SystemTime,
 }
@@ -151,7 +151,7 @@ pub struct Report {
     /// The last trouble.
     pub last_error: Option<LastError>,
     /// How often each cause of a trouble was met; one that lasts counts once.
-    pub troubles: Tally,
+    pub troubles: ErrorCounts,
     /// What peers sent that was refused, by reason as in [`Rejection::ALL`].
     pub refused: [u64; Rejection::ALL.len()],
     /// Times that it was begun anew because nothing moved.

@@ -9,8 +9,7 @@ use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::state::StateStore;
 use rhio_nats::version;
-use rhio_router::supervise;
-use rhio_router::trouble::Trouble;
+use rhio_router::Diagnostic;
 use tracing::{debug, error, info, warn};
 
 use crate::config;
@@ -36,7 +35,7 @@ impl Told {
 
 /// Tries until NATS takes us. A wrong password is said, and tried again: it may be put right on the other side.
 pub async fn reach(config: &config::Nats, checks: &Checks) -> Result<Client> {
-    let (mut waits, mut told) = (supervise::waits(), Told::default());
+    let (mut waits, mut told) = (rhio_router::backoff(), Told::default());
     loop {
         let settings = ConnectSettings { subscription_capacity: 256 * 1024, ..ConnectSettings::default() };
         match connect(config, "reads", settings).await {
@@ -57,28 +56,28 @@ pub async fn reach(config: &config::Nats, checks: &Checks) -> Result<Client> {
             }
             Err(error @ ConnectError::File { .. }) => return Err(error.into()),
             Err(failure) => {
-                let trouble = Trouble::from(&failure);
+                let trouble = Diagnostic::from(&failure);
                 told.tell(trouble.code(), &failure);
                 checks.note(&check::Subject::Nats, Err(trouble));
             }
         }
-        tokio::time::sleep(waits.next().unwrap_or(supervise::LONGEST)).await;
+        tokio::time::sleep(waits.next().unwrap_or(rhio_router::MAX_BACKOFF)).await;
     }
 }
 
 /// Opens the state stream, however long that takes.
 pub async fn open_state(client: &Client, config: &config::State, me: PublicKey, checks: &Checks) -> StateStore {
     checks.note(&check::Subject::Nats, Ok(()));
-    let (mut waits, mut told) = (supervise::waits(), Told::default());
+    let (mut waits, mut told) = (rhio_router::backoff(), Told::default());
     loop {
         match StateStore::open(client, config, me).await {
             Ok(state) => return state,
             Err(failure) => {
-                let trouble = Trouble::from(&failure);
+                let trouble = Diagnostic::from(&failure);
                 told.tell(trouble.code(), &format_args!("{trouble}; {}", trouble.remedy()));
                 checks.note(&check::Subject::State, Err(trouble));
             }
         }
-        tokio::time::sleep(waits.next().unwrap_or(supervise::LONGEST)).await;
+        tokio::time::sleep(waits.next().unwrap_or(rhio_router::MAX_BACKOFF)).await;
     }
 }

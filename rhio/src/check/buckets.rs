@@ -12,8 +12,7 @@ use tokio::time::timeout;
 
 use crate::config::{S3, S3Endpoint};
 use crate::control::render::numbers::counted;
-use rhio_router::blobs::store;
-use rhio_router::trouble::Cause;
+use rhio_router::ErrorCode;
 
 use super::finding::quoted;
 use super::nats::NO_NATS;
@@ -54,7 +53,9 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     let entries: Vec<_> = published.chain(subscribed).collect();
     // One server, with the connections that its buckets share.
     let server = config.s3.as_ref().and_then(|s3| match &s3.endpoint {
-        S3Endpoint::Server(endpoint) => Some(store::server(s3, endpoint).map_err(|error| format!("{error:#}"))),
+        S3Endpoint::Server(endpoint) => {
+            Some(rhio_router::s3_server(s3, endpoint).map_err(|error| format!("{error:#}")))
+        }
         S3Endpoint::Folder(_) => None,
     });
     for (used, name) in entries {
@@ -120,10 +121,10 @@ async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckRe
         ),
         Ok(Err(ref error @ BucketError::Forbidden { why, ref reason, .. })) => CheckResult::fail(
             format!("{about}: access denied by {endpoint}{}: {reason}", why.words()),
-            Cause::from(error).remedy(),
+            ErrorCode::from(error).remedy(),
         ),
         Ok(Err(ref error @ BucketError::Unavailable { ref reason, .. })) => {
-            CheckResult::fail(format!("{about}: {endpoint}: {reason}"), Cause::from(error).remedy())
+            CheckResult::fail(format!("{about}: {endpoint}: {reason}"), ErrorCode::from(error).remedy())
         }
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), "check that s3.endpoint is an S3 server"),
         Err(_) => CheckResult::fail(

@@ -11,7 +11,7 @@ use rhio_nats::account::AccountFacts;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::survey::{AccountError, Retention, StreamError, StreamFacts, Survey};
 use rhio_nats::version;
-use rhio_router::trouble::Cause;
+use rhio_router::ErrorCode;
 
 use super::finding::quoted;
 use super::world::{NoNats, World};
@@ -47,7 +47,7 @@ async fn server(world: &World) -> CheckResult {
             if max < LEAST_PAYLOAD {
                 return CheckResult::fail(
                     format!("{}: max_payload of {} is too small", servers.join(", "), bytes(max as u64)),
-                    Cause::StateMessageSize.remedy(),
+                    ErrorCode::StateMessageSize.remedy(),
                 );
             }
             // What the server advertises is not shown as an address: it may hold anything.
@@ -68,7 +68,7 @@ async fn server(world: &World) -> CheckResult {
             format!("{}: connection timed out", servers.join(", ")),
             "check nats.endpoint and any firewall in between",
         ),
-        Err(NoNats::Error(error)) => CheckResult::fail(error.to_string(), Cause::from(error).remedy()),
+        Err(NoNats::Error(error)) => CheckResult::fail(error.to_string(), ErrorCode::from(error).remedy()),
     }
 }
 
@@ -141,7 +141,7 @@ async fn state(world: &World) -> CheckResult {
 /// What the server says when it does not let us do this with the state stream.
 async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Option<CheckResult> {
     let error = survey.refusal(format!("STREAM.{what}.{stream}")).await?;
-    Some(CheckResult::fail(error.to_string(), Cause::from(&error).remedy()))
+    Some(CheckResult::fail(error.to_string(), ErrorCode::from(&error).remedy()))
 }
 
 async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckResult {
@@ -184,20 +184,20 @@ fn max_bytes(config: &State, account: &AccountFacts) -> Option<u64> {
 }
 
 /// Why an account does not take the state stream as it is configured.
-fn unsuited(config: &State, account: &AccountFacts) -> Option<(&'static str, Cause)> {
+fn unsuited(config: &State, account: &AccountFacts) -> Option<(&'static str, ErrorCode)> {
     let wanted = max_bytes(config, account).unwrap_or_default();
     let above = |limit: Option<u64>, used: u64| limit.is_some_and(|limit| used.saturating_add(wanted) > limit);
     if account.lacks_replicas {
-        return Some(("the account does not allow this number of replicas", Cause::StateReplicas));
+        return Some(("the account does not allow this number of replicas", ErrorCode::StateReplicas));
     }
     if above(account.max_stream_bytes, 0) {
-        return Some(("max_bytes exceeds the account's per-stream limit", Cause::StateMaxBytes));
+        return Some(("max_bytes exceeds the account's per-stream limit", ErrorCode::StateMaxBytes));
     }
     if account.max_streams.is_some_and(|max| account.streams >= max) {
-        return Some(("the account has reached its stream limit", Cause::AccountFullStreams));
+        return Some(("the account has reached its stream limit", ErrorCode::AccountFullStreams));
     }
     let is_full = above(account.max_storage, account.reserved_storage);
-    is_full.then_some(("max_bytes exceeds the account's remaining storage", Cause::NatsStorageFull))
+    is_full.then_some(("max_bytes exceeds the account's remaining storage", ErrorCode::NatsStorageFull))
 }
 
 fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
@@ -241,12 +241,15 @@ mod tests {
         let account = AccountFacts { streams: 3, max_streams: Some(4), max_storage: Some(100), ..Default::default() };
         assert_eq!(cause(None, account.clone()), None);
         assert_eq!(cause(Some(100), account.clone()), None);
-        assert_eq!(cause(Some(101), account.clone()), Some(Cause::NatsStorageFull));
-        assert_eq!(cause(None, AccountFacts { streams: 4, ..account.clone() }), Some(Cause::AccountFullStreams));
-        assert_eq!(cause(None, AccountFacts { lacks_replicas: true, ..account.clone() }), Some(Cause::StateReplicas));
+        assert_eq!(cause(Some(101), account.clone()), Some(ErrorCode::NatsStorageFull));
+        assert_eq!(cause(None, AccountFacts { streams: 4, ..account.clone() }), Some(ErrorCode::AccountFullStreams));
+        assert_eq!(
+            cause(None, AccountFacts { lacks_replicas: true, ..account.clone() }),
+            Some(ErrorCode::StateReplicas)
+        );
         let limited = AccountFacts { wants_max_bytes: true, max_stream_bytes: Some(50), ..account };
         assert_eq!(cause(None, limited.clone()), None);
-        assert_eq!(cause(Some(51), limited.clone()), Some(Cause::StateMaxBytes));
+        assert_eq!(cause(Some(51), limited.clone()), Some(ErrorCode::StateMaxBytes));
         assert_eq!(cause(Some(50), limited), None);
     }
 

@@ -14,7 +14,7 @@ use crate::control::model::{Check, CheckState, NodeStatus, Side};
 use crate::control::render::numbers::round_trip;
 use rhio_net::endpoint::NetworkError;
 use rhio_net::stream::close;
-use rhio_router::trouble::Cause;
+use rhio_router::ErrorCode;
 
 use super::nats::NO_NATS;
 use super::world::World;
@@ -142,8 +142,8 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
     }
     let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
     if peer.wanted && !known.endpoints.is_empty() {
-        let remedy = match peer.code.as_deref().and_then(Cause::find) {
-            Some(cause @ Cause::RefusesUs) => format!("{}: {}", cause.remedy(), status.public_key),
+        let remedy = match peer.code.as_deref().and_then(ErrorCode::find) {
+            Some(cause @ ErrorCode::RefusesUs) => format!("{}: {}", cause.remedy(), status.public_key),
             _ => format!(
                 "check that the peer is running, its UDP port is open, and its 'nodes' lists {}",
                 status.public_key

@@ -11,7 +11,7 @@ use crate::control::render::numbers::{bytes, counted, duration};
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::survey::{Retention, StreamFacts};
-use rhio_router::trouble::{Cause, Trouble};
+use rhio_router::{Diagnostic, ErrorCode};
 
 use super::finding::quoted;
 use super::nats::NO_NATS;
@@ -66,7 +66,7 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
         Ok(Err(SourceError::NotCaptured { subjects, .. })) => {
             not_captured(&about, &entry.stream, &entry.subject, &subjects)
         }
-        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), Cause::from(&error).remedy()),
+        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
         Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
     }
 }
@@ -95,7 +95,7 @@ fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
             "unless one is rhio's, raise max_consumers or delete an unused consumer (nats consumer ls)",
         );
     }
-    if let Some(trouble) = Trouble::foreseen(config) {
+    if let Some(trouble) = Diagnostic::foreseen(config) {
         return CheckResult::warn(format!("{about}: {trouble}"), trouble.remedy());
     }
     let held = format!("{about}: captured, {}", counted(config.messages, "message"));
@@ -144,7 +144,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
         Ok(Err(SinkError::Refused { reason, .. })) => {
             CheckResult::fail(format!("{about}: {reason}, so it is read-only"), "use another destination stream")
         }
-        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), Cause::from(&error).remedy()),
+        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
         Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
     }
 }

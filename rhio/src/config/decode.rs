@@ -10,7 +10,7 @@ use rhio_core::subject::Filter;
 use rhio_nats::address;
 
 use crate::otlp;
-use rhio_router::telemetry::Sample;
+use rhio_router::traces::Sample;
 
 use super::network::parse_node_endpoint;
 use super::reader::{At, Item, Notes, Table};

@@ -21,8 +21,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_core::id::PublicKey;
-use rhio_core::subject::Filter;
+use rhio_router::settings::{Desired, Settings};
 
 pub use crate::logging::LogFormat;
 pub use crate::otlp::Tracing;
@@ -34,7 +33,8 @@ pub use rhio_core::signed::Signatures;
 pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};
 pub use rhio_net::settings::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 pub use rhio_router::settings::{
-    DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, S3, S3Credentials, S3Endpoint,
+    DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, Node, Publish, PublishBucket,
+    PublishSubject, S3, S3Credentials, S3Endpoint, Subscribe, SubscribeBucket, SubscribeSubject,
 };
 pub use source::{Loaded, load, load_from, read_file};
 pub use units::parse_rate;
@@ -176,87 +176,6 @@ pub enum Access {
     Open,
 }
 
-/// Another node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
-    /// Its public key.
-    pub public_key: PublicKey,
-    /// Where to reach it; empty when only it dials us, or a relay leads there.
-    pub endpoints: Vec<NodeEndpoint>,
-    /// Bytes per second that are sent there; `None`: as many as can be.
-    pub max_rate: Option<u64>,
-}
-
-/// What this node offers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Publish {
-    /// Local buckets.
-    pub s3_buckets: Vec<PublishBucket>,
-    /// Subjects of local streams. On one stream, no two of them are the same or overlap in part.
-    pub nats_subjects: Vec<PublishSubject>,
-}
-
-/// A bucket that this node offers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PublishBucket {
-    /// The local bucket.
-    pub bucket: String,
-    /// Who may read it; `None`: as [`Config::access`] says.
-    pub allow: Option<Vec<PublicKey>>,
-    /// Readers that get objects from this node itself; further ones are sent to those.
-    pub max_direct: u32,
-}
-
-/// A subject that this node offers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PublishSubject {
-    /// What is offered.
-    pub subject: Filter,
-    /// The local stream that captures it.
-    pub stream: String,
-    /// Who may read it; `None`: as [`Config::access`] says.
-    pub allow: Option<Vec<PublicKey>>,
-    /// Most readers that this node serves itself, when others hold it. Default 8.
-    pub max_direct: u32,
-    /// What is asked of apps' signatures. Default check.
-    pub signatures: Signatures,
-}
-
-/// What this node wants.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Subscribe {
-    /// Other nodes' buckets. No two go into the same local bucket.
-    pub s3_buckets: Vec<SubscribeBucket>,
-    /// Other nodes' subjects. No two of one author into one local stream overlap.
-    pub nats_subjects: Vec<SubscribeSubject>,
-}
-
-/// A bucket that this node wants.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SubscribeBucket {
-    /// Its name at the author.
-    pub remote_bucket: String,
-    /// The local bucket for its objects.
-    pub local_bucket: String,
-    /// The author.
-    pub public_key: PublicKey,
-    /// What becomes of an object here that the author deletes.
-    pub deletes: Deletes,
-}
-
-/// A subject that this node wants.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SubscribeSubject {
-    /// What is wanted.
-    pub subject: Filter,
-    /// The local stream that must capture it.
-    pub stream: String,
-    /// The author.
-    pub public_key: PublicKey,
-    /// What happens when the author is away and nobody who can be asked has what comes next.
-    pub missing: Missing,
-}
-
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -284,6 +203,31 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The settings that are fixed for the life of a router.
+    pub fn router_settings(&self) -> Settings {
+        Settings {
+            network_id: self.network_id.clone(),
+            gossip: self.network.gossip,
+            discovery: self.network.discovery,
+            mdns: self.network.mdns,
+            addresses: self.network.addresses.clone(),
+            forwarding: self.forwarding,
+            s3: self.s3.clone(),
+            import: self.import.clone(),
+        }
+    }
+
+    /// The peers and entries for the router.
+    pub fn desired(&self) -> Desired {
+        Desired {
+            nodes: self.nodes.clone(),
+            is_open: self.access == Access::Open,
+            max_rate: self.network.max_rate,
+            publish: self.publish.clone(),
+            subscribe: self.subscribe.clone(),
+        }
+    }
+
     /// The keys whose values differ and that a running rhio cannot take over: everything but `nodes`, `publish`,
     /// `subscribe` and `network.max_rate`.
     pub fn needs_restart(&self, new: &Self) -> Vec<&'static str> {

@@ -8,11 +8,11 @@ use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use rhio_nats::survey::Survey;
-use rhio_router::node::Node;
-use rhio_router::status::LastError;
-use rhio_router::trouble::{Cause, Trouble};
+use rhio_router::LastError;
+use rhio_router::{Diagnostic, ErrorCode};
 
 use super::model::{Check, CheckState};
+use super::running::Running;
 use super::times::rfc3339;
 
 /// Time between two looks.
@@ -88,7 +88,7 @@ impl Checks {
     }
 
     /// Notes what a look showed.
-    pub fn note(&self, subject: &Subject, result: Result<(), Trouble>) {
+    pub fn note(&self, subject: &Subject, result: Result<(), Diagnostic>) {
         let mut probes = self.probes.write().unwrap_or_else(PoisonError::into_inner);
         // What is not expected any more is not looked at.
         let Some(probe) = probes.get_mut(subject) else { return };
@@ -96,7 +96,7 @@ impl Checks {
         probe.ok = Some(result.is_ok());
         probe.at = Some(now);
         if let Err(trouble) = result {
-            probe.error = Some(LastError { trouble, at: now });
+            probe.error = Some(LastError { diagnostic: trouble, at: now });
         }
     }
 
@@ -119,8 +119,8 @@ impl Checks {
             let check = Check {
                 name,
                 state,
-                last_error: probe.error.as_ref().map(|error| error.trouble.to_string()),
-                last_error_code: probe.error.as_ref().map(|error| error.trouble.code().to_owned()),
+                last_error: probe.error.as_ref().map(|error| error.diagnostic.to_string()),
+                last_error_code: probe.error.as_ref().map(|error| error.diagnostic.code().to_owned()),
                 last_error_at: probe.error.as_ref().map(|error| rfc3339(error.at)),
                 last_checked: probe.at.map(rfc3339),
             };
@@ -135,7 +135,7 @@ impl Checks {
 }
 
 /// Looks until stopped.
-pub async fn run(node: Node, checks: Checks, stop: CancellationToken) {
+pub async fn run(running: Running, checks: Checks, stop: CancellationToken) {
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -145,16 +145,16 @@ pub async fn run(node: Node, checks: Checks, stop: CancellationToken) {
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = look(&node, &checks) => {}
+            () = look(&running, &checks) => {}
         }
     }
 }
 
-async fn look(node: &Node, checks: &Checks) {
+async fn look(running: &Running, checks: &Checks) {
     let subjects = checks.subjects();
     for some in subjects.chunks(MAX_TOGETHER) {
         join_all(some.iter().map(|subject| async {
-            let probe = tokio::time::timeout(DEADLINE, probe(node, subject));
+            let probe = tokio::time::timeout(DEADLINE, probe(running, subject));
             let result = probe.await.unwrap_or_else(|_| Err(silent(subject)));
             checks.note(subject, result);
         }))
@@ -162,47 +162,44 @@ async fn look(node: &Node, checks: &Checks) {
     }
 }
 
-fn silent(subject: &Subject) -> Trouble {
+fn silent(subject: &Subject) -> Diagnostic {
     let cause = match subject {
-        Subject::Nats | Subject::State | Subject::Stream(_) => Cause::NatsSilent,
-        Subject::Bucket(_) => Cause::BucketUnavailable,
-        Subject::Network => Cause::NoSocket,
+        Subject::Nats | Subject::State | Subject::Stream(_) => ErrorCode::NatsSilent,
+        Subject::Bucket(_) => ErrorCode::BucketUnavailable,
+        Subject::Network => ErrorCode::NoSocket,
     };
-    Trouble::new(cause, format!("health check timed out after {} s", DEADLINE.as_secs()))
+    Diagnostic::new(cause, format!("health check timed out after {} s", DEADLINE.as_secs()))
 }
 
-async fn probe(node: &Node, subject: &Subject) -> Result<(), Trouble> {
+async fn probe(running: &Running, subject: &Subject) -> Result<(), Diagnostic> {
     match subject {
         // Whether JetStream answers, the state stream shows.
-        Subject::Nats => connected(node),
+        Subject::Nats => connected(running),
         Subject::State => {
-            connected(node)?;
-            node.state.look().await.map_err(|error| (&error).into())
-        }
-        Subject::Network if node.links.sockets().is_empty() => {
-            Err(Trouble::new(Cause::NoSocket, "no UDP socket is bound"))
+            connected(running)?;
+            running.state.look().await.map_err(|error| (&error).into())
         }
         Subject::Network => Ok(()),
         Subject::Stream(name) => {
-            connected(node)?;
-            let found = Survey::new(&node.client, DEADLINE).stream(name).await;
+            connected(running)?;
+            let found = Survey::new(&running.client, DEADLINE).stream(name).await;
             found.map(|_| ()).map_err(|error| (&error).into())
         }
         Subject::Bucket(name) => {
-            let bucket = node.blobs.find_bucket(name)?;
+            let bucket = running.router.bucket(name)?;
             bucket.check().await.map_err(|error| (&error).into())
         }
     }
 }
 
 /// A client without a connection waits for one, so nothing is asked of it.
-fn connected(node: &Node) -> Result<(), Trouble> {
-    if node.client.is_connected() {
+fn connected(running: &Running) -> Result<(), Diagnostic> {
+    if running.client.is_connected() {
         return Ok(());
     }
-    Err(match node.client.refusal() {
-        Some(words) => Trouble::new(Cause::NatsCredentials, words),
-        None => Trouble::new(Cause::NatsLost, "not connected to NATS"),
+    Err(match running.client.refusal() {
+        Some(words) => Diagnostic::new(ErrorCode::NatsCredentials, words),
+        None => Diagnostic::new(ErrorCode::NatsLost, "not connected to NATS"),
     })
 }
 
@@ -219,7 +216,7 @@ mod tests {
         checks.expect(["s".to_owned()].into(), BTreeSet::new());
         let state = |checks: &Checks| checks.list().into_iter().find(|(s, _)| *s == stream).map(|(_, c)| c.state);
         assert_eq!(state(&checks), Some(CheckState::Unknown));
-        checks.note(&stream, Err(Trouble::new(Cause::StreamMissing, "gone")));
+        checks.note(&stream, Err(Diagnostic::new(ErrorCode::StreamMissing, "gone")));
         assert_eq!(state(&checks), Some(CheckState::Failing));
         checks.note(&stream, Ok(()));
         let (_, check) = checks.list().into_iter().find(|(s, _)| *s == stream).unwrap();

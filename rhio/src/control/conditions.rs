@@ -3,8 +3,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use rhio_router::node::Node;
-use rhio_router::trouble::{Cause, Trouble};
+use rhio_router::{Diagnostic, ErrorCode};
 
 /// Characters of a configuration error that are shown. The log has all of it.
 const MAX_ERROR_CHARS: usize = 500;
@@ -15,7 +14,7 @@ pub struct Condition {
     /// What it is about, such as `configuration`.
     pub what: String,
     /// What is wrong.
-    pub trouble: Trouble,
+    pub trouble: Diagnostic,
 }
 
 /// How the configuration file differs from what is in effect.
@@ -24,8 +23,8 @@ pub struct ReloadStatus(Mutex<Reload>);
 
 #[derive(Debug, Default)]
 struct Reload {
-    refused: Option<Trouble>,
-    restart: Option<Trouble>,
+    refused: Option<Diagnostic>,
+    restart: Option<Diagnostic>,
 }
 
 impl ReloadStatus {
@@ -34,46 +33,25 @@ impl ReloadStatus {
         let mut lines = errors.lines();
         let first: String = lines.next().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect();
         let more = if lines.next().is_some() { " (see the log for more errors)" } else { "" };
-        let trouble = Trouble::new(Cause::ReloadRefused, format!("failed to reload: {first}{more}"));
+        let trouble = Diagnostic::new(ErrorCode::ReloadRefused, format!("failed to reload: {first}{more}"));
         self.0.lock().unwrap_or_else(PoisonError::into_inner).refused = Some(trouble);
     }
 
     /// The file is valid. These keys differ from what is in effect, and can't be reloaded.
     pub fn accepted(&self, needs_restart: &[&str]) {
         let words = format!("changed keys need a restart to take effect: {}", needs_restart.join(", "));
-        let restart = (!needs_restart.is_empty()).then(|| Trouble::new(Cause::RestartRequired, words));
+        let restart = (!needs_restart.is_empty()).then(|| Diagnostic::new(ErrorCode::RestartRequired, words));
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Reload { refused: None, restart };
     }
 
-    fn conditions(&self) -> Vec<Trouble> {
+    fn conditions(&self) -> Vec<Diagnostic> {
         let reload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         reload.refused.iter().chain(&reload.restart).cloned().collect()
     }
 }
 
-/// All conditions that hold now. `node` is `None` until it has started.
-pub fn collect(reload: &ReloadStatus, node: Option<&Node>) -> Vec<Condition> {
-    let mut all = Vec::new();
-    let mut add = |what: &str, troubles: Vec<Trouble>| {
-        all.extend(troubles.into_iter().map(|trouble| Condition { what: what.to_owned(), trouble }));
-    };
-    add("configuration", reload.conditions());
-    if let Some(node) = node {
-        for entry in node.holdings.messages() {
-            add(entry.status.name(), entry.status.conditions());
-        }
-        for entry in node.holdings.subscriptions() {
-            add(entry.status.name(), entry.status.conditions());
-        }
-        for entry in node.holdings.buckets() {
-            add(entry.status.name(), entry.status.conditions());
-            add(entry.status.name(), entry.obstacles.conditions());
-        }
-        for entry in node.holdings.bucket_subscriptions() {
-            add(entry.status.name(), entry.status.conditions());
-            add(entry.status.name(), entry.obstacles.conditions());
-        }
-        add("blobs referenced by messages", node.wishes.conditions());
-    }
-    all
+/// All conditions that hold now: the configuration's, and the router's.
+pub fn collect(reload: &ReloadStatus, router: &[(String, Diagnostic)]) -> Vec<Condition> {
+    let configuration = reload.conditions().into_iter().map(|trouble| ("configuration".to_owned(), trouble));
+    configuration.chain(router.iter().cloned()).map(|(what, trouble)| Condition { what, trouble }).collect()
 }

@@ -1,6 +1,6 @@
 //! The answer of `/metrics`, in Prometheus's text format. `docs/metrics.md` says what each one means.
 //!
-//! Counters and histograms of [`Metrics`](rhio_router::metrics::Metrics) are given out as they are. Everything that the status
+//! Counters and histograms of [`Metrics`](rhio_router::Metrics) are given out as they are. Everything that the status
 //! tells as well comes from there, read at the moment of asking, so that both say the same.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncode
 use super::model::{self, CheckState, EntryState, Kind, Verdict};
 use super::overview::Overview;
 use super::times::epoch_seconds;
-use rhio_router::status::Rejection;
-use rhio_router::trouble::Cause;
+use rhio_router::ErrorCode;
+use rhio_router::Rejection;
 
 /// The content type of the answer.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -80,7 +80,7 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
     }
     let problems = page.gauge("rhio_problems", "Current health problems, by error code", &["code"])?;
     // One series is always there, so that the metric is known before anything happened.
-    problems.with_label_values(&[Cause::Internal.code()]).set(0.0);
+    problems.with_label_values(&[ErrorCode::Internal.code()]).set(0.0);
     for problem in &health.problems {
         problems.with_label_values(&[&problem.code]).inc();
     }
@@ -91,8 +91,8 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
     let forks = overview.told_forks().len() as f64;
     page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", Some(forks))?;
     let nats = overview.running().map(|running| {
-        let connected = running.node.client.is_connected();
-        let connects = running.node.client.connects();
+        let connected = running.client.is_connected();
+        let connects = running.client.connects();
         (connected, connects)
     });
     let connected = nats.is_some_and(|(connected, _)| connected);
@@ -134,7 +134,7 @@ const STATES: [(EntryState, &str); 3] =
 /// Troubles by code. One is always there, so that the metric is known before anything happened.
 fn met(troubles: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u64)> {
     let met = troubles.iter().map(|(code, count)| (code.as_str(), *count));
-    [(Cause::Internal.code(), 0)].into_iter().chain(met)
+    [(ErrorCode::Internal.code(), 0)].into_iter().chain(met)
 }
 
 fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Result<()> {
@@ -369,13 +369,13 @@ fn objects(page: &Page, overview: &Overview) -> prometheus::Result<()> {
     for direction in ["import", "send", "receive"] {
         running.with_label_values(&[direction]).set(0.0);
     }
-    let Some(node) = overview.running().map(|running| &running.node) else { return Ok(()) };
-    for publication in node.holdings.buckets() {
-        let (name, inventory) = (publication.bucket.name(), publication.inventory());
-        objects.with_label_values(&[name]).set(inventory.len() as f64);
-        bytes.with_label_values(&[name]).set(inventory.bytes() as f64);
+    let status = overview.snapshot();
+    for publication in status.publications.iter().filter(|entry| entry.kind == rhio_router::Kind::Objects) {
+        let name = &publication.local;
+        objects.with_label_values(&[name]).set(publication.objects.messages as f64);
+        bytes.with_label_values(&[name]).set(publication.objects.bytes as f64);
     }
-    for transfer in node.blobs.transfers.list() {
+    for transfer in &status.transfers {
         running.with_label_values(&[transfer.direction.name()]).inc();
     }
     Ok(())

@@ -9,7 +9,7 @@ use super::conditions::Condition;
 use super::model::{
     Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict,
 };
-use rhio_router::trouble::Cause;
+use rhio_router::ErrorCode;
 
 /// The code of what was not looked at yet.
 const NOT_KNOWN: &str = "not-known-yet";
@@ -124,7 +124,7 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
             let problem = check.last_error.clone().unwrap_or_else(|| "not responding".to_owned());
             let cause = cause(check.last_error_code.as_ref());
             let remedy = match cause {
-                Cause::StreamMissing => {
+                ErrorCode::StreamMissing => {
                     format!("create it: nats stream add {} --subjects …; rhio resumes automatically", check.name)
                 }
                 cause => cause.remedy().to_owned(),
@@ -136,8 +136,8 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
 }
 
 /// What is behind a trouble that is known by its code; a newer program may have codes that this one has not.
-fn cause(code: Option<&String>) -> Cause {
-    code.and_then(|code| Cause::find(code)).unwrap_or(Cause::Internal)
+fn cause(code: Option<&String>) -> ErrorCode {
+    code.and_then(|code| ErrorCode::find(code)).unwrap_or(ErrorCode::Internal)
 }
 
 fn degrading(Condition { what, trouble }: &Condition) -> Problem {
@@ -151,12 +151,12 @@ fn degrading(Condition { what, trouble }: &Condition) -> Problem {
 }
 
 fn not_connected(peer: &Peer) -> Problem {
-    let cause = peer.code.as_ref().map_or(Cause::NotConnected, |code| cause(Some(code)));
+    let cause = peer.code.as_ref().map_or(ErrorCode::NotConnected, |code| cause(Some(code)));
     let problem = match (cause, &peer.last_error) {
-        (Cause::RefusesUs, _) => {
+        (ErrorCode::RefusesUs, _) => {
             "connection refused by the peer: this node's public key is not in its 'nodes'".to_owned()
         }
-        (Cause::NoAddress, _) => "not connected: no address is known for this peer".to_owned(),
+        (ErrorCode::NoAddress, _) => "not connected: no address is known for this peer".to_owned(),
         (_, Some(error)) => format!("not connected: {error}"),
         (_, None) => "not connected".to_owned(),
     };
@@ -193,8 +193,8 @@ fn forked(fork: &Fork) -> Problem {
     Problem {
         what: format!("node {}", first.author().short()),
         problem,
-        code: Cause::Forked.code().to_owned(),
-        remedy: Cause::Forked.remedy().to_owned(),
+        code: ErrorCode::Forked.code().to_owned(),
+        remedy: ErrorCode::Forked.remedy().to_owned(),
         blocks_readiness: false,
     }
 }
@@ -216,17 +216,20 @@ fn short(key: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn check(name: &str, state: CheckState, error: Option<(&str, Cause)>) -> Check {
+    fn check(name: &str, state: CheckState, error: Option<(&str, ErrorCode)>) -> Check {
         let last_error_code = error.map(|(_, cause)| cause.code().to_owned());
         Check { state, last_error: error.map(|(words, _)| words.to_owned()), last_error_code, ..unknown(name) }
     }
 
     fn checks(nats: CheckState, stream: CheckState) -> Vec<(Subject, Check)> {
         vec![
-            (Subject::Nats, check("localhost:4222", nats, Some(("no connection", Cause::NatsLost)))),
+            (Subject::Nats, check("localhost:4222", nats, Some(("no connection", ErrorCode::NatsLost)))),
             (Subject::State, check("RHIO", nats, None)),
             (Subject::Network, check("0.0.0.0:9102", CheckState::Ok, None)),
-            (Subject::Stream("s".to_owned()), check("s", stream, Some(("it does not exist", Cause::StreamMissing)))),
+            (
+                Subject::Stream("s".to_owned()),
+                check("s", stream, Some(("it does not exist", ErrorCode::StreamMissing))),
+            ),
         ]
     }
 
@@ -252,7 +255,7 @@ mod tests {
             sent_bytes: 0,
             connects: 0,
             last_error: None,
-            code: (!connected).then(|| Cause::NotConnected.code().to_owned()),
+            code: (!connected).then(|| ErrorCode::NotConnected.code().to_owned()),
         }
     }
 
@@ -292,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_node_that_refuses_us_is_not_taken_for_a_firewall() {
-        let code = Some(Cause::RefusesUs.code().to_owned());
+        let code = Some(ErrorCode::RefusesUs.code().to_owned());
         let refused = Peer { last_error: Some("closed by the peer: access refused".to_owned()), code, ..peer(false) };
         let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[refused]);
         assert!(health.problems[0].problem.contains("refused by the peer"), "{:?}", health.problems);
@@ -303,7 +306,9 @@ mod tests {
     fn a_wrong_key_is_not_taken_for_a_missing_bucket() {
         let words = "bucket 'b' refuses access: The access key Id you provided does not exist in our records.";
         let mut checks = checks(CheckState::Ok, CheckState::Ok);
-        for (cause, answer) in [(Cause::S3Credentials, "s3.credentials"), (Cause::BucketMissing, "create the bucket")] {
+        for (cause, answer) in
+            [(ErrorCode::S3Credentials, "s3.credentials"), (ErrorCode::BucketMissing, "create the bucket")]
+        {
             let bucket = (Subject::Bucket("b".to_owned()), check("b", CheckState::Failing, Some((words, cause))));
             checks.truncate(4);
             checks.push(bucket);

@@ -16,6 +16,7 @@ pub mod model;
 pub mod overview;
 pub mod render;
 pub mod resync;
+pub mod running;
 pub mod service;
 pub mod show;
 pub mod times;

@@ -5,16 +5,12 @@ use std::time::{Duration, SystemTime};
 
 use rhio_core::fork::Fork;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use rhio_nats::state::StateError;
-use rhio_router::apply::subscription::Subscription;
-use rhio_router::blobs::follow::subscription::BucketSubscription;
-use rhio_router::blobs::publish::publication::BucketPublication;
-use rhio_router::metrics::Metrics;
-use rhio_router::node::Node;
+use rhio_router::{Metrics, Status};
 
 use super::checks::Checks;
 use super::conditions::{self, ReloadStatus};
@@ -22,22 +18,13 @@ use super::describe;
 use super::health::{self, Evidence};
 use super::history::{INTERVAL, Recorder, Sample};
 use super::model;
+use super::running::Running;
 use super::times::rfc3339;
 
 /// How long the state stream may take to answer what an answer needs.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// Operations are counted again after this long: it costs two requests for each log.
 const COUNT_AGAIN: Duration = Duration::from_secs(2);
-
-/// The node's tasks, once they run.
-pub struct Running {
-    /// What they share.
-    pub node: Node,
-    /// Subscriptions to subjects.
-    pub subscriptions: watch::Receiver<Vec<Arc<Subscription>>>,
-    /// Subscriptions to buckets.
-    pub buckets: watch::Receiver<Vec<Arc<BucketSubscription>>>,
-}
 
 /// Where everything about the node can be asked, from the process's first moment on.
 pub struct Overview {
@@ -103,62 +90,44 @@ impl Overview {
         self.me
     }
 
+    /// The router's state; empty until it has started.
+    pub fn snapshot(&self) -> Status {
+        self.running().map(|running| running.router.status()).unwrap_or_default()
+    }
+
     /// Known nodes.
     pub fn peers(&self) -> Vec<model::Peer> {
-        let Some(running) = self.running() else { return Vec::new() };
-        describe::peers(&running.node)
+        self.snapshot().peers.into_iter().map(describe::peer).collect()
     }
 
-    /// What the node offers.
+    /// The publications.
     pub fn publications(&self) -> Vec<model::Publication> {
-        let Some(running) = self.running() else { return Vec::new() };
-        let node = &running.node;
-        let subjects = node.holdings.messages();
-        let buckets = node.holdings.buckets();
-        subjects
-            .iter()
-            .map(|p| describe::subject_publication(p))
-            .chain(buckets.iter().map(|p| describe::bucket_publication(p, node)))
-            .collect()
+        self.snapshot().publications.into_iter().map(describe::publication).collect()
     }
 
-    /// What the node wants.
+    /// The subscriptions.
     pub fn subscriptions(&self) -> Vec<model::Subscription> {
-        let Some(running) = self.running() else { return Vec::new() };
-        let (subjects, buckets) = (running.subscriptions.borrow().clone(), running.buckets.borrow().clone());
-        subjects
-            .iter()
-            .map(|s| describe::subject_subscription(s, &running.node.charters))
-            .chain(buckets.iter().map(|s| describe::bucket_subscription(s, &running.node.charters)))
-            .collect()
+        self.snapshot().subscriptions.into_iter().map(describe::subscription).collect()
     }
 
-    /// What a publication or subscription of a bucket lacks, by name, behind `after`. `None` when none has this id.
+    /// The failed objects of a bucket entry, by key, after `after`. `None` when no entry has this id.
     pub fn obstacles(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<model::Obstacle>> {
-        let running = self.running()?;
-        let (published, subscribed) = (running.node.holdings.buckets(), running.buckets.borrow().clone());
-        let published = published.iter().map(|entry| (describe::publication_id(entry), &entry.obstacles));
-        let subscribed = subscribed.iter().map(|entry| (describe::subscription_id(entry), &entry.obstacles));
-        let (_, obstacles) = published.chain(subscribed).find(|(of, _)| of == id)?;
-        Some(describe::obstacles(obstacles, after, max))
+        Some(describe::obstacles(self.running()?.router.object_failures(id, after, max)?))
     }
 
-    /// Content on its way.
+    /// Transfers in flight.
     pub fn transfers(&self) -> Vec<model::Transfer> {
-        let Some(running) = self.running() else { return Vec::new() };
-        running.node.blobs.transfers.list().iter().map(describe::transfer).collect()
+        self.snapshot().transfers.iter().map(describe::transfer).collect()
     }
 
     /// Proofs that authors have signed two versions of a log.
     pub fn forks(&self) -> Vec<model::Fork> {
-        let Some(running) = self.running() else { return Vec::new() };
-        running.node.forks.list().iter().map(|fork| describe::fork(fork)).collect()
+        self.snapshot().forks.iter().map(|fork| describe::fork(fork)).collect()
     }
 
-    /// Those that were found lately, of authors that the configuration names.
+    /// The recent ones, of authors that the configuration names.
     pub fn told_forks(&self) -> Vec<Arc<Fork>> {
-        let Some(running) = self.running() else { return Vec::new() };
-        running.node.forks.told(&running.node.links.known())
+        self.snapshot().recent_forks
     }
 
     /// How the node is.
@@ -175,13 +144,14 @@ impl Overview {
         peers: &[model::Peer],
     ) -> model::Health {
         let checks = self.checks.list();
-        let conditions = &conditions::collect(&self.reload, self.running().map(|running| &running.node));
+        let status = self.snapshot();
+        let conditions = &conditions::collect(&self.reload, &status.conditions);
         health::judge(&Evidence {
             checks: &checks,
             publications,
             subscriptions,
             peers,
-            forks: &self.told_forks(),
+            forks: &status.recent_forks,
             conditions,
         })
     }
@@ -219,7 +189,7 @@ impl Overview {
             return model::OperationCount { count };
         }
         let count = match self.running() {
-            Some(running) => tokio::time::timeout(DEADLINE, running.node.state.count_operations()).await,
+            Some(running) => tokio::time::timeout(DEADLINE, running.state.count_operations()).await,
             None => return model::OperationCount { count: None },
         };
         let count = count.ok().and_then(Result::ok);
@@ -229,7 +199,7 @@ impl Overview {
 
     /// Operations of a log behind operation `after`. `None` while the state stream does not answer.
     pub async fn operations(&self, log: LogId, after: Option<OpSeq>, max: usize) -> Option<Vec<model::Operation>> {
-        let state = &self.running()?.node.state;
+        let state = &self.running()?.state;
         let held = tokio::time::timeout(DEADLINE, state.operations(log, after, max)).await.ok()?.ok()?;
         Some(held.iter().map(describe::operation).collect())
     }
@@ -237,7 +207,7 @@ impl Overview {
     /// The first operations that are held of every log, at most `max` in all. `None` while the state stream does not
     /// answer.
     pub async fn first_operations(&self, max: usize) -> Option<Vec<model::Operation>> {
-        let state = &self.running()?.node.state;
+        let state = &self.running()?.state;
         let read = async {
             let mut held = Vec::new();
             for log in state.logs().await? {
@@ -254,86 +224,19 @@ impl Overview {
 
     /// All objects that are known.
     pub fn blob_totals(&self) -> model::BlobTotals {
-        let Some(running) = self.running() else { return model::BlobTotals::default() };
-        let published = running.node.holdings.buckets();
-        let published = published.iter().map(|publication| {
-            let inventory = publication.inventory();
-            (inventory.len() as u64, inventory.bytes())
-        });
-        let buckets = running.buckets.borrow().clone();
-        let landed = buckets.iter().map(|subscription| {
-            let here = subscription.here();
-            (here.messages, here.bytes)
-        });
-        let sum = |total: model::BlobTotals, (count, bytes): (u64, u64)| model::BlobTotals {
-            count: total.count + count,
-            bytes: total.bytes + bytes,
-        };
-        published.chain(landed).fold(model::BlobTotals::default(), sum)
+        let Status { publications, subscriptions, .. } = self.snapshot();
+        let all = publications.iter().map(|entry| entry.objects).chain(subscriptions.iter().map(|entry| entry.objects));
+        all.fold(model::BlobTotals::default(), |total, objects| model::BlobTotals {
+            count: total.count + objects.messages,
+            bytes: total.bytes + objects.bytes,
+        })
     }
 
-    /// A page of the objects that are known: first those of published buckets, then those of subscribed ones.
-    /// `cursor` is what came with the page before. `None` while a subscription does not answer, or for a cursor that
-    /// is none of ours.
+    /// A page of the known objects: see [`Router::objects`](rhio_router::Router::objects).
     pub async fn blobs(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<BlobPage> {
         let Some(running) = self.running() else { return Some(BlobPage { blobs: Vec::new(), next: None }) };
-        let (mut place, mut from) = match cursor {
-            Some(cursor) => {
-                let (place, from) = cursor.split_once('.')?;
-                (place.parse::<usize>().ok()?, from.parse::<usize>().ok()?)
-            }
-            None => (0, 0),
-        };
-        let published = running.node.holdings.buckets();
-        let subscribed = running.buckets.borrow().clone();
-        let mut blobs = Vec::new();
-        while blobs.len() < max && place < published.len() + subscribed.len() {
-            let left = max - blobs.len();
-            let next = if let Some(publication) = published.get(place) {
-                let name = publication.bucket.name();
-                match bucket.is_none_or(|wanted| wanted == name) {
-                    true => self.published_page(publication, from, left, &mut blobs),
-                    false => None,
-                }
-            } else if let Some(subscription) = subscribed.get(place - published.len()) {
-                match bucket.is_none_or(|wanted| wanted == subscription.bucket.name()) {
-                    true => landed_page(subscription, from, left, &mut blobs).await?,
-                    false => None,
-                }
-            } else {
-                None
-            };
-            match next {
-                Some(next) => from = next,
-                None => (place, from) = (place + 1, 0),
-            }
-        }
-        let more = place < published.len() + subscribed.len();
-        Some(BlobPage { blobs, next: more.then(|| format!("{place}.{from}")) })
-    }
-
-    fn published_page(
-        &self,
-        publication: &BucketPublication,
-        from: usize,
-        max: usize,
-        blobs: &mut Vec<model::Blob>,
-    ) -> Option<usize> {
-        let (page, next) = publication.inventory().page(from, max);
-        blobs.extend(page.into_iter().filter_map(|entry| match entry {
-            rhio_core::catalog::CatalogEntry::Put(put) => Some(model::Blob {
-                hash: Some(put.hash.to_string()),
-                size: put.size,
-                bucket: publication.bucket.name().to_owned(),
-                key: put.key.to_string(),
-                origin: self.me.to_string(),
-                here: true,
-                problem: None,
-                code: None,
-            }),
-            _ => None,
-        }));
-        next
+        let page = running.router.objects(bucket, cursor, max).await?;
+        Some(BlobPage { blobs: page.objects.into_iter().map(describe::blob).collect(), next: page.next })
     }
 }
 
@@ -356,28 +259,4 @@ pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
         let subscriptions = overview.subscriptions().into_iter().map(|s| (s.id, sample(s.applied, s.lag)));
         overview.recorder.record(SystemTime::now(), publications.chain(subscriptions));
     }
-}
-
-async fn landed_page(
-    subscription: &BucketSubscription,
-    from: usize,
-    max: usize,
-    blobs: &mut Vec<model::Blob>,
-) -> Option<Option<usize>> {
-    let page = tokio::time::timeout(DEADLINE, subscription.desk.page(from, max)).await.ok()?;
-    let (page, next) = page?;
-    blobs.extend(page.into_iter().map(|listed| {
-        let trouble = subscription.obstacles.get(listed.key.as_str()).filter(|_| !listed.here);
-        model::Blob {
-            hash: listed.hash.map(|hash| hash.to_string()),
-            size: listed.size,
-            bucket: subscription.bucket.name().to_owned(),
-            key: listed.key.to_string(),
-            origin: subscription.author.to_string(),
-            here: listed.here,
-            problem: trouble.as_ref().map(ToString::to_string).or(listed.unread),
-            code: trouble.map(|trouble| trouble.code().to_owned()),
-        }
-    }));
-    Some(next)
 }

@@ -14,20 +14,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::config::Import;
 use crate::control::model::NodeStatus;
 use crate::control::overview::Overview;
+use crate::control::running::Running;
 use rhio_nats::client::ClientError;
 use rhio_nats::service::{Request, Service};
-use rhio_router::blobs::failure::Failure;
-use rhio_router::blobs::follow::subscription::BucketSubscription;
-use rhio_router::blobs::publish::file_import::{self, FileImport};
-use rhio_router::node::Node;
+use rhio_router::{Command, CommandError, FileImport, Router};
 
 /// The service's name.
 const NAME: &str = "rhio";
@@ -37,23 +34,8 @@ const MAX_IMPORTS: usize = 4;
 const MAX_REQUESTS: usize = 64;
 /// Longest request.
 const MAX_REQUEST_LEN: usize = 64 * 1024;
-/// How long whoever asks for a comparison of a bucket waits for what it shows.
-const COMPARED: Duration = Duration::from_secs(3);
 /// Waits before the service is registered again.
 const RETRY: Duration = Duration::from_secs(5);
-
-/// The bucket subscriptions, now and whenever they change.
-pub type Subscriptions = watch::Receiver<Vec<Arc<BucketSubscription>>>;
-
-/// What requests are about.
-pub struct ServiceContext {
-    /// What may be imported.
-    pub import: Import,
-    /// The bucket subscriptions.
-    pub subscriptions: Subscriptions,
-    /// What the node says of itself.
-    pub overview: Arc<Overview>,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -64,11 +46,11 @@ struct ImportRequest {
 }
 
 /// Serves requests until stopped.
-pub async fn run(node: Node, asked: ServiceContext, stop: CancellationToken) {
+pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let outcome = tokio::select! {
             () = stop.cancelled() => return,
-            outcome = serve(&node, &asked) => outcome,
+            outcome = serve(&node, &overview) => outcome,
         };
         if let Err(error) = outcome {
             warn!(code = "nats_service_failed", %error, "failed to register the rhio.* NATS service; retrying in 5s");
@@ -80,10 +62,10 @@ pub async fn run(node: Node, asked: ServiceContext, stop: CancellationToken) {
     }
 }
 
-async fn serve(node: &Node, asked: &ServiceContext) -> Result<(), ClientError> {
+async fn serve(node: &Running, overview: &Arc<Overview>) -> Result<(), ClientError> {
     let description = "rhio: replicates subjects and buckets between clusters";
     let version = env!("CARGO_PKG_VERSION");
-    let service = Service::offer(&node.client, NAME, version, description, node.me.to_string()).await?;
+    let service = Service::offer(&node.client, NAME, version, description, overview.public_key().to_string()).await?;
     let mut imports = service.endpoint("import", "rhio.import").await?;
     let mut deletes = service.endpoint("deletes", "rhio.deletes").await?;
     let mut status = service.endpoint("status", "rhio.status").await?;
@@ -95,41 +77,38 @@ async fn serve(node: &Node, asked: &ServiceContext) -> Result<(), ClientError> {
         tokio::select! {
             Some(request) = imports.next() => {
                 if running.len() >= MAX_REQUESTS {
-                    let busy = Failure::new(503, format!("{MAX_REQUESTS} requests are already pending; try again later"));
+                    let busy = CommandError::new(503, format!("{MAX_REQUESTS} requests are already pending; try again later"));
                     answer(&request, Err(busy)).await;
                     continue;
                 }
-                let (node, import, permits) = (node.clone(), asked.import.clone(), Arc::clone(&permits));
+                let (router, permits) = (Arc::clone(&node.router), Arc::clone(&permits));
                 running.spawn(async move {
                     let _permit = permits.acquire_owned().await;
-                    let outcome = import_file(&node, &import, request.payload()).await;
+                    let outcome = import_file(&router, request.payload()).await;
                     answer(&request, outcome).await;
                 });
             }
             Some(request) = deletes.next() => {
-                let outcome = confirm(&asked.subscriptions, request.payload());
+                let outcome = node.router.command(Command::ConfirmDeletes(name(&request))).await;
                 answer(&request, outcome).await;
             }
             Some(request) = resyncs.next() => {
                 if running.len() >= MAX_REQUESTS {
-                    answer(&request, Err(Failure::new(503, "too many pending requests; try again later"))).await;
+                    answer(&request, Err(CommandError::new(503, "too many pending requests; try again later"))).await;
                     continue;
                 }
-                let subscription = subscription(&asked.subscriptions, request.payload());
+                let router = Arc::clone(&node.router);
                 running.spawn(async move {
-                    let outcome = match subscription {
-                        Ok(subscription) => Ok(resync(&subscription).await),
-                        Err(failure) => Err(failure),
-                    };
+                    let outcome = router.command(Command::Resync(name(&request))).await;
                     answer(&request, outcome).await;
                 });
             }
             Some(request) = status.next() => {
                 if running.len() >= MAX_REQUESTS {
-                    answer(&request, Err(Failure::new(503, "too many pending requests; try again later"))).await;
+                    answer(&request, Err(CommandError::new(503, "too many pending requests; try again later"))).await;
                     continue;
                 }
-                let overview = Arc::clone(&asked.overview);
+                let overview = Arc::clone(overview);
                 running.spawn(async move { tell(&request, &overview).await });
             }
             Some(_) = running.join_next() => {}
@@ -138,7 +117,7 @@ async fn serve(node: &Node, asked: &ServiceContext) -> Result<(), ClientError> {
     }
 }
 
-async fn answer(request: &Request, outcome: Result<String, Failure>) {
+async fn answer(request: &Request, outcome: Result<String, CommandError>) {
     let answered = match outcome {
         Ok(text) => request.answer("text/plain", Bytes::from(text)).await,
         Err(failure) => request.refuse(failure.code, failure.reason).await,
@@ -159,7 +138,7 @@ async fn tell(request: &Request, overview: &Overview) {
     status.subscriptions.iter_mut().for_each(|entry| entry.obstacles.clear());
     if !send(request, &status).await {
         let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
-        answer(request, Err(Failure::new(413, reason))).await;
+        answer(request, Err(CommandError::new(413, reason))).await;
     }
 }
 
@@ -175,11 +154,11 @@ async fn send(request: &Request, status: &NodeStatus) -> bool {
     answered.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
 }
 
-async fn import_file(node: &Node, import: &Import, payload: &Bytes) -> Result<String, Failure> {
+async fn import_file(router: &Router, payload: &Bytes) -> Result<String, CommandError> {
     let wish = read_wish(payload)?;
     let path = wish.path.clone();
-    match file_import::import(node, import, wish).await {
-        Ok(put) => Ok(put.hash.to_string()),
+    match router.command(Command::Import(wish)).await {
+        Ok(hash) => Ok(hash),
         Err(failure) => {
             info!(
                 code = "import_failed",
@@ -193,14 +172,14 @@ async fn import_file(node: &Node, import: &Import, payload: &Bytes) -> Result<St
     }
 }
 
-fn read_wish(payload: &Bytes) -> Result<FileImport, Failure> {
+fn read_wish(payload: &Bytes) -> Result<FileImport, CommandError> {
     if payload.len() > MAX_REQUEST_LEN {
-        return Err(Failure::new(400, format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
+        return Err(CommandError::new(400, format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
     }
-    let text = std::str::from_utf8(payload).map_err(|_| Failure::new(400, "the request is not UTF-8"))?.trim();
+    let text = std::str::from_utf8(payload).map_err(|_| CommandError::new(400, "the request is not UTF-8"))?.trim();
     if text.starts_with('{') {
         let request: ImportRequest = serde_json::from_str(text).map_err(|error| {
-            Failure::new(
+            CommandError::new(
                 400,
                 format!("invalid import request, expected {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"),
             )
@@ -210,40 +189,9 @@ fn read_wish(payload: &Bytes) -> Result<FileImport, Failure> {
     Ok(FileImport { path: text.to_owned(), bucket: None, key: None })
 }
 
-/// The subscription into the bucket that a request names.
-fn subscription(subscriptions: &Subscriptions, payload: &Bytes) -> Result<Arc<BucketSubscription>, Failure> {
-    let bucket = String::from_utf8_lossy(payload).trim().to_owned();
-    let list = subscriptions.borrow();
-    let found = list.iter().find(|subscription| subscription.bucket.name() == bucket);
-    found.cloned().ok_or_else(|| {
-        Failure::new(
-            404,
-            format!("no subscription writes to bucket '{bucket}'; give the name of a local destination bucket"),
-        )
-    })
-}
-
-/// Has what a bucket lacks brought again.
-async fn resync(subscription: &BucketSubscription) -> String {
-    let bucket = subscription.bucket.name();
-    match subscription.resync.ask(COMPARED).await {
-        Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
-        Some(1) => format!("1 object is missing from bucket '{bucket}'; re-fetching it"),
-        Some(missing) => {
-            format!("{missing} objects are missing from bucket '{bucket}'; re-fetching them")
-        }
-        None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched"),
-    }
-}
-
-fn confirm(subscriptions: &Subscriptions, payload: &Bytes) -> Result<String, Failure> {
-    let subscription = subscription(subscriptions, payload)?;
-    let bucket = subscription.bucket.name();
-    if !subscription.holds_deletes() {
-        return Err(Failure::new(409, format!("no deletes are held for bucket '{bucket}'")));
-    }
-    subscription.confirmed.notify_one();
-    Ok(format!("applying the held deletes to bucket '{bucket}'"))
+/// The name that a request's payload holds.
+fn name(request: &Request) -> String {
+    String::from_utf8_lossy(request.payload()).trim().to_owned()
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! The error code reference is generated from [`Cause`].
+//! The error code reference is generated from [`ErrorCode`].
 
 use std::path::Path;
 
-use rhio_router::trouble::Cause;
+use rhio_router::ErrorCode;
 
 const HEADER: &str = "\
 # Error codes
@@ -20,7 +20,7 @@ fn pages(remedy: &str) -> impl Iterator<Item = &str> {
     remedy.split(['(', ')', ' ']).filter(|word| word.starts_with("docs/"))
 }
 
-fn row(cause: Cause) -> String {
+fn row(cause: ErrorCode) -> String {
     let link = |text: String, page: &str| text.replace(page, &format!("[{page}](../{})", &page["docs/".len()..]));
     let remedy = pages(cause.remedy()).fold(cause.remedy().to_owned(), link);
     format!("| `{}` | {} | {remedy} |\n", cause.code(), cause.meaning())
@@ -28,14 +28,14 @@ fn row(cause: Cause) -> String {
 
 #[test]
 fn the_error_code_reference_is_current() {
-    let rows: String = Cause::ALL.iter().copied().map(row).collect();
+    let rows: String = ErrorCode::ALL.iter().copied().map(row).collect();
     crate::generated::check("docs/reference/error-codes.md", &format!("{HEADER}{rows}"));
 }
 
 #[test]
 fn remedies_name_only_pages_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let named: Vec<_> = Cause::ALL.iter().flat_map(|cause| pages(cause.remedy())).collect();
+    let named: Vec<_> = ErrorCode::ALL.iter().flat_map(|cause| pages(cause.remedy())).collect();
     assert!(!named.is_empty());
     for page in named {
         assert!(root.join(page).is_file(), "a remedy names {page}, which does not exist");

@@ -8,9 +8,9 @@
     reason = "a test fails by a panic"
 )]
 
-mod circles;
 mod cli;
 mod configuration;
+mod cycles;
 mod error_codes;
 mod examples;
 mod generated;
@@ -27,12 +27,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-core", &[]),
     ("rhio-failpoint", &[]),
     ("rhio-identity", &["rhio-core"]),
+    ("rhio-policy", &["rhio-core"]),
     ("rhio-key", &["rhio-core"]),
-    ("rhio-nats", &["rhio-core", "rhio-failpoint"]),
+    ("rhio-nats", &["rhio-core", "rhio-failpoint", "rhio-policy"]),
     ("rhio-net", &["rhio-core"]),
     ("rhio-blobs", &["rhio-core"]),
-    ("rhio-router", &["rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-identity", "rhio-nats", "rhio-net"]),
-    ("rhio", &["rhio-blobs", "rhio-core", "rhio-key", "rhio-nats", "rhio-net", "rhio-router"]),
+    (
+        "rhio-router",
+        &["rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-identity", "rhio-nats", "rhio-net", "rhio-policy"],
+    ),
+    ("rhio", &["rhio-blobs", "rhio-core", "rhio-key", "rhio-nats", "rhio-net", "rhio-policy", "rhio-router"]),
     ("rhio-client", &["rhio-core", "rhio-key", "rhio-nats"]),
 ];
 

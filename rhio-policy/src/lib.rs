@@ -1,0 +1,6 @@
+//! The decisions that acknowledge, skip or overwrite data. They do no IO and read no clock, so that the router and the
+//! simulation run the same code.
+
+#![forbid(unsafe_code)]
+
+pub mod queue;

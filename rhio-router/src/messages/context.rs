@@ -1,0 +1,54 @@
+//! What the workers for messages use.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use p2panda_core::SigningKey;
+use rhio_core::apply::Outgoing;
+use rhio_core::id::PublicKey;
+use rhio_nats::client::Client;
+use rhio_nats::state::{StateError, StateStore};
+
+use super::registry::Registry;
+use crate::replication;
+use crate::runtime::barrier::Barrier;
+use crate::runtime::budgets::Budgets;
+use crate::status::metrics::Metrics;
+use crate::status::traces::Traces;
+
+/// Fetches the blobs that replicated messages reference.
+pub trait BlobQueue: Send + Sync {
+    /// Durably records the blobs that these messages reference. Call it before the messages are written.
+    fn enqueue<'a>(&'a self, author: PublicKey, records: &'a [Outgoing]) -> BoxFuture<'a, Result<(), StateError>>;
+}
+
+/// The local NATS, and what publications and subscriptions of messages share.
+pub struct Context {
+    pub me: PublicKey,
+    pub key: SigningKey,
+    /// The connection for everything but writes to destination streams.
+    pub client: Client,
+    pub state: Arc<StateStore>,
+    pub replication: Arc<replication::context::Context>,
+    pub registry: Arc<Registry>,
+    pub budgets: Budgets,
+    /// Access to destination streams, by name: shared, except while a subscription writes copied history.
+    pub writers: Barrier<String>,
+    pub blob_requests: Arc<dyn BlobQueue>,
+    pub metrics: Arc<Metrics>,
+    pub traces: Traces,
+    /// When the router started, in milliseconds since the Unix epoch.
+    pub started: u64,
+}
+
+impl Context {
+    /// The NATS server's id. It changes when the server restarts.
+    pub fn server_id(&self) -> String {
+        self.client.server_id()
+    }
+
+    /// Identifies what holds the state stream's acknowledged writes: one run of a server, or a replica set.
+    pub fn keeper(&self) -> String {
+        self.state.keeper(self.server_id())
+    }
+}

@@ -1,0 +1,164 @@
+//! What the subscriptions of this node have of one log that somebody else wrote: each has the part that it asked for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rhio_core::id::{LocalSeq, OpSeq};
+use rhio_core::log::operation::Operation;
+use rhio_core::manifest::ManifestEntry;
+use rhio_core::omission::SignedOmission;
+use rhio_core::record::SourceRecord;
+use rhio_core::seal::Tail;
+use rhio_core::select::Selected;
+use rhio_core::subject::Filter;
+use rhio_nats::replicas::{ReplicaReader, Replicas};
+use rhio_nats::source::SourceError;
+use rhio_nats::state::{StateError, StateStore};
+
+use crate::messages::context::Context;
+use crate::messages::subscription::Subscription;
+use crate::replication::replica::LogReplica;
+use crate::replication::session_error::SessionError;
+
+/// How long one subscription is waited for that is about to get what another one has.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What one subscription has of the log.
+pub(super) struct Part {
+    pub(super) subscription: Arc<Subscription>,
+    pub(super) held: Arc<LogReplica>,
+    replicas: Replicas,
+}
+
+impl Part {
+    /// `None` when the local stream is gone, and all messages with it.
+    pub(super) async fn open(
+        cx: &Context,
+        (subscription, held): (Arc<Subscription>, Arc<LogReplica>),
+        covered: &Filter,
+    ) -> Result<Option<Self>, SourceError> {
+        let about = (held.descriptor.life(), covered.clone());
+        match Replicas::open(&cx.client, &subscription.stream, &subscription.filter, about).await {
+            Ok(replicas) => Ok(Some(Self { subscription, held, replicas })),
+            Err(SourceError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The last operation of which it has its part.
+    pub(super) fn last(&self) -> Option<OpSeq> {
+        self.held.end().borrow().head.map(|head| head.seq)
+    }
+
+    /// Whether it has its part of an operation. Subscriptions get the same one at the same time, but one of them is first.
+    pub(super) async fn has(&self, seq: OpSeq) -> bool {
+        let is_next = self.last().map_or(OpSeq(0), OpSeq::next) == seq;
+        if is_next && !self.subscription.stop.is_cancelled() {
+            let mut end = self.held.end();
+            let arrived = |end: &Tail| end.head.is_some_and(|head| head.seq >= seq);
+            let _ = tokio::time::timeout(PATIENCE, end.wait_for(arrived)).await;
+        }
+        self.last() >= Some(seq) && !self.subscription.stop.is_cancelled()
+    }
+
+    /// What its author has left out of an operation for this subscription, as whoever fed this node has handed it on; empty when
+    /// that is nothing. `None` for an operation that was pruned, because the local stream has nothing of it any more.
+    pub(super) async fn omission(
+        &self,
+        state: &StateStore,
+        operation: &Operation,
+    ) -> Result<Option<Bytes>, StateError> {
+        let Some(stored) = state.find(&self.held.subject, operation.seq()).await? else { return Ok(None) };
+        let index = stored.operations(state)?.iter().position(|held| held.hash() == operation.hash());
+        Ok(index.map(|index| stored.commit.omission(index).cloned().unwrap_or_default()))
+    }
+
+    /// The same when the author has signed it, and it is about this operation and this subscription.
+    pub(super) fn said(&self, operation: &Operation, omission: Bytes) -> Option<SignedOmission> {
+        let signed = SignedOmission::read(omission).ok()?;
+        let is_about = signed.said().concerns(operation.hash(), &self.subscription.filter);
+        (is_about && signed.by() == operation.author()).then_some(signed)
+    }
+
+    /// Those of an operation's records that are here as they were signed.
+    pub(super) async fn records(
+        &self,
+        state: &StateStore,
+        reader: &mut Option<ReplicaReader>,
+        (operation, wanted): (&Operation, &[ManifestEntry]),
+    ) -> Result<Vec<SourceRecord>, SessionError> {
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        if reader.is_none() {
+            *reader = Some(self.replicas.read(self.place(state, operation.seq()).await?));
+        }
+        let mut records = match reader {
+            Some(reader) => reader.records(wanted).await?,
+            None => Vec::new(),
+        };
+        // What somebody has altered here is not what was signed: another holder may have that.
+        records.retain(|record| is_signed(operation, record));
+        Ok(records)
+    }
+
+    /// Behind which place of the local stream an operation's records are.
+    async fn place(&self, state: &StateStore, seq: OpSeq) -> Result<LocalSeq, StateError> {
+        let subject = &self.held.subject;
+        let Some(stored) = state.find(subject, seq).await? else { return Ok(LocalSeq(0)) };
+        let first = stored.operations(state)?.first().map(Operation::seq);
+        let Some(before) = first.and_then(|first| first.0.checked_sub(1)) else { return Ok(LocalSeq(0)) };
+        let before = state.find(subject, OpSeq(before)).await?;
+        // When that was pruned, the stream has nothing of it any more.
+        Ok(before.filter(|before| before.seq < stored.seq).map_or(LocalSeq(0), |before| before.commit.local))
+    }
+}
+
+/// The records of an operation that are to be in a part, of those that no other one has given. What the author has left out is
+/// not looked for.
+pub(super) fn lacking(
+    operation: &Operation,
+    selected: &[Selected],
+    omission: Option<&SignedOmission>,
+) -> Vec<ManifestEntry> {
+    let is_left_out = |index| omission.is_some_and(|omission| omission.said().has(index));
+    let entries = operation.records().iter().zip(selected).enumerate();
+    let lacking = entries.filter(|(index, (_, slot))| **slot == Selected::Gone && !is_left_out(*index));
+    lacking.map(|(_, (entry, _))| *entry).collect()
+}
+
+fn is_signed(operation: &Operation, record: &SourceRecord) -> bool {
+    let entries = operation.records();
+    let at = entries.binary_search_by_key(&record.position.seq, |entry| entry.position.seq);
+    at.ok().and_then(|at| entries.get(at)).is_some_and(|entry| entry.digest == record.record.digest())
+}
+
+#[cfg(test)]
+mod tests {
+    use p2panda_core::SigningKey;
+    use rhio_core::id::{LogId, SourceSeq};
+    use rhio_core::log::body::Body;
+    use rhio_core::log::total::Total;
+    use rhio_core::manifest::Manifest;
+    use rhio_core::omission::Omission;
+    use rhio_core::record::{CanonicalRecord, Position};
+
+    use super::*;
+
+    #[test]
+    fn what_the_author_has_left_out_or_another_part_has_is_not_looked_for() {
+        let key = SigningKey::from_bytes(&[7; 32]);
+        let record = CanonicalRecord::encode("s.x", b"", b"").unwrap();
+        let entry =
+            |seq| ManifestEntry { position: Position { seq: SourceSeq(seq), time: seq }, digest: record.digest() };
+        let content = Manifest::new(10, [1, 2, 4, 5].map(entry).to_vec()).unwrap().into();
+        let body = Body { before: Total::default(), content };
+        let operation = Operation::sign(&key, LogId::from_bytes([1; 32]), None, 1, body);
+        let omission = Omission::new(operation.hash(), Filter::parse("s.y").unwrap(), [1].into_iter());
+        let omission = SignedOmission::sign(&key, omission);
+        let selected = [Selected::Gone, Selected::Gone, Selected::Record(0), Selected::Gone];
+        assert_eq!(lacking(&operation, &selected, None), [1, 2, 5].map(entry));
+        assert_eq!(lacking(&operation, &selected, Some(&omission)), [1, 5].map(entry));
+    }
+}

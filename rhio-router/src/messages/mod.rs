@@ -1,0 +1,13 @@
+//! Replicates JetStream messages.
+//!
+//! The [`publisher`] signs a source stream into a log, the [`subscriber`] writes a log into a destination stream, and the
+//! [`forwarder`] serves it from there to other subscribers.
+
+pub mod context;
+pub mod forwarder;
+pub mod publication;
+pub mod publisher;
+pub mod records;
+pub mod registry;
+pub mod subscriber;
+pub mod subscription;

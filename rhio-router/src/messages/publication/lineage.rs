@@ -1,0 +1,46 @@
+//! What a publication knows about the origin of its source stream.
+
+use rhio_core::log::descriptor::LogDescriptor;
+use serde::{Deserialize, Serialize};
+
+/// The identity of a source stream, and the returned messages in it.
+#[derive(Clone, Debug, Default)]
+pub struct Lineage {
+    /// The `Created` time that NATS reports.
+    pub created: u64,
+    /// The stream's id in logs.
+    pub id: u64,
+    pub returned: Vec<Returned>,
+}
+
+/// Messages that this node published from an earlier stream, and that a failback has copied back from a subscriber.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Returned {
+    /// The earlier stream, as their `X-Rhio-Source` header names it.
+    pub life: String,
+    /// The lowest sequence that one of them had there.
+    pub from: u64,
+    /// The sequence of the first of them in the present stream.
+    pub first: u64,
+    /// The sequence of the last.
+    pub last: u64,
+}
+
+impl Returned {
+    /// The stream id for a log about these messages when the real one is unknown or in use. It is earlier than any real one.
+    pub fn substitute_id(&self) -> u64 {
+        u64::from_str_radix(&self.life, 16).unwrap_or_default() >> 8
+    }
+
+    /// Whether a log may list these messages.
+    pub fn is_in(&self, log: &LogDescriptor) -> bool {
+        log.life() == self.life || log.source().is_some_and(|source| source.created == self.substitute_id())
+    }
+}
+
+impl Lineage {
+    /// The returned messages that a log may list.
+    pub fn returned_in(&self, log: &LogDescriptor) -> Option<&Returned> {
+        self.returned.iter().find(|returned| returned.is_in(log))
+    }
+}

@@ -1,0 +1,264 @@
+//! A log that is being written: its durable end, and the ring of its most recent batches.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use rhio_core::budget::Allotment;
+use rhio_core::id::{LogId, OpSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::record::SourceRecord;
+use rhio_core::seal::{Sealed, Tail};
+use rhio_core::subject::Filter;
+use rhio_core::wire::encode_batch;
+use rhio_nats::source::SourceStream;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Duration, Instant};
+
+use rhio_policy::queue::{Committed, LogOffset};
+
+/// Bytes that a ring holds, at most; a single larger batch is held too.
+const RING_BYTES: usize = 6 * 1024 * 1024;
+/// How long a ring keeps a batch while those of other publications need the room.
+const STALE: Duration = Duration::from_secs(5);
+/// How long after sealing a batch is sent from the ring without another read of the source stream.
+const FRESH: Duration = Duration::from_secs(5);
+/// What a batch takes beside its operation and its records, and a record beside its bytes.
+const BATCH_COST: usize = 512;
+const RECORD_COST: usize = 96;
+
+/// A batch that was sealed.
+#[derive(Debug)]
+pub struct Recent {
+    /// The operation.
+    pub operation: Arc<Operation>,
+    /// Its records.
+    pub records: Vec<SourceRecord>,
+    bytes: usize,
+    sealed: Instant,
+    whole: OnceLock<Bytes>,
+}
+
+impl Recent {
+    fn new(sealed: Sealed) -> Self {
+        let records: usize = sealed.records.iter().map(|r| RECORD_COST + r.record.as_bytes().len()).sum();
+        let bytes = BATCH_COST + sealed.operation.raw().len() + records;
+        Self {
+            operation: Arc::new(sealed.operation),
+            records: sealed.records,
+            bytes,
+            sealed: Instant::now(),
+            whole: OnceLock::new(),
+        }
+    }
+
+    /// The frame with every record, encoded once for all subscribers that want it all.
+    pub fn whole_frame(&self) -> Bytes {
+        let slots = || self.records.iter().map(|r| Ok(&r.record));
+        self.whole.get_or_init(|| encode_batch(self.operation.raw(), slots())).clone()
+    }
+}
+
+/// The most recent batches.
+#[derive(Debug)]
+struct Ring {
+    batches: VecDeque<Arc<Recent>>,
+    /// The sum of theirs. There may be thousands, so they are not added up at every look.
+    bytes: usize,
+    memory: Allotment,
+}
+
+impl Ring {
+    /// Bytes that it may hold now.
+    fn limit(&self) -> usize {
+        self.memory.limit().min(RING_BYTES)
+    }
+
+    fn push(&mut self, recent: Arc<Recent>) {
+        self.bytes += recent.bytes;
+        let limit = self.limit();
+        self.drop_while(|bytes, _| bytes > limit);
+        self.batches.push_back(recent);
+    }
+
+    /// Drops the oldest batch as long as that is wanted for it, given the bytes of all.
+    fn drop_while(&mut self, is_wanted: impl Fn(usize, &Recent) -> bool) {
+        while let Some(oldest) = self.batches.pop_front_if(|oldest| is_wanted(self.bytes, oldest)) {
+            self.bytes -= oldest.bytes;
+        }
+        self.memory.hold(self.bytes);
+    }
+
+    fn start(&self) -> Option<OpSeq> {
+        self.batches.front().map(|recent| recent.operation.seq())
+    }
+}
+
+/// How long a session that stands still holds the sealer up.
+const STANDSTILL: Duration = Duration::from_millis(250);
+/// How long after it began a session may hold the sealer up.
+const HEAD_START: Duration = Duration::from_secs(60);
+
+/// The session that is furthest.
+///
+/// While a subscriber catches up, a sealer that runs ahead of it would drop batches from the ring that are then read
+/// from the stream a second time. So for a while it waits for the fastest session, as long as that one moves.
+#[derive(Debug)]
+struct Pace {
+    next: OpSeq,
+    moved: Instant,
+    begun: Instant,
+}
+
+/// How far a log is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogProgress {
+    /// Its durable end.
+    pub tail: Tail,
+    /// Messages that wait in the stream to be sealed; `None` while unknown.
+    pub pending: Option<u64>,
+}
+
+/// A log that is being written.
+#[derive(Debug)]
+pub struct LiveLog {
+    /// What it is about.
+    pub descriptor: LogDescriptor,
+    /// Its name.
+    pub log: LogId,
+    /// The stream that it describes.
+    pub source: SourceStream,
+    progress: watch::Sender<LogProgress>,
+    ring: Mutex<Ring>,
+    pace: Mutex<Option<Pace>>,
+    paced: Notify,
+    committed: watch::Sender<Committed>,
+    /// Of a queue: a subscriber has committed every record of the operations before this one.
+    delivered: AtomicU64,
+    /// A subscriber holds what this node does not: the log must be recovered. It is another object then, so that several who
+    /// say so have it recovered once.
+    pub behind: Notify,
+    /// A subscriber holds something else than this node: the log must be closed.
+    pub diverged: Notify,
+}
+
+impl LiveLog {
+    /// A log that ends at `tail`, with nothing in its ring, for which it has this `memory`.
+    pub fn new(descriptor: LogDescriptor, source: SourceStream, tail: Tail, memory: Allotment) -> Self {
+        Self {
+            log: descriptor.id(),
+            descriptor,
+            source,
+            progress: watch::Sender::new(LogProgress { tail, pending: None }),
+            ring: Mutex::new(Ring { batches: VecDeque::new(), bytes: 0, memory }),
+            pace: Mutex::default(),
+            paced: Notify::new(),
+            committed: watch::Sender::default(),
+            delivered: AtomicU64::new(0),
+            behind: Notify::new(),
+            diverged: Notify::new(),
+        }
+    }
+
+    /// Its durable end, now and whenever it moves.
+    pub fn progress(&self) -> watch::Receiver<LogProgress> {
+        self.progress.subscribe()
+    }
+
+    /// Adds a batch that the state stream has acknowledged, and wakes the sessions.
+    pub fn release(&self, sealed: Sealed) {
+        let recent = Arc::new(Recent::new(sealed));
+        let tail = Tail::after(&recent.operation);
+        self.ring().push(recent);
+        self.progress.send_modify(|progress| progress.tail = tail);
+    }
+
+    /// Lets go of old batches when memory for rings is short: those of publications that rest would keep it for ever.
+    pub fn make_room(&self) {
+        let mut ring = self.ring();
+        if ring.memory.is_tight() {
+            ring.drop_while(|_, oldest| oldest.sealed.elapsed() > STALE);
+        }
+    }
+
+    /// A session has sent everything before `next`, or begins there.
+    pub fn note_sent(&self, next: OpSeq) {
+        let now = Instant::now();
+        {
+            let mut pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
+            match pace.as_mut().filter(|pace| pace.moved.elapsed() < STANDSTILL) {
+                Some(pace) if next > pace.next => (pace.next, pace.moved) = (next, now),
+                Some(_) => return,
+                None => {
+                    let begun = pace.as_ref().map_or(now, |pace| pace.begun);
+                    *pace = Some(Pace { next, moved: now, begun });
+                }
+            }
+        }
+        self.paced.notify_one();
+    }
+
+    /// Whether sealing more would drop a batch from the ring that the fastest session is about to take.
+    pub fn is_ahead(&self) -> bool {
+        let oldest = {
+            let ring = self.ring();
+            ring.start().filter(|_| ring.bytes >= ring.limit() * 3 / 4)
+        };
+        let pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
+        let moving = |pace: &&Pace| pace.moved.elapsed() < STANDSTILL && pace.begun.elapsed() < HEAD_START;
+        match (oldest, pace.as_ref().filter(moving)) {
+            (Some(oldest), Some(pace)) => pace.next <= oldest,
+            _ => false,
+        }
+    }
+
+    /// Waits until the fastest session has moved, or has stood still for too long.
+    pub async fn wait_for_pace(&self) {
+        let _ = tokio::time::timeout(STANDSTILL, self.paced.notified()).await;
+    }
+
+    /// Notes how many messages wait to be sealed.
+    pub fn set_pending(&self, pending: Option<u64>) {
+        self.progress.send_if_modified(|progress| {
+            progress.pending = pending;
+            // Nobody needs to wake up for this; it is read when something else happens.
+            false
+        });
+    }
+
+    fn ring(&self) -> MutexGuard<'_, Ring> {
+        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A batch from the ring.
+    pub fn recent(&self, seq: OpSeq) -> Option<Arc<Recent>> {
+        let ring = self.ring();
+        let index = usize::try_from(seq.0.checked_sub(ring.start()?.0)?).ok()?;
+        ring.batches.get(index).cloned()
+    }
+
+    /// A batch that may be sent from the ring in a session that began at `begun`.
+    ///
+    /// Nothing tells the ring when a message is erased at the source. So it serves only what counts as in flight: a batch that was
+    /// just sealed, while the subscriber was connected. Any other is read from the stream again, except one that has left a queue
+    /// because another subscriber took it.
+    pub fn sendable(&self, seq: OpSeq, begun: Instant) -> Option<Arc<Recent>> {
+        let is_taken = seq.0 < self.delivered.load(Ordering::Relaxed);
+        self.recent(seq).filter(|recent| is_taken || recent.sealed >= begun && recent.sealed.elapsed() < FRESH)
+    }
+
+    /// Records that a subscriber with this filter has committed an operation of this log, or of a closed one before it.
+    pub fn record_commit(&self, filter: &Filter, offset: LogOffset) {
+        if offset.epoch == self.descriptor.epoch && self.descriptor.filter().is_some_and(|all| filter.covers(all)) {
+            self.delivered.fetch_max(offset.operation.next().0, Ordering::Relaxed);
+        }
+        self.committed.send_if_modified(|committed| committed.advance(filter, offset));
+    }
+
+    /// What subscribers have committed.
+    pub fn committed(&self) -> watch::Receiver<Committed> {
+        self.committed.subscribe()
+    }
+}

@@ -1,0 +1,236 @@
+//! Publishes the messages that a failback has copied back from a subscriber's stream.
+//!
+//! Such a *returned* message carries this node's own key. It is published at the position in its `X-Rhio-Source` header, so
+//! that subscribers who have it skip it. Those positions do not continue the present stream's, so returned messages are in
+//! closed logs ahead of the live one.
+
+use rhio_core::headers;
+use rhio_core::id::{PublicKey, SourceSeq};
+use rhio_core::log::commit::Commit;
+use rhio_core::log::descriptor::{LogDescriptor, Source};
+use rhio_core::log::start::next_epoch;
+use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_core::seal::{Sealer, Tail};
+use rhio_identity::source::precedes;
+use rhio_nats::reader::Scanned;
+use rhio_nats::source::{SourceError, SourceStream};
+use tracing::info;
+
+use super::error::PublishError;
+use super::identity::{self, KnownLog, StreamHead};
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+use crate::messages::publication::lineage::{Lineage, Returned};
+use crate::messages::records;
+use crate::runtime::clock::{now_micros, now_millis};
+
+/// Earlier streams whose returned messages are published.
+const MAX_LIVES: usize = 8;
+/// Logs per earlier stream. Each reuse of its sequences needs another.
+const MAX_LOGS: usize = 3;
+
+/// Finds the returned messages in a stream, and signs those that none of `logs` lists. `logs` are latest first.
+///
+/// # Errors
+/// When NATS does not reply, or a mirror is still copying them.
+pub(super) async fn prepare(
+    cx: &Context,
+    publication: &Publication,
+    source: &SourceStream,
+    logs: &[KnownLog],
+) -> Result<Lineage, PublishError> {
+    let mut lineage = Lineage { created: source.created(), id: source.id(), returned: Vec::new() };
+    // A queue would keep them for ever, because only the live log acknowledges.
+    let Some(oldest) = source.oldest().filter(|_| !source.is_queue()) else { return Ok(lineage) };
+    let subject = records::returned(&publication.stream, source.id(), &publication.filter);
+    let (note, known) = cx.state.record::<Vec<Returned>>(&subject).await?;
+    lineage.returned = known.unwrap_or_default();
+
+    let mut logs = logs.to_vec();
+    logs.retain(|log| log.descriptor.filter() == Some(&publication.filter));
+    if let Some(latest) = logs.first().filter(|log| log.stream_id() == source.id())
+        && (latest.through.seq < source.range().0 && oldest > latest.through.time && lineage.returned.is_empty()
+            || source.time_of(latest.through.seq).await? == Some(latest.through.time))
+    {
+        return Ok(lineage);
+    }
+    let has_returned = StreamHead::read(source, &publication.filter, cx.me).await?.has_returned;
+    if has_returned && source.mirror_lag() > 0 {
+        return Err(SourceError::Interrupted(
+            "waiting for the mirror to finish copying this node's messages back".to_owned(),
+        )
+        .into());
+    }
+    let predates = |log: &KnownLog| log.stream_id() != source.id() && oldest < log.through.time;
+    let is_copy = has_returned || oldest < source.created() || logs.iter().any(predates);
+    if !is_copy && lineage.returned.is_empty() {
+        return Ok(lineage);
+    }
+
+    let mut backfill = Backfill { cx, publication, source, logs };
+    let mut found = Vec::new();
+    for (returned, is_listed) in backfill.survey().await? {
+        if is_listed || backfill.sign(&returned).await? {
+            found.push(returned);
+        }
+    }
+    if found != lineage.returned {
+        cx.state.write_record(note, &found).await?;
+    }
+    Ok(Lineage { returned: found, ..lineage })
+}
+
+/// The earlier stream and the position that a message names, if it carries this node's key.
+fn origin<'a>(message: &'a Scanned, me: &str) -> Option<(&'a [u8], Position)> {
+    headers::get(&message.headers, headers::PUBLIC_KEY).filter(|author| *author == me.as_bytes())?;
+    headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)
+}
+
+/// Whether a key's value, written at the other site during the failover, was replaced by a returned one. It must not be
+/// published: it would arrive after the newer value.
+///
+/// # Errors
+/// When NATS does not reply.
+pub(super) async fn is_superseded(source: &SourceStream, subject: &[u8], me: PublicKey) -> Result<bool, SourceError> {
+    let Ok(subject) = std::str::from_utf8(subject) else { return Ok(false) };
+    let is_key = subject.starts_with("$KV.") || subject.starts_with("$O.") && subject.split('.').nth(2) == Some("M");
+    Ok(is_key && source.is_last_from(subject, me).await?)
+}
+
+struct Backfill<'a> {
+    cx: &'a Context,
+    publication: &'a Publication,
+    source: &'a SourceStream,
+    /// The publication's logs.
+    logs: Vec<KnownLog>,
+}
+
+/// A log that is being signed.
+struct Signing {
+    sealer: Sealer,
+    state_seq: u64,
+    last: Position,
+}
+
+impl Backfill<'_> {
+    /// The tails of the logs that may list these messages.
+    fn tails(&self, returned: &Returned) -> Vec<Position> {
+        self.logs.iter().filter(|log| returned.is_in(&log.descriptor)).map(|log| log.through).collect()
+    }
+
+    /// Scans the stream's headers. Returns the returned messages by earlier stream, and whether the logs list them all.
+    async fn survey(&self) -> Result<Vec<(Returned, bool)>, PublishError> {
+        let me = self.cx.me.to_string();
+        let mut lives: Vec<(Returned, Vec<Position>, Position, bool)> = Vec::new();
+        let mut walk = self.source.walk(&self.publication.filter, (1, self.source.range().1.0), true);
+        while let Some(message) = walk.next().await.map_err(SourceError::from)? {
+            let Some((life, position)) = origin(&message, &me) else { continue };
+            if lives.len() < MAX_LIVES && !lives.iter().any(|(known, ..)| known.life.as_bytes() == life) {
+                let life = String::from_utf8_lossy(life).into_owned();
+                let returned = Returned { life, from: position.seq.0, first: message.seq, last: message.seq };
+                let tails = self.tails(&returned);
+                lives.push((returned, tails, position, true));
+            }
+            if let Some((known, tails, _, is_listed)) =
+                lives.iter_mut().find(|(known, ..)| known.life.as_bytes() == life)
+            {
+                (known.from, known.last) = (known.from.min(position.seq.0), message.seq);
+                *is_listed &= tails.iter().any(|tail| precedes(position, *tail));
+            }
+        }
+        drop(walk);
+        let mut found = Vec::new();
+        for (returned, _, first, is_listed) in lives {
+            // Beside its original, a message has come back through a replication loop and not through a failback.
+            if first.seq.0 >= returned.first || self.source.time_of(first.seq).await? != Some(first.time) {
+                found.push((returned, is_listed));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Signs the messages of one earlier stream that no log lists. Returns whether any log is about them now.
+    async fn sign(&mut self, returned: &Returned) -> Result<bool, PublishError> {
+        let (me, tails, id) = (self.cx.me.to_string(), self.tails(returned), self.stream_id(returned).await);
+        let mut walk = self.source.walk(&self.publication.filter, (returned.first, returned.last), false);
+        let (mut signing, mut begun, mut count) = (None::<Signing>, 0, 0_u64);
+        while let Some(message) = walk.next().await.map_err(SourceError::from)? {
+            let is_unlisted = |(life, position): (&[u8], Position)| {
+                life == returned.life.as_bytes() && !tails.iter().any(|tail| precedes(position, *tail))
+            };
+            let record = origin(&message, &me).is_some_and(is_unlisted).then(|| restore(&message)).flatten();
+            let Some(record) = record else { continue };
+            let position = record.position;
+            if let Some(log) = signing.as_mut().filter(|log| position.seq <= log.last.seq) {
+                if position.time <= log.last.time || begun == MAX_LOGS {
+                    continue;
+                }
+                self.flush(log).await?;
+                signing = None;
+            }
+            let log = match &mut signing {
+                Some(log) => log,
+                None => {
+                    begun += 1;
+                    signing.insert(self.begin(id).await?)
+                }
+            };
+            log.sealer.deliver(record);
+            (log.last, count) = (position, count + 1);
+            if !log.sealer.has_room() {
+                self.flush(log).await?;
+            }
+        }
+        if let Some(log) = &mut signing {
+            self.flush(log).await?;
+            info!(
+                parent: self.publication.status.span(),
+                code = "failback_published",
+                messages = count,
+                "published messages that a failback copied back into the source stream"
+            );
+        }
+        Ok(count > 0 || !tails.is_empty())
+    }
+
+    /// The id that the earlier stream had, if this node or a subscriber remembers it. With it, a subscriber's checkpoint
+    /// applies to the new log. The present stream's id cannot be used: the live log's messages would count as delivered.
+    async fn stream_id(&self, returned: &Returned) -> u64 {
+        let find =
+            |logs: &[KnownLog]| logs.iter().find(|log| log.descriptor.life() == returned.life).map(KnownLog::stream_id);
+        let id = match find(&self.logs) {
+            None => find(&identity::subscribers_logs(self.cx, self.publication).await),
+            known => known,
+        };
+        id.filter(|id| *id != self.source.id()).unwrap_or_else(|| returned.substitute_id())
+    }
+
+    async fn begin(&self, id: u64) -> Result<Signing, PublishError> {
+        let Self { cx, publication, .. } = self;
+        let latest = cx.state.descriptors(cx.me).await?.last().map(|log| log.epoch);
+        let about = Source { stream: publication.stream.clone(), created: id, filter: publication.filter.clone() };
+        let descriptor = LogDescriptor::messages(cx.me, next_epoch(now_millis(), latest), about);
+        cx.state.put_descriptor(&descriptor).await?;
+        let last = Position { seq: SourceSeq(0), time: 0 };
+        Ok(Signing { sealer: Sealer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
+    }
+
+    async fn flush(&self, log: &mut Signing) -> Result<(), PublishError> {
+        let state = &self.cx.state;
+        let subject = state.own(log.sealer.log());
+        while let Some(operation) = log.sealer.seal(now_micros()) {
+            let commit = Commit::own(operation.raw().clone());
+            log.state_seq = state.append_own(log.sealer.descriptor(), &subject, &commit, log.state_seq).await?;
+            log.sealer.appended();
+            failpoint::hit("returned-signed");
+        }
+        Ok(())
+    }
+}
+
+/// A returned message as it was in the earlier stream.
+fn restore(message: &Scanned) -> Option<SourceRecord> {
+    let (block, stamped) = headers::restore(&message.headers)?;
+    let record = CanonicalRecord::encode(&message.subject, &block, &message.payload).ok()?;
+    Some(SourceRecord { position: stamped.position, record })
+}

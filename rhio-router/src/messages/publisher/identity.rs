@@ -1,0 +1,179 @@
+//! Recognises a source stream whose `Created` time has changed.
+
+use std::cmp::Reverse;
+
+use rhio_core::headers;
+use rhio_core::id::PublicKey;
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_identity::source::{Listing, SourceEvidence, precedes};
+use rhio_nats::source::{SourceError, SourceStream};
+use tracing::info;
+
+use super::error::PublishError;
+use super::lost_logs;
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+use crate::messages::records::{self, Alias};
+use crate::runtime::clock::now_nanos;
+
+/// Logs that a stream is compared with, latest first.
+const MAX_LOGS: usize = 32;
+/// Messages that are read from the start of a stream.
+const HEAD_LEN: usize = 1024;
+/// Messages among those that are looked up in a log.
+const SAMPLES: usize = 8;
+
+/// A log of this node that is not empty.
+#[derive(Clone, Debug)]
+pub(super) struct KnownLog {
+    pub descriptor: LogDescriptor,
+    /// The last message that it lists.
+    pub through: Position,
+}
+
+impl KnownLog {
+    /// The id of its stream.
+    pub fn stream_id(&self) -> u64 {
+        self.descriptor.source().map_or(0, |source| source.created)
+    }
+}
+
+/// The first messages of a stream under a filter.
+#[derive(Debug, Default)]
+pub(super) struct StreamHead {
+    /// Some that did not come through rhio.
+    natives: Vec<Position>,
+    /// Some carry this node's own key.
+    pub has_returned: bool,
+}
+
+impl StreamHead {
+    pub async fn read(source: &SourceStream, filter: &Filter, me: PublicKey) -> Result<Self, SourceError> {
+        let (mut head, me) = (Self::default(), me.to_string());
+        let mut walk = source.walk(filter, (1, source.range().1.0), true);
+        for _ in 0..HEAD_LEN {
+            let Some(message) = walk.next().await? else { break };
+            match headers::get(&message.headers, headers::PUBLIC_KEY) {
+                Some(author) => head.has_returned |= author == me.as_bytes(),
+                None if head.natives.len() < SAMPLES => head.natives.push(message.position()),
+                None => {}
+            }
+        }
+        Ok(head)
+    }
+}
+
+/// This node's logs about streams of this name, latest first.
+pub(super) async fn own_logs(cx: &Context, stream: &str) -> Result<Vec<KnownLog>, PublishError> {
+    let mut logs = Vec::new();
+    for descriptor in cx.state.descriptors(cx.me).await?.into_iter().rev() {
+        if descriptor.source().is_some_and(|source| source.stream == stream)
+            && let Some(last) = cx.state.last(&cx.state.own(descriptor.id())).await?
+            && let Some(through) = last.operations(&cx.state)?.last().map(Operation::through)
+        {
+            logs.push(KnownLog { descriptor, through });
+        }
+    }
+    Ok(logs)
+}
+
+/// The logs about the publication's stream that its subscribers hold, latest first.
+pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) -> Vec<KnownLog> {
+    let mut logs = Vec::new();
+    for state in lost_logs::held_by_readers(cx, publication, lost_logs::RECOVERY_TIMEOUT).await {
+        let is_ours = state.descriptor.source().is_some_and(|source| source.stream == publication.stream);
+        if is_ours && state.descriptor.author == cx.me && state.head.is_some() {
+            logs.push(KnownLog { descriptor: state.descriptor, through: state.through });
+        }
+    }
+    logs.sort_by_key(|log| Reverse((log.descriptor.epoch, log.through)));
+    logs.dedup_by(|shorter, longer| shorter.descriptor == longer.descriptor);
+    logs
+}
+
+/// Gives the stream the id that is stored for it, if any. Writes nothing.
+///
+/// # Errors
+/// When NATS does not reply.
+pub(super) async fn known(
+    cx: &Context,
+    publication: &Publication,
+    source: SourceStream,
+) -> Result<SourceStream, PublishError> {
+    let (_, alias) = cx.state.record::<Alias>(&records::source_alias(&publication.stream, source.created())).await?;
+    let id = alias.map_or(source.id(), |alias| alias.id);
+    Ok(source.with_id(id))
+}
+
+/// Gives the stream the id under which `logs`, this node's [own](own_logs), know it.
+///
+/// # Errors
+/// When NATS does not reply.
+pub(super) async fn resolve(
+    cx: &Context,
+    publication: &Publication,
+    source: SourceStream,
+    logs: &[KnownLog],
+) -> Result<SourceStream, PublishError> {
+    let created = source.created();
+    let subject = records::source_alias(&publication.stream, created);
+    let (note, alias) = cx.state.record::<Alias>(&subject).await?;
+    if let Some(alias) = alias {
+        return Ok(source.with_id(alias.id));
+    }
+    // Messages that predate their stream were restored, perhaps without the state stream.
+    let is_restored = logs.is_empty() && source.oldest().is_some_and(|oldest| oldest < created);
+    let remote = if is_restored { subscribers_logs(cx, publication).await } else { Vec::new() };
+    let logs = if is_restored { &remote } else { logs };
+    if logs.iter().any(|log| log.stream_id() == created) {
+        return Ok(source);
+    }
+    for (index, log) in logs.iter().take(MAX_LOGS).enumerate() {
+        if compare(cx, &source, log, index == 0).await?.is_same_stream() {
+            let alias = Alias { id: log.stream_id(), since: now_nanos() }.store(&cx.state, &subject, note).await?;
+            info!(
+                parent: publication.status.span(),
+                code = "source_stream_recognized",
+                "source stream has a new creation time, but its content matches the signed log; resuming"
+            );
+            return Ok(source.with_id(alias.id));
+        }
+    }
+    Ok(source)
+}
+
+async fn compare(
+    cx: &Context,
+    source: &SourceStream,
+    log: &KnownLog,
+    is_latest: bool,
+) -> Result<SourceEvidence, PublishError> {
+    let ((first, last), tail) = (source.range(), log.through);
+    let mut evidence = SourceEvidence { tail, is_latest, first, last, samples: Vec::new(), has_returned: false };
+    let subject = cx.state.own(log.descriptor.id());
+    let oldest = cx.state.first(&subject, 1).await?.map(|stored| stored.operations(&cx.state)).transpose()?;
+    let oldest = oldest.and_then(|operations| operations.into_iter().next());
+    for listed in [tail].into_iter().chain(oldest.as_ref().map(Operation::first)) {
+        if (first..=last).contains(&listed.seq) && source.time_of(listed.seq).await? == Some(listed.time) {
+            evidence.samples.push(Listing::Listed);
+            return Ok(evidence);
+        }
+    }
+    let Some(filter) = log.descriptor.filter() else { return Ok(evidence) };
+    let head = StreamHead::read(source, filter, cx.me).await?;
+    evidence.has_returned = head.has_returned;
+    for message in head.natives.into_iter().filter(|message| precedes(*message, tail)) {
+        if oldest.as_ref().is_none_or(|oldest| oldest.seq().0 > 0 && message.seq < oldest.first().seq) {
+            evidence.samples.push(Listing::Pruned);
+            continue;
+        }
+        let found = cx.state.find_by(&subject, |operation| operation.through().seq >= message.seq).await?;
+        let operations = found.map(|stored| stored.operations(&cx.state)).transpose()?.unwrap_or_default();
+        let is_listed = operations.iter().flat_map(Operation::records).any(|entry| entry.position == message);
+        evidence.samples.push(if is_listed { Listing::Listed } else { Listing::Unlisted });
+    }
+    Ok(evidence)
+}

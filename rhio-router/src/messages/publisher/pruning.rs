@@ -1,0 +1,77 @@
+//! Drops what an author's logs need no more.
+
+use rhio_core::id::{OpSeq, SourceSeq};
+use rhio_nats::source::SourceStream;
+use rhio_nats::state::{LogSubject, StateStore};
+
+use super::error::PublishError;
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+
+/// Prunes the publication's logs before anything is written: a state stream that is full takes nothing, and what would prune it
+/// later does not begin without that.
+///
+/// # Errors
+/// When NATS does not answer.
+pub(super) async fn make_room(
+    cx: &Context,
+    publication: &Publication,
+    source: &SourceStream,
+) -> Result<(), PublishError> {
+    let first_held = source.bounds().await?.first;
+    for log in cx.state.descriptors(cx.me).await? {
+        let is_of_this = log.source().is_some_and(|about| {
+            about.stream == publication.stream && about.filter == publication.filter && about.created == source.id()
+        });
+        let subject = cx.state.own(log.id());
+        let last = if is_of_this { cx.state.last(&subject).await? } else { None };
+        let head = last.map(|stored| stored.operations(&cx.state)).transpose()?;
+        if let Some(head) = head.and_then(|operations| operations.last().map(|operation| operation.seq())) {
+            prune_log(&cx.state, &subject, first_held, head).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Drops operations whose records the stream no longer holds. The last one stays: it is where the log ends.
+///
+/// # Errors
+/// When NATS does not answer.
+pub(super) async fn prune_log(
+    state: &StateStore,
+    subject: &LogSubject,
+    first_held: SourceSeq,
+    head: OpSeq,
+) -> Result<(), PublishError> {
+    let read = async |seq: OpSeq| -> Result<Option<(u64, OpSeq, SourceSeq)>, PublishError> {
+        let Some(stored) = state.find(subject, seq).await? else { return Ok(None) };
+        let operation = stored.operations(state)?.into_iter().next();
+        Ok(operation.map(|op| (stored.seq, op.seq(), op.through().seq)))
+    };
+    let Some((oldest, first, last)) = read(OpSeq(0)).await? else { return Ok(()) };
+    if last >= first_held {
+        return Ok(());
+    }
+    // Invariant: everything at or before `low` is prunable, `high` is kept.
+    let (mut low, mut high, mut keep) = (first.0, head.0, None);
+    while low + 1 < high {
+        let middle = low + (high - low) / 2;
+        match read(OpSeq(middle)).await? {
+            Some((_, _, last)) if last < first_held => low = middle,
+            Some((seq, _, _)) => (high, keep) = (middle, Some(seq)),
+            None => break,
+        }
+    }
+    let keep = match keep {
+        Some(seq) => seq,
+        None => match read(OpSeq(high)).await? {
+            Some((seq, _, _)) => seq,
+            None => return Ok(()),
+        },
+    };
+    if keep > oldest {
+        state.prune(subject, keep).await?;
+        failpoint::hit("log-pruned");
+    }
+    Ok(())
+}

@@ -1,0 +1,387 @@
+//! Where what a subscriber gets of a log about messages comes from: the ring, and the source's stream read again.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use p2panda_core::SigningKey;
+use rhio_core::apply::Lost;
+use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::session::Mismatch;
+use rhio_core::omission::SignedOmission;
+use rhio_core::policy::Readers;
+use rhio_core::record::{Position, SourceRecord};
+use rhio_core::seal::Tail;
+use rhio_core::select::{Selected, Selection};
+use rhio_core::subject::Filter;
+use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
+use rhio_nats::replicas::{ReplicaReader, Replicas};
+use rhio_nats::source::{History, SourceError, SourceStream};
+use rhio_nats::state::LogSubject;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::messages::context::Context;
+use crate::messages::publication::lineage::Returned;
+use crate::messages::publication::live_log::{LiveLog, LogProgress};
+use crate::messages::publication::{Logs, Publication};
+use crate::replication::readership::Readership;
+use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, ServedLog};
+use crate::replication::session_error::SessionError;
+use crate::status::diagnostic::Diagnostic;
+use crate::status::traces::Traces;
+use crate::status::{AbsenceRule, Count, EntryStatus};
+use rhio_policy::queue::LogOffset;
+
+/// How long it is believed where the source's stream begins: there may be thousands of small operations in a second.
+const CERTAIN: Duration = Duration::from_millis(100);
+
+/// One subscriber's part of a log about messages.
+pub struct ServedMessages {
+    publication: Arc<Publication>,
+    traces: Traces,
+    log: LogId,
+    epoch: u64,
+    subject: LogSubject,
+    /// What the log covers.
+    filter: Filter,
+    /// What the subscriber wants of it.
+    selection: Selection,
+    /// Which of the messages that are gone are no loss to the subscriber.
+    absence: AbsenceRule,
+    /// Signs what is left out for the subscriber, so that it can hand on the rest; `None` where nobody may.
+    signer: Option<SigningKey>,
+    /// `None` for a log that is closed.
+    live: Option<Arc<LiveLog>>,
+    progress: watch::Receiver<LogProgress>,
+    /// `None` when the stream is gone: every record is gone then.
+    source: Option<SourceStream>,
+    /// The records of a closed log that a failback has copied back.
+    returned: Option<Replicas>,
+    /// What is before this number the source has dropped; and when that was asked.
+    dropped: Mutex<Option<(SourceSeq, Instant)>>,
+}
+
+impl ServedMessages {
+    /// What a subscriber with this filter and these floors gets of one of the publication's logs.
+    ///
+    /// # Errors
+    /// When the publication does not have the log any more, or NATS does not answer.
+    pub async fn open(
+        cx: &Context,
+        publication: Arc<Publication>,
+        (log, next): (LogId, OpSeq),
+        (filter, floors): (Filter, Vec<Floor>),
+    ) -> Result<Self, SessionError> {
+        let logs = publication.logs().borrow().clone();
+        let subject = cx.state.own(log);
+        let is_new = next == OpSeq(0) && floors.is_empty();
+        let is_shared = !matches!(publication.readership.rule(), Readers::Listed(keys) if keys.len() <= 1);
+        let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
+        let signer = (!cx.replication.forwarding.valid_for.is_zero()).then(|| cx.key.clone());
+        if let Some(live) = logs.live.filter(|live| live.log == log) {
+            let covered = publication.filter.clone();
+            let head = live.progress().borrow().tail.head;
+            return Ok(Self {
+                absence: AbsenceRule::new(is_new, head, removes(&live.source)),
+                selection: Selection::new(filter, floors, &covered),
+                signer,
+                traces: cx.traces.clone(),
+                filter: covered,
+                progress: live.progress(),
+                source: Some(live.source.clone()),
+                returned: None,
+                epoch: live.descriptor.epoch,
+                live: Some(live),
+                publication,
+                log,
+                subject,
+                dropped: Mutex::default(),
+            });
+        }
+        let unavailable = || SessionError::Refused(CloseCode::Unavailable);
+        let closed = logs.closed.into_iter().find(|closed| closed.descriptor.id() == log).ok_or_else(unavailable)?;
+        let about = closed.descriptor.source().ok_or_else(unavailable)?;
+        // A stream that is missing or not identified yet may be in the middle of a restore: its records are not known to be gone.
+        let stream = match SourceStream::open(&cx.client, &publication.stream, &publication.filter).await {
+            Ok(stream) if stream.created() == logs.lineage.created => stream,
+            Ok(_) | Err(SourceError::Missing(_)) => return Err(unavailable()),
+            Err(error) => return Err(error.into()),
+        };
+        let source = (about.created == logs.lineage.id).then_some(stream);
+        let returned = match logs.lineage.returned_in(&closed.descriptor) {
+            Some(Returned { life, first, last, .. }) => {
+                let of_log = (life.clone(), about.filter.clone());
+                let replicas = Replicas::open(&cx.client, &publication.stream, &about.filter, of_log).await?;
+                Some(replicas.within(LocalSeq(*first), LocalSeq(*last)))
+            }
+            None => None,
+        };
+        let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
+        // The sender may go: the value stays, and nothing is added to a closed log.
+        let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0) });
+        let covered = about.filter.clone();
+        let selection = Selection::new(filter, floors, &covered);
+        let (live, dropped, epoch) = (None, Mutex::default(), closed.descriptor.epoch);
+        Ok(Self {
+            absence: AbsenceRule::new(is_new, closed.head, source.as_ref().is_some_and(removes)),
+            publication,
+            log,
+            epoch,
+            subject,
+            filter: covered,
+            selection,
+            signer,
+            traces: cx.traces.clone(),
+            live,
+            progress,
+            source,
+            returned,
+            dropped,
+        })
+    }
+
+    /// What is before this number the source has dropped, read or not.
+    async fn dropped(&self) -> Result<SourceSeq, SourceError> {
+        if self.returned.is_some() {
+            return Ok(SourceSeq(0));
+        }
+        let Some(source) = &self.source else { return Ok(SourceSeq(u64::MAX)) };
+        let known = *self.dropped.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((first, asked)) = known
+            && asked.elapsed() < CERTAIN
+        {
+            return Ok(first);
+        }
+        let asked = Instant::now();
+        let bounds = source.bounds().await?;
+        // What a queue without limits does not have somebody has worked off.
+        let first = if bounds.is_queue && !bounds.may_lose { SourceSeq(0) } else { bounds.first };
+        *self.dropped.lock().unwrap_or_else(PoisonError::into_inner) = Some((first, asked));
+        Ok(first)
+    }
+
+    /// Adds the records that the stream holds as returned messages and not at their own sequences.
+    async fn add_returned(
+        &self,
+        reader: &mut Option<ReplicaReader>,
+        operation: &Operation,
+        records: &mut Vec<SourceRecord>,
+    ) -> Result<(), SourceError> {
+        let Some(returned) = &self.returned else { return Ok(()) };
+        records.retain(|record| {
+            operation.records().binary_search_by_key(&record.position, |entry| entry.position).is_ok()
+        });
+        let is_read = |position: Position| records.binary_search_by_key(&position, |record| record.position).is_ok();
+        let mut missing = operation.records().to_vec();
+        missing.retain(|entry| !self.selection.is_below_floors(entry.position) && !is_read(entry.position));
+        let Some(first) = missing.first() else { return Ok(()) };
+        let reader = match reader {
+            Some(reader) => reader,
+            None => reader.insert(returned.seek(first.position.seq).await?),
+        };
+        records.extend(reader.records(&missing).await?);
+        records.sort_unstable_by_key(|record| record.position);
+        Ok(())
+    }
+
+    /// Whether the log is still what it was when the session began. When sealing has begun anew, another object moves under the
+    /// same name.
+    fn is_served(&self, logs: &Logs) -> bool {
+        match &self.live {
+            Some(live) => logs.live.as_ref().is_some_and(|now| Arc::ptr_eq(now, live)),
+            None => logs.closed.iter().any(|closed| closed.descriptor.id() == self.log),
+        }
+    }
+
+    /// The frame of an operation, with what was selected of its records.
+    fn frame(&self, operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Bytes {
+        let signed = self.signer.as_ref().and_then(|key| {
+            let omission = self.selection.omission(operation, selected)?;
+            Some(SignedOmission::sign(key, omission))
+        });
+        let slots = selected.iter().map(|slot| slot.slot(records));
+        encode_batch_with(operation.raw(), slots, signed.as_ref().map(SignedOmission::raw))
+    }
+
+    /// Says that the stream has another message than was signed.
+    fn altered(&self, position: Position) -> SessionError {
+        let error = SessionError::Altered { stream: self.publication.stream.clone(), position };
+        self.publication.status.diagnostic(&Diagnostic::from(&error));
+        error
+    }
+}
+
+impl ServedLog for ServedMessages {
+    type Watch = (watch::Receiver<LogProgress>, watch::Receiver<Logs>);
+    type Again = (Option<History>, Option<ReplicaReader>);
+    const PRIORITY: i32 = CATCH_UP_PRIORITY;
+
+    fn status(&self) -> &EntryStatus {
+        &self.publication.status
+    }
+
+    fn readership(&self) -> &Readership {
+        &self.publication.readership
+    }
+
+    fn wanted(&self) -> Option<&Filter> {
+        Some(self.selection.filter())
+    }
+
+    fn subject(&self) -> &LogSubject {
+        &self.subject
+    }
+
+    /// A subscriber that holds more of a closed log has what it can get.
+    fn is_written(&self) -> bool {
+        self.live.is_some()
+    }
+
+    fn lacks(&self, refusal: Mismatch) {
+        let Some(live) = &self.live else { return };
+        match refusal {
+            Mismatch::Behind => live.behind.notify_one(),
+            Mismatch::Diverged => live.diverged.notify_one(),
+        }
+    }
+
+    fn watch(&self) -> Self::Watch {
+        (self.progress.clone(), self.publication.logs())
+    }
+
+    fn head(&self, (progress, _): &mut Self::Watch) -> Result<Option<Head>, CloseCode> {
+        Ok(progress.borrow_and_update().tail.head)
+    }
+
+    async fn moved(&self, (progress, logs): &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
+        // What has changed while something was sent is seen here as well.
+        if !self.is_served(&logs.borrow()) {
+            return Err(CloseCode::Unavailable);
+        }
+        let changed = tokio::select! {
+            changed = progress.changed(), if self.live.is_some() => changed,
+            changed = logs.changed() => changed,
+        };
+        changed.map_err(|_| CloseCode::Unavailable)
+    }
+
+    fn again(&self) -> Self::Again {
+        // A narrower filter reads less; a wider one must not read what the log does not cover.
+        let wanted = self.selection.filter();
+        let filter = if self.filter.covers(wanted) { wanted } else { &self.filter };
+        (self.source.as_ref().map(|source| source.history(filter)), None)
+    }
+
+    async fn load(
+        &self,
+        (history, returned): &mut Self::Again,
+        operation: &Operation,
+        _: Option<&Bytes>,
+    ) -> Result<EncodedBatch, SessionError> {
+        let mut records = match history {
+            Some(history) => history.records(operation.records(), |p| self.selection.is_below_floors(p)).await?,
+            None => Vec::new(),
+        };
+        self.add_returned(returned, operation, &mut records).await?;
+        // The stream was read under the subscriber's filter, so what it does not want looks as if it were gone.
+        let mut selected = self.selection.select(operation, &records);
+        check(operation, &selected, &records).map_err(|position| self.altered(position))?;
+        if selected.contains(&Selected::Outside) {
+            self.selection.tell_gone(operation, &mut selected, self.dropped().await?);
+        }
+        let gone = selected.iter().filter(|slot| matches!(slot, Selected::Gone | Selected::Dropped)).count() as u64;
+        let gone = Lost { unfetched: gone, ..Lost::default() };
+        match self.selection.is_whole() {
+            true => self.publication.status.missing(gone, self.absence.of(operation.seq())),
+            false => self.publication.status.may_have_lost(gone),
+        }
+        let frame = self.frame(operation, &selected, &records);
+        Ok(EncodedBatch { frame, count: count(&selected, &records) })
+    }
+
+    fn cached_hash(&self, seq: OpSeq) -> Option<OpHash> {
+        Some(self.live.as_ref()?.recent(seq)?.operation.hash())
+    }
+
+    /// The ring holds the bytes that were hashed, so they need no verification.
+    fn cached(&self, next: OpSeq, connected: Instant) -> Option<(Arc<Operation>, EncodedBatch)> {
+        let live = self.live.as_ref()?;
+        live.note_sent(next);
+        let recent = live.sendable(next, connected)?;
+        let selected = self.selection.select(&recent.operation, &recent.records);
+        let all = selected.iter().all(|slot| matches!(slot, Selected::Record(_)));
+        let frame = if all { recent.whole_frame() } else { self.frame(&recent.operation, &selected, &recent.records) };
+        Some((Arc::clone(&recent.operation), EncodedBatch { frame, count: count(&selected, &recent.records) }))
+    }
+
+    fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count) {
+        self.traces.sent(operation, peer, begun, count);
+        failpoint::hit("operation-sent");
+    }
+
+    fn applied(&self, head: Head) {
+        failpoint::hit("applied-heard");
+        let logs = self.publication.logs();
+        let logs = logs.borrow();
+        if let Some(live) = logs.live.as_ref().filter(|live| live.source.is_queue() && self.is_served(&logs)) {
+            live.record_commit(self.selection.filter(), LogOffset { epoch: self.epoch, operation: head.seq });
+        }
+    }
+}
+
+/// Whether every record that goes along is the one that was signed; else where the first is that is not.
+fn check(operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Result<(), Position> {
+    for (signed, slot) in operation.records().iter().zip(selected) {
+        if slot.slot(records).is_ok_and(|record| record.digest() != signed.digest) {
+            return Err(signed.position);
+        }
+    }
+    Ok(())
+}
+
+/// The records that go along.
+fn count(selected: &[Selected], records: &[SourceRecord]) -> Count {
+    let slots = selected.iter().filter_map(|slot| slot.slot(records).ok());
+    slots.fold(Count::default(), |sum, record| Count {
+        messages: sum.messages + 1,
+        bytes: sum.bytes + record.as_bytes().len() as u64,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use p2panda_core::SigningKey;
+    use rhio_core::log::body::Body;
+    use rhio_core::log::total::Total;
+    use rhio_core::manifest::{Manifest, ManifestEntry};
+    use rhio_core::record::CanonicalRecord;
+
+    use super::*;
+
+    fn record(seq: u64, text: &str) -> SourceRecord {
+        let record = CanonicalRecord::encode("s.x", b"", text.as_bytes()).unwrap();
+        SourceRecord { position: Position { seq: SourceSeq(seq), time: seq }, record }
+    }
+
+    fn signed(records: &[SourceRecord]) -> Operation {
+        let entry = |record: &SourceRecord| ManifestEntry { position: record.position, digest: record.record.digest() };
+        let content = Manifest::new(10, records.iter().map(entry).collect()).unwrap().into();
+        let body = Body { before: Total::default(), content };
+        Operation::sign(&SigningKey::from_bytes(&[7; 32]), LogId::from_bytes([1; 32]), None, 1, body)
+    }
+
+    #[test]
+    fn what_is_not_what_was_signed_is_not_sent() {
+        let records = [record(1, "a"), record(2, "b"), record(4, "c")];
+        let operation = signed(&records);
+        let whole = Filter::parse("s.>").unwrap();
+        let selection = Selection::new(whole.clone(), Vec::new(), &whole);
+        let checked = |records: &[SourceRecord]| check(&operation, &selection.select(&operation, records), records);
+        assert_eq!(checked(&records), Ok(()));
+        assert_eq!(checked(&records[..2]), Ok(()), "one that is gone is not sent");
+        let altered = [records[0].clone(), record(2, "B"), records[2].clone()];
+        assert_eq!(checked(&altered), Err(records[1].position));
+    }
+}

@@ -1,0 +1,100 @@
+//! Tells replicated messages from an application's own messages that carry copied `X-Rhio-` headers.
+//!
+//! Neither is published, or messages could loop. An application that passes received headers on does not expect that, so its
+//! messages are reported.
+
+use std::collections::HashMap;
+
+use rhio_core::headers;
+use rhio_core::id::SourceSeq;
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_nats::reader::Scanned;
+use rhio_nats::source::{SourceError, SourceStream};
+
+use super::error::PublishError;
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+
+/// Replicated messages in each of the two generations that are remembered.
+const GENERATION: usize = 2048;
+
+/// Why such a message is not replicated.
+pub(super) const COPIED_HEADERS: &str = "it has an X-Rhio-PublicKey header that rhio did not add; applications must \
+     remove X-Rhio-* headers before republishing a received message";
+
+/// Classifies the messages with rhio's headers in one publication's stream.
+#[derive(Debug, Default)]
+pub(super) struct Stamps {
+    /// The filters under which subscriptions have written to the stream, once they are needed.
+    subscribed: Option<Vec<Filter>>,
+    /// The sequences of recent replicated messages, by source position.
+    recent: [HashMap<(SourceSeq, u64), u64>; 2],
+}
+
+impl Stamps {
+    /// Whether an application has published this message with headers that it copied from a replicated one.
+    ///
+    /// # Errors
+    /// When NATS does not reply.
+    pub async fn is_copied(
+        &mut self,
+        cx: &Context,
+        publication: &Publication,
+        source: &SourceStream,
+        message: &Scanned,
+    ) -> Result<bool, PublishError> {
+        // Restores, mirrors and NATS sources bring messages that were replicated elsewhere.
+        if message.time < source.created() || source.is_derived() {
+            return Ok(false);
+        }
+        let Some((_, stamped)) = headers::restore(&message.headers) else { return Ok(true) };
+        if !self.is_subscribed(cx, &publication.stream, &message.subject).await? {
+            // An author that this node does not know is replicated by another rhio beside the same NATS.
+            let subscriptions = cx.registry.subscriptions();
+            return Ok(subscriptions.iter().any(|known| known.author.to_string().as_bytes() == stamped.author));
+        }
+        let Some(earlier) = self.remember(stamped.position, message.seq) else { return Ok(false) };
+        // rhio writes a message again when it was out of order, but with the same content.
+        let earlier =
+            source.walk(&publication.filter, (earlier, earlier), false).next().await.map_err(SourceError::from)?;
+        Ok(earlier.is_some_and(|earlier| earlier.subject != message.subject || earlier.payload != message.payload))
+    }
+
+    async fn is_subscribed(&mut self, cx: &Context, stream: &str, subject: &[u8]) -> Result<bool, PublishError> {
+        let subscribed = match &mut self.subscribed {
+            Some(subscribed) => subscribed,
+            None => {
+                let mut ids: Vec<u64> = cx.state.destinations(stream).await?.into_iter().map(|(id, _)| id).collect();
+                ids.sort_unstable();
+                ids.dedup();
+                let mut filters = Vec::new();
+                for id in ids {
+                    filters.extend(cx.state.filters((stream, id)).await?);
+                }
+                self.subscribed.insert(filters)
+            }
+        };
+        if subscribed.iter().any(|filter| filter.matches(subject)) {
+            return Ok(true);
+        }
+        let subscriptions = cx.registry.subscriptions();
+        let added = subscriptions.iter().find(|added| added.stream == stream && added.filter.matches(subject));
+        subscribed.extend(added.map(|added| added.filter.clone()));
+        Ok(added.is_some())
+    }
+
+    /// Records a message. Returns the sequence of an earlier one with the same source position.
+    fn remember(&mut self, position: Position, seq: u64) -> Option<u64> {
+        let (key, [current, previous]) = ((position.seq, position.time), &mut self.recent);
+        if let Some(earlier) = current.get(&key).or_else(|| previous.get(&key)) {
+            return Some(*earlier).filter(|earlier| *earlier < seq);
+        }
+        if current.len() == GENERATION {
+            std::mem::swap(current, previous);
+            current.clear();
+        }
+        current.insert(key, seq);
+        None
+    }
+}

@@ -1,0 +1,153 @@
+//! Tells a subscriber which logs there are under its filter, and how far each one is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rhio_core::charter::SignedCharter;
+use rhio_core::id::PublicKey;
+use rhio_core::subject::Filter;
+use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
+use rhio_net::stream::StreamError;
+use tracing::warn;
+
+use super::redirect::Looks;
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+use crate::replication::session_error::SessionError;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
+
+use rhio_net::links::Incoming;
+
+/// Changes are told at most this often.
+const PACE: Duration = Duration::from_millis(100);
+/// How far logs are is told this often when nothing else changes.
+const REFRESH: Duration = Duration::from_secs(1);
+/// Control frames go before everything else.
+const PRIORITY: i32 = 2;
+
+/// Serves a watch until the subscriber leaves.
+///
+/// # Errors
+/// When the stream breaks, or the subscriber does not read.
+pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
+    messages(cx, incoming, filter, Looks::begin()).await
+}
+
+/// The same for a subscriber that was sent to a holder, and wants to know whether that keeps up.
+///
+/// # Errors
+/// As [`serve`].
+pub async fn tell(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
+    messages(cx, incoming, filter, Looks::NEVER).await
+}
+
+async fn messages(cx: &Context, mut incoming: Incoming, filter: Filter, mut looks: Looks) -> Result<(), SessionError> {
+    let peer = incoming.peer;
+    incoming.writer.set_priority(PRIORITY);
+    let mut published = cx.registry.watch_publications();
+    let mut told: Option<Vec<LogState>> = None;
+    let mut said: Vec<Bytes> = Vec::new();
+    loop {
+        published.borrow_and_update();
+        let (admitted, refused) = cx.registry.matching(&filter, &peer);
+        let is_refused = admitted.is_empty() && !refused.is_empty();
+        if !is_refused && looks.send_away(cx, &mut incoming, &admitted, &filter).await? {
+            return Ok(());
+        }
+        let mut charters: Vec<_> = admitted.iter().filter_map(|publication| publication.charter()).collect();
+        // What is published no more, or to others now, may be handed on no more, or to those.
+        let mut ended = cx.replication.grants.ended(&Interest::Messages(filter.clone()), &peer);
+        ended.retain(|charter| !charters.contains(charter));
+        charters.append(&mut ended);
+        // While NATS is away, the charter that is kept still admits whoever was taken off.
+        let was_reader = |charter: &Arc<SignedCharter>| {
+            let kept = cx.replication.grants.get(cx.me, charter.said().offer.name());
+            kept.is_some_and(|kept| kept.said().admission.admits(&peer))
+        };
+        charters.extend(refused.iter().filter_map(|publication| publication.charter()).filter(was_reader));
+        for charter in charters.iter().filter(|charter| !said.contains(charter.raw())) {
+            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(charter.raw().clone())))
+                .await?;
+        }
+        if is_refused {
+            refuse(cx, &mut incoming, &refused, peer).await?;
+            return Ok(());
+        }
+        said = charters.iter().map(|charter| charter.raw().clone()).collect();
+        let logs = states(&admitted);
+        if told.as_ref() != Some(&logs) {
+            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(logs.clone()))).await?;
+            told = Some(logs);
+        }
+        let mut watches: Vec<_> = admitted.iter().map(|publication| publication.logs()).collect();
+        watches.iter_mut().for_each(|watch| {
+            watch.borrow_and_update();
+        });
+        let mut changes: FuturesUnordered<_> = watches.iter_mut().map(|watch| watch.changed()).collect();
+        tokio::select! {
+            frame = incoming.reader.next() => {
+                return match frame? {
+                    None => Ok(()),
+                    Some(_) => Err(StreamError::Unexpected.into()),
+                };
+            }
+            _ = published.changed() => {}
+            Some(_) = changes.next() => {}
+            () = tokio::time::sleep(REFRESH) => {}
+        }
+        drop(changes);
+        tokio::time::sleep(PACE).await;
+    }
+}
+
+async fn refuse(
+    cx: &Context,
+    incoming: &mut Incoming,
+    matching: &[Arc<Publication>],
+    peer: PublicKey,
+) -> Result<(), SessionError> {
+    let names: Vec<_> = matching.iter().map(|p| p.filter.to_string()).collect();
+    if cx.replication.log_throttle.should_log(peer, &names.join(", ")) {
+        warn!(
+            code = "subject_subscription_denied",
+            peer = %peer,
+            subjects = names.join(", "),
+            "denied a peer's subscription: it is not allowed to read these subjects; to allow it, add its public key \
+             to 'nodes' or to the publication's 'allow'"
+        );
+    }
+    let reason = format!(
+        "{peer} is not allowed to read '{}'; the author must add this key to 'nodes' or 'allow'",
+        names.join(", ")
+    );
+    within(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::Refused { code: CloseCode::Refused, reason })).await
+}
+
+fn states(publications: &[Arc<Publication>]) -> Vec<LogState> {
+    let mut states: Vec<LogState> = Vec::new();
+    for publication in publications {
+        let logs = publication.logs().borrow().clone();
+        // Of a stream that can't be looked at nobody may leave anything out.
+        let consumed = logs.live.as_ref().is_none_or(|live| live.source.is_queue());
+        states.extend(logs.closed.into_iter().map(|closed| LogState { consumed, ..closed }));
+        states.extend(logs.live.map(|live| {
+            let progress = *live.progress().borrow();
+            LogState {
+                descriptor: live.descriptor.clone(),
+                closed: false,
+                head: progress.tail.head,
+                through: progress.tail.through,
+                total: progress.tail.total,
+                pending: progress.pending,
+                consumed,
+                settled: None,
+            }
+        }));
+    }
+    // Never more than a frame holds; the newest matter most.
+    states.sort_by_key(|state| state.descriptor.epoch);
+    states.split_off(states.len().saturating_sub(MAX_LOGS))
+}

@@ -1,0 +1,65 @@
+//! The running publications and subscriptions of messages.
+
+use std::sync::Arc;
+
+use rhio_core::id::{LogId, PublicKey};
+use rhio_core::subject::Filter;
+use tokio::sync::watch;
+
+use super::publication::Publication;
+use super::subscription::Subscription;
+use crate::replication::replica::LogReplica;
+
+/// Both lists, in the order of the configuration.
+#[derive(Debug, Default)]
+pub struct Registry {
+    publications: watch::Sender<Vec<Arc<Publication>>>,
+    subscriptions: watch::Sender<Vec<Arc<Subscription>>>,
+}
+
+impl Registry {
+    pub fn publications(&self) -> Vec<Arc<Publication>> {
+        self.publications.borrow().clone()
+    }
+
+    pub fn watch_publications(&self) -> watch::Receiver<Vec<Arc<Publication>>> {
+        self.publications.subscribe()
+    }
+
+    pub fn set_publications(&self, publications: Vec<Arc<Publication>>) {
+        self.publications.send_replace(publications);
+    }
+
+    pub fn subscriptions(&self) -> Vec<Arc<Subscription>> {
+        self.subscriptions.borrow().clone()
+    }
+
+    pub fn set_subscriptions(&self, subscriptions: Vec<Arc<Subscription>>) {
+        self.subscriptions.send_replace(subscriptions);
+    }
+
+    /// The publication that has this log.
+    pub fn publisher_of(&self, log: LogId) -> Option<Arc<Publication>> {
+        self.publications.borrow().iter().find(|publication| publication.has(log)).cloned()
+    }
+
+    /// The replicas of another author's log: one for each subscription that has any of it.
+    pub fn replicas_of(&self, log: LogId) -> Vec<(Arc<Subscription>, Arc<LogReplica>)> {
+        self.subscriptions.borrow().iter().filter_map(|of| Some((Arc::clone(of), of.held.find(log)?))).collect()
+    }
+
+    /// Those under which a subscription's filter finds anything: first what this node may read, then what it may not.
+    /// Of what it may read, one that another covers on the same stream is left out: its messages come through the
+    /// wider one.
+    pub fn matching(&self, filter: &Filter, reader: &PublicKey) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
+        let list = self.publications.borrow();
+        let matching = list.iter().filter(|p| p.filter.overlaps(filter)).cloned();
+        let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.readership.admits(reader));
+        let wider = |p: &Publication| {
+            admitted
+                .iter()
+                .any(|other| other.stream == p.stream && other.filter != p.filter && other.filter.covers(&p.filter))
+        };
+        (admitted.iter().filter(|p| !wider(p)).cloned().collect(), refused)
+    }
+}

@@ -1,0 +1,177 @@
+//! Finds the part of a log that the destination already has from another origin: a seed, a rotated key or a failback.
+//!
+//! Before a log is applied, its manifests are compared with the destination's messages and checkpoints. The result is a
+//! watermark in the pull request, so that those payloads are not transferred. See `docs/design/stream-identity.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::apply::Cursor;
+use rhio_core::id::{LocalSeq, OpSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::record::Position;
+use rhio_core::wire::{Batch, Floor, LogState, Slot};
+use rhio_identity::prefix::Prefix;
+use rhio_identity::source::precedes;
+use rhio_net::connection::Connection;
+use tokio::sync::watch;
+use tracing::info;
+
+use super::checkpoint::Of;
+use super::error::{ApplyError, Retry};
+use crate::messages::context::Context;
+use crate::messages::subscription::Subscription;
+use manifests::Manifests;
+use twins::Twins;
+
+mod manifests;
+mod twins;
+
+/// How long to wait for more manifests while the author may still be signing history.
+const SIGNING_GRACE: Duration = Duration::from_secs(1);
+/// The same while it reports a backlog. A queue that waits for acknowledgements never clears it.
+const BACKLOG_GRACE: Duration = Duration::from_secs(5);
+
+/// Asks for another comparison when a batch arrives that the last one did not cover.
+#[derive(Debug)]
+pub struct Guard {
+    descriptor: LogDescriptor,
+    retry: Retry,
+    /// The first operation that was not compared.
+    compared: OpSeq,
+    /// The greatest source timestamp that a twin can have.
+    horizon: Option<u64>,
+    /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
+    scanned_from: Option<u64>,
+}
+
+/// Other authors' subscriptions that can bring the same messages into the same stream.
+fn rivals(cx: &Context, subscription: &Subscription) -> Vec<Arc<Subscription>> {
+    let mut all = cx.registry.subscriptions();
+    all.retain(|other| {
+        other.author != subscription.author
+            && other.stream == subscription.stream
+            && other.filter.overlaps(&subscription.filter)
+            && !other.stop.is_cancelled()
+    });
+    all
+}
+
+/// When a log began, in nanoseconds since the Unix epoch.
+fn began(log: &LogDescriptor) -> u64 {
+    log.epoch.saturating_mul(1_000_000)
+}
+
+/// Compares a log with the destination, and adds the watermarks that result to `floors`.
+///
+/// # Errors
+/// When NATS or the provider does not reply.
+pub async fn compare(
+    of: &Of<'_>,
+    cursor: &Cursor,
+    floors: &mut Vec<Floor>,
+    (connection, known): (&Connection, &watch::Receiver<Vec<LogState>>),
+    retry: Retry,
+) -> Result<Option<Guard>, ApplyError> {
+    let (descriptor, wanted) = (of.descriptor, &of.subscription.filter);
+    let is_whole =
+        |floor: &&Floor| floor.filter.covers(wanted) || descriptor.filter().is_some_and(|all| floor.filter.covers(all));
+    let covered: Vec<Position> =
+        floors.iter().filter(is_whole).map(|floor| floor.through).chain([cursor.through]).collect();
+    let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
+    let rivals = rivals(of.cx, of.subscription);
+    // Copied messages predate the log or the destination that they were copied into.
+    let logs = rivals.iter().flat_map(|rival| rival.held.all()).map(|held| began(&held.descriptor));
+    let last_copy = logs.chain([began(descriptor), of.destination.since]).max().unwrap_or_default();
+    if cursor.local > LocalSeq(0) && reached >= last_copy && retry.seen.is_none() {
+        return Ok(None);
+    }
+
+    let after = if retry.full_scan || reached < of.destination.since { LocalSeq(0) } else { cursor.local };
+    let mut twins = Twins::survey(of, &rivals, after).await?;
+    let (horizon, scanned_from) = (twins.newest(), (after > LocalSeq(0)).then_some(reached));
+    let mut guard = Guard { descriptor: descriptor.clone(), retry, compared: cursor.next(), horizon, scanned_from };
+    let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
+        return Ok(Some(Guard { horizon: None, ..guard }));
+    };
+
+    let mut prefix = Prefix::new(descriptor.source().map_or(0, |source| source.created));
+    let mut manifests = Manifests::new(connection, descriptor, wanted, cursor.head);
+    loop {
+        let state = known.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
+        let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(retry.seen);
+        let grace = match state {
+            _ if announced >= Some(guard.compared) => None,
+            Some(state) if prefix.is_open() && !state.closed => {
+                Some(if state.pending.is_some_and(|pending| pending > 0) { BACKLOG_GRACE } else { SIGNING_GRACE })
+            }
+            _ => break,
+        };
+        let Some(operation) = manifests.next(grace).await? else { break };
+        for record in operation.records() {
+            if !covered.iter().any(|through| precedes(record.position, *through)) {
+                twins.compare(record, &mut prefix).await?;
+            }
+        }
+        guard.compared = operation.seq().next();
+        if operation.through().time >= horizon {
+            guard.horizon = None;
+            break;
+        }
+    }
+    drop(manifests);
+    for floor in twins.floors(prefix).await? {
+        info!(
+            parent: of.subscription.status.span(),
+            code = "history_already_present",
+            through = floor.through.seq.0,
+            "destination stream already contains the author's earlier messages; resuming after them"
+        );
+        floors.push(floor);
+    }
+    Ok(Some(guard))
+}
+
+impl Guard {
+    /// Checks a batch before it is applied. Returns whether later ones need checking too.
+    ///
+    /// # Errors
+    /// [`ApplyError::Retry`] when the log has to be compared again first.
+    pub fn check(&self, cx: &Context, subscription: &Subscription, batch: &Batch) -> Result<bool, ApplyError> {
+        // The applier rejects what does not decode or verify.
+        let Ok(operation) = Operation::read_stored(batch.operation.clone()) else { return Ok(true) };
+        let mut records = operation.records().iter().zip(&batch.slots);
+        let Some((first, _)) = records.find(|(_, slot)| matches!(slot, Slot::Present(..))) else { return Ok(true) };
+        let time = first.position.time;
+        let is_copied = self.copied_before(cx, subscription).is_some_and(|before| time < before);
+        let needs_full_scan = self.scanned_from.is_some_and(|from| time < from);
+        let is_uncompared = operation.seq() >= self.compared && self.horizon.is_some_and(|horizon| time <= horizon);
+        if is_copied != self.retry.exclusive || needs_full_scan || is_uncompared {
+            let full_scan = self.retry.full_scan || needs_full_scan;
+            return Err(ApplyError::Retry(Retry { exclusive: is_copied, full_scan, seen: Some(operation.seq()) }));
+        }
+        Ok(self.retry.exclusive || time < began(&self.descriptor).max(self.horizon.unwrap_or_default()))
+    }
+
+    /// Ends exclusive access once the log is committed up to `next` and has nothing more.
+    ///
+    /// # Errors
+    /// [`ApplyError::Retry`] to go on with shared access.
+    pub fn check_idle(&self, next: OpSeq, state: Option<&LogState>) -> Result<(), ApplyError> {
+        let announced = state.and_then(|state| state.head).map(|head| head.seq).max(self.retry.seen);
+        if self.retry.exclusive && announced < Some(next) { Err(ApplyError::Retry(Retry::default())) } else { Ok(()) }
+    }
+
+    /// The timestamp before which the log's records may be copies of a rival's. Two subscriptions that wrote those at the same
+    /// time would not see each other's.
+    fn copied_before(&self, cx: &Context, subscription: &Subscription) -> Option<u64> {
+        let (source, rivals) = (self.descriptor.source()?, rivals(cx, subscription));
+        // Some NATS versions keep the Created time in a restore.
+        let is_original = |log: &LogDescriptor| {
+            log.epoch < self.descriptor.epoch && log.source().is_some_and(|other| other.created == source.created)
+        };
+        let has_original = rivals.iter().flat_map(|rival| rival.held.all()).any(|held| is_original(&held.descriptor));
+        (!rivals.is_empty()).then(|| if has_original { began(&self.descriptor) } else { source.created })
+    }
+}

@@ -1,0 +1,86 @@
+//! Reads a log's operations from a provider without their payloads.
+
+use std::time::Duration;
+
+use rhio_core::apply::Violation;
+use rhio_core::id::{OpSeq, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::{Head, Operation};
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_core::wire::{CloseCode, Floor, Frame, Pull, Want};
+use rhio_net::connection::Connection;
+use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
+
+use crate::messages::subscriber::error::{ApplyError, STALL};
+use crate::replication::client;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
+
+/// Bytes that are read per pull. A provider stops 6 MiB ahead of the last acknowledgement, and none is sent here: it would
+/// release the messages of a queue.
+const PAGE_BYTES: u64 = 4 << 20;
+/// How often a silent provider's connection is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A reader of one log.
+pub(super) struct Manifests<'a> {
+    connection: &'a Connection,
+    descriptor: &'a LogDescriptor,
+    filter: &'a Filter,
+    head: Option<Head>,
+    page: Option<(FrameWriter, FrameReader)>,
+}
+
+impl<'a> Manifests<'a> {
+    /// Starts after the operation `head`.
+    pub fn new(
+        connection: &'a Connection,
+        descriptor: &'a LogDescriptor,
+        filter: &'a Filter,
+        head: Option<Head>,
+    ) -> Self {
+        Self { connection, descriptor, filter, head, page: None }
+    }
+
+    /// The next operation. With a `grace` period, `None` when none arrives within it; without, one is expected.
+    ///
+    /// # Errors
+    /// When the provider fails, stalls or sends what the author did not sign.
+    pub async fn next(&mut self, grace: Option<Duration>) -> Result<Option<Operation>, ApplyError> {
+        let next = self.head.map_or(OpSeq(0), |head| head.seq.next());
+        let (writer, mut reader) = match self.page.take().filter(|(_, reader)| reader.received() < PAGE_BYTES) {
+            Some(page) => page,
+            None => client::pull::<ApplyError>(self.connection, self.pull(next), None).await?,
+        };
+        let (mut patience, mut is_pruned) = (IdleTimeout::new(STALL, FRAME_TIMEOUT), false);
+        let batch = loop {
+            match tokio::time::timeout(grace.unwrap_or(POLL_INTERVAL), reader.next()).await {
+                Ok(frame) => match frame? {
+                    Some(Frame::Batch(batch)) => break batch,
+                    Some(Frame::Pruned { .. }) if !is_pruned => is_pruned = true,
+                    Some(_) => return Err(StreamError::Unexpected.into()),
+                    None => return Err(StreamError::Closed(CloseCode::Done).into()),
+                },
+                Err(_) if grace.is_some() => return Ok(None),
+                Err(_) if patience.is_over(self.connection) => return Err(ApplyError::Stalled),
+                Err(_) => {}
+            }
+        };
+        let operation = Operation::verify(batch.operation).map_err(Violation::from)?;
+        if operation.author() != self.descriptor.author
+            || operation.log() != self.descriptor.id()
+            || operation.seq() < next
+        {
+            return Err(Violation::Frame("an operation that was not requested").into());
+        }
+        (self.head, self.page) = (Some(operation.head()), Some((writer, reader)));
+        Ok(Some(operation))
+    }
+
+    fn pull(&self, next: OpSeq) -> Pull {
+        let everything = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
+        let floors = vec![Floor { filter: self.filter.clone(), through: everything }];
+        let want = Want::Messages { filter: self.filter.clone(), floors };
+        Pull { log: self.descriptor.id(), next, held: self.head.map(|head| head.hash), want }
+    }
+}

@@ -1,0 +1,220 @@
+//! Looks for a log's records among the destination's messages and checkpoints of other origins.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rhio_core::headers;
+use rhio_core::id::{Digest, LocalSeq, PublicKey};
+use rhio_core::manifest::ManifestEntry;
+use rhio_core::record::{CanonicalRecord, Position};
+use rhio_core::subject::Filter;
+use rhio_core::wire::Floor;
+use rhio_identity::index::{Entry, Index, Lookup};
+use rhio_identity::prefix::{Prefix, Writer};
+use rhio_nats::reader::Scanned;
+use rhio_nats::sink::{Presence, SinkError};
+
+use crate::messages::subscriber::checkpoint::Of;
+use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscription::Subscription;
+use crate::replication::format1;
+
+/// The last records of each checkpoint that are compared.
+const ANCHORS: usize = 64;
+
+/// Where a twin is.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Twin {
+    /// In the destination.
+    Message(LocalSeq),
+    /// In the checkpoint with this index, under this digest. The destination may have dropped the message itself.
+    Checkpoint(usize, Digest),
+}
+
+/// Another log's checkpoint in the same destination.
+struct OtherLog {
+    author: PublicKey,
+    life: String,
+    /// The subjects that were replicated from it.
+    filter: Filter,
+    local: LocalSeq,
+    committed: u64,
+}
+
+/// The twins that one destination may hold for one log.
+pub(super) struct Twins<'a> {
+    of: &'a Of<'a>,
+    life: String,
+    /// The keys of the subscription's rivals, as headers have them.
+    rivals: Vec<String>,
+    logs: Vec<OtherLog>,
+    anchors: BTreeMap<Position, (usize, Digest)>,
+    /// Who wrote twins, and which subjects they replicated.
+    origins: Vec<(Writer, Filter)>,
+    index: Index,
+}
+
+impl<'a> Twins<'a> {
+    /// Reads the checkpoints of other logs, and scans the destination's headers after sequence `after`.
+    ///
+    /// # Errors
+    /// When NATS does not reply.
+    pub async fn survey(of: &'a Of<'a>, rivals: &[Arc<Subscription>], after: LocalSeq) -> Result<Self, ApplyError> {
+        let mut twins = Self {
+            of,
+            life: of.descriptor.life(),
+            rivals: rivals.iter().map(|rival| rival.author.to_string()).collect(),
+            logs: Vec::new(),
+            anchors: BTreeMap::new(),
+            origins: Vec::new(),
+            index: Index::default(),
+        };
+        let last = of.sink.last().await?;
+        if last == LocalSeq(0) {
+            return Ok(twins);
+        }
+        twins.read_checkpoints(of.id, &of.subscription.filter).await?;
+        for (id, filter) in of.earlier {
+            twins.read_checkpoints(id, filter).await?;
+        }
+        let mut walk = of.sink.walk(&of.subscription.filter, after.next(), last);
+        while let Some(message) = walk.next().await.map_err(SinkError::from)? {
+            if let Some(position) = twins.position(&message) {
+                twins.index.survey(LocalSeq(message.seq), position);
+            }
+        }
+        Ok(twins)
+    }
+
+    async fn read_checkpoints(&mut self, id: &str, subscribed: &Filter) -> Result<(), ApplyError> {
+        let state = &self.of.cx.state;
+        for checkpoint in state.checkpoints(id).await? {
+            let Some(log) = checkpoint.descriptor else { continue };
+            let Some(filter) = log.filter().and_then(|published| published.intersection(subscribed)) else { continue };
+            let life = log.life();
+            if checkpoint.is_own && life == self.life {
+                continue;
+            }
+            let Some(last) = format1::last_operation(state, &checkpoint.stored)? else { continue };
+            for record in last.records().iter().rev().take(ANCHORS) {
+                self.anchors.insert(record.position, (self.logs.len(), record.digest));
+            }
+            let (local, committed) = (checkpoint.stored.commit.local, checkpoint.stored.time);
+            self.logs.push(OtherLog { author: log.author, life, filter, local, committed });
+        }
+        Ok(())
+    }
+
+    /// The greatest source timestamp that a twin can have.
+    pub fn newest(&self) -> Option<u64> {
+        self.anchors.keys().map(|position| position.time).max().max(self.index.newest())
+    }
+
+    /// The source position of a message that did not come from the log's own stream. Those that did are found by recovery.
+    fn position(&self, message: &Scanned) -> Option<Position> {
+        match headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source) {
+            Some((life, position)) => (life != self.life.as_bytes()).then_some(position),
+            None => Some(message.position()),
+        }
+    }
+
+    fn origin(&mut self, author: Option<&[u8]>, filter: &Filter) -> usize {
+        let writer = match author {
+            None => Writer::Local,
+            Some(author) if self.rivals.iter().any(|rival| rival.as_bytes() == author) => Writer::Rival,
+            Some(_) => Writer::Predecessor,
+        };
+        self.origins.iter().position(|known| known.0 == writer && known.1 == *filter).unwrap_or_else(|| {
+            self.origins.push((writer, filter.clone()));
+            self.origins.len() - 1
+        })
+    }
+
+    /// A message vouches only for the subjects that its log replicated.
+    fn origin_of(&mut self, message: &Scanned) -> usize {
+        let life = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source).map(|(life, _)| life);
+        let log =
+            self.logs.iter().find(|log| Some(log.life.as_bytes()) == life && log.filter.matches(&message.subject));
+        let filter = log.map_or(&self.of.subscription.filter, |log| &log.filter).clone();
+        self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
+    }
+
+    async fn find(&mut self, position: Position) -> Result<Option<(usize, Twin)>, ApplyError> {
+        if let Some(&(index, digest)) = self.anchors.get(&position)
+            && let Some(log) = self.logs.get(index)
+        {
+            let (author, filter) = (log.author.to_string(), log.filter.clone());
+            return Ok(Some((self.origin(Some(author.as_bytes()), &filter), Twin::Checkpoint(index, digest))));
+        }
+        loop {
+            let (first, last) = match self.index.lookup(position) {
+                Lookup::Found(Entry { local, origin }) => return Ok(Some((origin, Twin::Message(local)))),
+                Lookup::Absent => return Ok(None),
+                Lookup::Load(first, last) => (first, last),
+            };
+            let mut walk = self.of.sink.walk(&self.of.subscription.filter, first, last);
+            while let Some(message) = walk.next().await.map_err(SinkError::from)? {
+                if let Some(position) = self.position(&message) {
+                    let origin = self.origin_of(&message);
+                    self.index.insert(position, Entry { local: LocalSeq(message.seq), origin });
+                }
+            }
+        }
+    }
+
+    /// Compares the log's next record.
+    ///
+    /// # Errors
+    /// When NATS does not reply.
+    pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut Prefix<Twin>) -> Result<(), ApplyError> {
+        if let Some((origin, twin)) = self.find(record.position).await?
+            && let Some(&(writer, _)) = self.origins.get(origin)
+            && prefix.accepts(record, writer)
+            && (!prefix.is_exact(record, writer) || self.has_digest(twin, record.digest).await?)
+        {
+            prefix.twin(*record, origin, writer, twin);
+        } else {
+            prefix.miss();
+        }
+        Ok(())
+    }
+
+    async fn has_digest(&self, twin: Twin, digest: Digest) -> Result<bool, ApplyError> {
+        let local = match twin {
+            Twin::Checkpoint(_, listed) => return Ok(listed == digest),
+            Twin::Message(local) => local,
+        };
+        let Some(message) = self.of.sink.message(local).await? else { return Ok(false) };
+        let restored = headers::restore(&message.headers).map(|(block, _)| block);
+        let block = restored.as_deref().unwrap_or(&message.headers);
+        Ok(CanonicalRecord::encode(&message.subject, block, &message.payload).is_ok_and(|twin| twin.digest() == digest))
+    }
+
+    /// Whether the destination has not lost what a twin stands for.
+    async fn is_held(&self, twin: Twin) -> Result<bool, ApplyError> {
+        let Twin::Checkpoint(index, _) = twin else { return Ok(true) };
+        let Some(log) = self.logs.get(index) else { return Ok(false) };
+        let any = Position { seq: rhio_core::id::SourceSeq(u64::MAX), time: u64::MAX };
+        Ok(self.of.sink.holds(log.local, &log.life, any, log.committed).await? == Presence::Held)
+    }
+
+    /// The watermark of each origin.
+    ///
+    /// # Errors
+    /// When NATS does not reply.
+    pub async fn floors(&self, prefix: Prefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
+        let mut floors = Vec::new();
+        for (origin, candidates) in prefix.finish() {
+            let Some((_, filter)) = self.origins.get(origin) else { continue };
+            for candidate in candidates {
+                if (!candidate.needs_verification || self.has_digest(candidate.twin, candidate.record.digest).await?)
+                    && self.is_held(candidate.twin).await?
+                {
+                    floors.push(Floor { filter: filter.clone(), through: candidate.record.position });
+                    break;
+                }
+            }
+        }
+        Ok(floors)
+    }
+}

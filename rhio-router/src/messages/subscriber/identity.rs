@@ -1,0 +1,100 @@
+//! Recognises a destination stream whose `Created` time has changed.
+
+use std::collections::BTreeMap;
+
+use rhio_core::headers;
+use rhio_core::id::PublicKey;
+use rhio_core::record::Position;
+use rhio_identity::destination::DestinationEvidence;
+use rhio_nats::sink::Sink;
+use rhio_nats::state::Checkpoint;
+use tracing::info;
+
+use super::error::ApplyError;
+use crate::messages::context::Context;
+use crate::messages::records::{self, Alias};
+use crate::messages::subscription::Subscription;
+use crate::replication::format1;
+use crate::runtime::clock::now_nanos;
+
+/// Subscriptions per stream id whose checkpoints are read.
+const MAX_SUBSCRIPTIONS: usize = 32;
+
+/// The identity of a destination stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination {
+    /// The `Created` time that NATS reports.
+    pub created: u64,
+    /// The first `Created` time under which it was seen. Checkpoints are stored under this id.
+    pub id: u64,
+    /// When it was recognised under a changed `Created` time, in nanoseconds since the Unix epoch; else 0.
+    pub since: u64,
+}
+
+/// Finds the id under which the checkpoints of a subscription's stream are stored.
+///
+/// # Errors
+/// When NATS does not reply.
+pub async fn resolve(cx: &Context, subscription: &Subscription, sink: &Sink) -> Result<Destination, ApplyError> {
+    let (stream, created) = (&subscription.stream, sink.created());
+    let known = cx.state.destinations(stream).await?;
+    if known.iter().all(|(id, _)| *id == created) {
+        return Ok(Destination { created, id: created, since: 0 });
+    }
+    let subject = records::destination_alias(stream, created);
+    let Alias { id, since } = match cx.state.record::<Alias>(&subject).await? {
+        (_, Some(alias)) => alias,
+        (note, None) => {
+            let alias = match recognise(cx, sink, known).await? {
+                Some(id) => {
+                    info!(
+                        parent: subscription.status.span(),
+                        code = "destination_stream_recognized",
+                        "destination stream has a new creation time, but its content matches the checkpoint; \
+                         resuming"
+                    );
+                    Alias { id, since: now_nanos() }
+                }
+                None => Alias { id: created, since: 0 },
+            };
+            // Stored either way: all subscriptions of the stream must agree, also after one has begun to write.
+            alias.store(&cx.state, &subject, note).await?
+        }
+    };
+    Ok(Destination { created, id, since })
+}
+
+/// The earlier id of the stream, if it has one.
+async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Result<Option<u64>, ApplyError> {
+    let mut by_id: BTreeMap<u64, (usize, Vec<Checkpoint>)> = BTreeMap::new();
+    for (id, subscription) in known {
+        let (read, checkpoints) = by_id.entry(id).or_default();
+        if *read < MAX_SUBSCRIPTIONS {
+            let found = cx.state.checkpoints(&subscription).await?;
+            *read += usize::from(!found.is_empty());
+            checkpoints.extend(found);
+        }
+    }
+    if by_id.get(&sink.created()).is_some_and(|(read, _)| *read > 0) {
+        return Ok(None);
+    }
+    let last_commit = |checkpoints: &[Checkpoint]| checkpoints.iter().map(|checkpoint| checkpoint.stored.seq).max();
+    let Some((id, (_, checkpoints))) = by_id.into_iter().max_by_key(|(_, (_, found))| last_commit(found)) else {
+        return Ok(None);
+    };
+    let Some(furthest) = checkpoints.iter().max_by_key(|found| found.stored.commit.local) else { return Ok(None) };
+    let (checkpoint, last) = (furthest.stored.commit.local, sink.end_when_opened());
+    let message = if (1..=last.0).contains(&checkpoint.0) { sink.message(checkpoint).await? } else { None };
+    let through = format1::last_operation(&cx.state, &furthest.stored)?.map(|last| last.through()).unwrap_or_default();
+    let is_authors = message.map(|message| is_covered(&message.headers, furthest.author, through));
+    let (committed, oldest, first_ever) = (furthest.stored.time, sink.oldest(), sink.first_ever());
+    let evidence = DestinationEvidence { checkpoint, committed, is_authors, oldest, first_ever, last };
+    Ok(evidence.is_same_stream().then_some(id))
+}
+
+/// Whether a message came from this author, and not after the checkpoint: rhio may have written to a new stream before it noticed.
+fn is_covered(block: &[u8], author: PublicKey, through: Position) -> bool {
+    let source = headers::get(block, headers::SOURCE).and_then(headers::read_source);
+    headers::get(block, headers::PUBLIC_KEY) == Some(author.to_string().as_bytes())
+        && source.is_some_and(|(_, position)| position.seq <= through.seq || position.time <= through.time)
+}

@@ -1,0 +1,15 @@
+//! Writes an author's messages into a destination stream.
+//!
+//! The [`worker`] runs one [`session`] for each of the author's logs. A session recovers its [`checkpoint`], verifies batches,
+//! passes them to the [`writer`] and commits what the stream has acknowledged.
+
+pub mod access;
+pub mod checkpoint;
+pub mod dedup;
+pub mod error;
+pub mod identity;
+pub mod peaks;
+pub mod replica_lag;
+pub mod session;
+pub mod worker;
+pub mod writer;

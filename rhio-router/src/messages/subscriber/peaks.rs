@@ -1,0 +1,43 @@
+//! Stores and loads the [watermarks for a source whose clock went back](rhio_identity::peaks).
+
+use rhio_core::apply::standing::Copies;
+use rhio_core::id::LogId;
+use rhio_core::record::Position;
+use rhio_core::wire::Floor;
+use rhio_identity::peaks;
+use rhio_nats::state::{StateError, StateStore};
+
+use super::checkpoint::Of;
+use super::error::ApplyError;
+use crate::messages::records::{self, Mark};
+
+/// Stores an operation's peaks. This must precede its commit.
+///
+/// # Errors
+/// When NATS does not reply.
+pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<Position>) -> Result<(), StateError> {
+    let (note, stored) = state.record::<Vec<Mark>>(&records::peaks(log, subscription)).await?;
+    let mut stored: Vec<Position> = stored.into_iter().flatten().map(Position::from).collect();
+    peaks::merge(&mut stored, new);
+    state.write_record(note, &stored.into_iter().map(Mark::from).collect::<Vec<_>>()).await
+}
+
+/// The watermarks that the peaks of other logs about the same stream add.
+///
+/// # Errors
+/// When NATS does not reply.
+pub async fn floors(of: &Of<'_>) -> Result<Vec<Floor>, ApplyError> {
+    let mut floors = Vec::new();
+    for other in of.subscription.held.all() {
+        let is_related = other.descriptor != *of.descriptor && other.descriptor.same_origin(of.descriptor);
+        let Some(filter) = other.descriptor.filter().filter(|_| is_related) else { continue };
+        if let (_, Some(stored)) = of.cx.state.record::<Vec<Mark>>(&records::peaks(other.log, of.id)).await?
+            && let Some(last) = of.last(&other.descriptor).await?
+        {
+            let stored: Vec<Position> = stored.into_iter().map(Position::from).collect();
+            let marks = peaks::watermarks(&stored, last.cursor.through);
+            floors.extend(marks.map(|through| Floor { filter: filter.clone(), through }));
+        }
+    }
+    Ok(floors)
+}

@@ -1,0 +1,113 @@
+//! Commits what the local stream has, and counts it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use futures_util::future::OptionFuture;
+use rhio_core::apply::Cursor;
+use rhio_core::id::OpSeq;
+use rhio_core::log::commit::Commit;
+use rhio_core::log::operation::Head;
+use rhio_nats::state::StateError;
+use tokio::time::Instant;
+
+use super::{Committing, Session, end_of};
+use crate::messages::subscriber::error::ApplyError;
+use crate::status::{Count, LogEnd};
+
+/// Time between two small commits. Consumers do not wait for a commit, and one for each message would cost the local server
+/// as much as the messages.
+const LINGER: Duration = Duration::from_millis(10);
+
+impl Session<'_> {
+    /// Has what is written committed, and takes the next answer of the state stream or the local stream. Returns what the
+    /// provider is to be told. Cancel-safe.
+    pub(super) async fn advance(&mut self, committing: &mut Committing) -> Result<Option<Head>, ApplyError> {
+        let lingers = self.lingers();
+        if committing.is_none()
+            && lingers.is_none()
+            && let Some(commit) = self.applier.commit()
+        {
+            *committing = Some(self.append(commit));
+            self.committing = Instant::now();
+        }
+        tokio::select! {
+            biased;
+            Some(stored) = OptionFuture::from(committing.as_mut()) => {
+                *committing = None;
+                self.state_seq = stored?;
+                failpoint::hit("commit-stored");
+                Ok(self.committed())
+            }
+            answer = self.local.answer() => {
+                answer?;
+                self.settle_written();
+                Ok(None)
+            }
+            Some(()) = OptionFuture::from(lingers.map(tokio::time::sleep_until)) => Ok(None),
+        }
+    }
+
+    /// Until when the next commit waits for more operations, if it does.
+    fn lingers(&self) -> Option<Instant> {
+        let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.local.hurries_commits();
+        Some(self.committing + LINGER).filter(|until| may_wait && *until > Instant::now())
+    }
+
+    fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
+        let (state, subject, expected) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
+        let held = Arc::clone(&self.held);
+        Box::pin(async move { state.append_copy(&held.descriptor, &subject, &commit, expected).await })
+    }
+
+    /// The commit is stored. Returns what the provider is to be told.
+    pub(super) fn committed(&mut self) -> Option<Head> {
+        let (before, lost, unclear) = (self.applier.durable(), self.applier.lost(), self.applier.unclear());
+        let head = self.applier.committed()?;
+        let after = self.applier.durable();
+        self.held.advance(end_of(&after));
+        let gone = after.gone - before.gone;
+        let messages = (after.total.items - before.total.items).saturating_sub(gone);
+        let paused = std::mem::replace(&mut self.committed_at, Instant::now()).elapsed();
+        if before.local.0 > 0 && after.local.0 - before.local.0 > messages {
+            self.pause = self.pause.max(Some((paused, before.local)));
+        }
+        let bytes = after.total.bytes - before.total.bytes;
+        self.subscription.status.progress(Count { messages, bytes });
+        self.subscription.status.missing(self.applier.lost().since(lost), self.absence.of(before.next()));
+        self.subscription.status.may_have_lost(self.applier.unclear().since(unclear));
+        self.show_end();
+        self.subscription.status.active();
+        self.note_latency(head.seq);
+        Some(head)
+    }
+
+    /// Shows how far the log is durably applied.
+    pub(super) fn show_end(&self) {
+        let Cursor { head, through, total, .. } = self.applier.durable();
+        let end = LogEnd {
+            log: self.log,
+            head,
+            total: Count { messages: total.items, bytes: total.bytes },
+            source: head.map(|_| through.seq.0),
+        };
+        let newest = head.map(|_| UNIX_EPOCH + Duration::from_nanos(through.time));
+        self.subscription.status.set_end(end, newest);
+    }
+
+    /// Everything up to this operation is committed.
+    fn note_latency(&mut self, through: OpSeq) {
+        let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(u64::MAX);
+        while let Some(timed) = self.timed.pop_front_if(|timed| timed.seq <= through) {
+            let metrics = &self.cx.metrics;
+            metrics.apply_seconds.observe(timed.arrived.elapsed().as_secs_f64());
+            // Another cluster's clock may be ahead of ours.
+            let age = Duration::from_nanos(now.saturating_sub(timed.oldest));
+            metrics.replication_seconds.observe(age.as_secs_f64());
+            if let Some(traced) = timed.traced {
+                self.cx.traces.applied(*traced, self.committing);
+            }
+        }
+    }
+}

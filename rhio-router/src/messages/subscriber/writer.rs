@@ -1,0 +1,465 @@
+//! Writes the records of one log to the local stream, in order, and says which operations are there whole.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use rhio_core::apply::{Outgoing, Write, burst};
+use rhio_core::headers::Stamp;
+use rhio_core::id::{LocalSeq, PublicKey};
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_nats::sink::Sink;
+use rhio_nats::state::{Intake, StateStore};
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use super::error::{ACK, ApplyError};
+use crate::messages::context::Context;
+use crate::messages::subscription::Subscription;
+use bursts::Bursts;
+use removal::Removal;
+
+mod bursts;
+pub use keys::Keys;
+
+mod keys;
+mod markers;
+mod metadata;
+mod objects;
+mod purger;
+mod removal;
+mod uploads;
+
+/// Whether a stream says nothing of what it was sent: one that stores slowly still answers, if only to what came long before.
+fn is_silent(sent: Instant, answered: Instant, longest: Duration) -> bool {
+    sent.max(answered).elapsed() > longest
+}
+
+/// How many subscriptions of the node write to the stream of this one; 1 at least.
+pub(super) fn writers(cx: &Context, subscription: &Subscription) -> u64 {
+    cx.registry.subscriptions().iter().filter(|other| other.stream == subscription.stream).count().max(1) as u64
+}
+
+/// So long a connection knows how much its server allows.
+const NEW: Duration = Duration::from_secs(10);
+/// So many records may be under way before it is tried how many the server lets wait.
+const UNTRIED: u64 = 32;
+/// No operation is begun while so many are under way. They all may have to wait in the queue of the server.
+const MAX_WAITING: u64 = 8192;
+
+/// The records of one operation, on their way.
+struct InFlight {
+    /// Marks of its records: `first..first + count`.
+    first: u64,
+    count: u64,
+    /// Answers that are still to come.
+    left: u64,
+    /// Only the last record is answered, and its sequence number must be this much above the one before.
+    for_all: bool,
+    last: Option<LocalSeq>,
+    /// The last record that is there when all of them are.
+    through: Option<Position>,
+    since: Instant,
+}
+
+/// A local stream that is being written to.
+pub struct StreamWriter<'a> {
+    /// The stream.
+    pub sink: Sink,
+    subscription: &'a Subscription,
+    /// The life of the author's stream.
+    life: String,
+    /// The author's stream drops what was applied here, so what is left out would be nowhere.
+    is_consumed: bool,
+    /// This node, whose the values are that apps have written to the stream.
+    here: PublicKey,
+    /// Subscriptions that share the stream, and the server's queue for it.
+    writers: u64,
+    log_filter: Filter,
+    in_flight: VecDeque<InFlight>,
+    next_mark: u64,
+    /// Records that were sent and not answered for. Answers come in the order of sending.
+    waiting: u64,
+    /// One answer per operation is enough, as long as nobody else writes to the stream.
+    sparse: bool,
+    /// The stream may drop a record and take the next one, so they go out in bursts.
+    in_bursts: bool,
+    /// How many messages the server lets wait, once that has mattered.
+    intake: Option<Intake>,
+    /// The sequence number of the last answer, when it was about the last record sent before those now in flight.
+    previous: Option<LocalSeq>,
+    /// When this began.
+    begun: Instant,
+    /// When the last answer came.
+    answered: Instant,
+    /// Sequence numbers only grow, unless the stream is another one.
+    last_local: LocalSeq,
+    /// The last record that the stream has acknowledged since this began, with all before it.
+    written: Option<Position>,
+    /// `None` when the stream lets nothing be removed.
+    removal: Option<Removal>,
+    /// Indexes of the records whose subject rollup is applied, in the operation that is being written.
+    rollups: Vec<usize>,
+}
+
+impl<'a> StreamWriter<'a> {
+    /// Begins behind a place in the local stream that is known to be taken.
+    pub fn new(
+        sink: Sink,
+        subscription: &'a Subscription,
+        (life, log_filter, is_consumed): (String, Filter, bool),
+        cx: &Context,
+        local: LocalSeq,
+    ) -> Self {
+        let writers = writers(cx, subscription);
+        Self {
+            sparse: sink.answers_for_all() && !sink.is_short_lived() && !subscription.is_shared() && writers == 1,
+            in_bursts: !sink.answers_for_all(),
+            last_local: local.max(sink.end_when_opened()),
+            removal: Removal::new(&sink, subscription, (&life, &log_filter, is_consumed), cx),
+            rollups: Vec::new(),
+            sink,
+            subscription,
+            life,
+            is_consumed,
+            here: cx.me,
+            writers,
+            log_filter,
+            intake: None,
+            in_flight: VecDeque::new(),
+            next_mark: 0,
+            waiting: 0,
+            previous: None,
+            begun: Instant::now(),
+            answered: Instant::now(),
+            written: None,
+        }
+    }
+
+    /// Records that were sent since this began.
+    pub fn sent(&self) -> u64 {
+        self.next_mark
+    }
+
+    /// Records that were sent and not answered for.
+    pub fn waiting(&self) -> u64 {
+        self.waiting
+    }
+
+    /// Whether another operation may be begun.
+    pub fn has_room(&self) -> bool {
+        self.waiting < MAX_WAITING
+    }
+
+    /// Whether what is written is to be committed at once: after a crash it might not be found here, or a queue waits for it.
+    pub fn hurries_commits(&self) -> bool {
+        self.is_consumed || self.sink.drops_consumed() || self.sink.is_short_lived()
+    }
+
+    /// Operations whose records are under way.
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Whether the stream has been silent for longer than this about what it was sent.
+    pub fn is_overdue(&self, longest: Duration) -> bool {
+        self.in_flight.front().is_some_and(|flight| is_silent(flight.since, self.answered, longest))
+    }
+
+    /// The last record that the stream has acknowledged since this began, with all before it.
+    pub fn written(&self) -> Option<Position> {
+        self.written
+    }
+
+    /// Finds out what the server does not say of its limits, as far as they matter for an operation's records, and which
+    /// removals hide in the operation's gaps.
+    ///
+    /// # Errors
+    /// When NATS does not answer.
+    pub async fn prepare(&mut self, write: &Write, state: &StateStore) -> Result<(), ApplyError> {
+        if self.removal.is_some() {
+            Box::pin(self.note_gaps(write)).await?;
+        }
+        let at_once = (self.waiting + write.records.len() as u64) * self.writers;
+        if self.intake.is_none() && at_once > UNTRIED && !self.sink.may_drop() {
+            // In doubt bursts, until the next attempt.
+            let intake = Box::pin(state.intake()).await.unwrap_or(Intake::Narrow(burst::MAX_RECORDS));
+            self.in_bursts |= intake != Intake::Wide;
+            self.intake = Some(intake);
+        }
+        let stamp = self.sink.stamp(&self.life, write.operation.hash());
+        Ok(self.sink.try_lines(&stamp, &write.records).await?)
+    }
+
+    /// Leaves out what NATS takes nowhere, and after a while what is too large here: it would hold up everything behind it for
+    /// ever. `is_passed` tells whether what is behind a record is here already.
+    pub fn leave_out(&self, write: &mut Write, keys: Keys, is_passed: impl Fn(Position) -> bool) {
+        let stamp = self.sink.stamp(&self.life, write.operation.hash());
+        let (sink, subscription, largest) = (&self.sink, self.subscription, self.sink.largest());
+        let is_new = self.begun.elapsed() < NEW;
+        // What is behind one that is still waited for is judged when that is.
+        let mut waits = false;
+        let mut why = |record: &Outgoing| {
+            let is_conditional = keys.decide(record) || metadata::is_metadata(&record.parts.subject);
+            if !sink.has_room_for_headers(&stamp, record, is_conditional) {
+                return Some(
+                    "exceeds the NATS header size limit once rhio's headers are added; republish it with \
+                     smaller headers"
+                        .to_owned(),
+                );
+            }
+            let position = record.position;
+            if let Some(len) = sink.long_line(&stamp, record).filter(|_| !self.is_consumed) {
+                waits = waits || !(is_passed(position) || subscription.gives_up_on_subject(position, is_new));
+                return (!waits).then(|| {
+                    format!(
+                        "needs a control line of {len} bytes for its subject; raise max_control_line on the \
+                         destination NATS servers, then republish it"
+                    )
+                });
+            }
+            let len = sink.excess(&stamp, record, is_conditional, largest).filter(|_| !self.is_consumed)?;
+            waits = waits || !(is_passed(position) || subscription.gives_up_above(largest, position, is_new));
+            (!waits).then(|| {
+                format!(
+                    "is {len} bytes including headers, over the limit of {largest}; raise max_payload on the \
+                     destination NATS servers and max_msg_size on the stream, then republish it"
+                )
+            })
+        };
+        write.records.retain(|record| {
+            let Some(why) = why(record) else { return true };
+            let (seq, subject) = (record.position.seq.0, String::from_utf8_lossy(&record.parts.subject));
+            // Of a long subject the beginning, so that the remedy is seen.
+            let words = format!("skipped source message {seq} ('{subject:.200}'): it {why}");
+            if subscription.leaves_out(&self.log_filter, record.position) {
+                subscription.status.unreplicable(&words);
+            }
+            false
+        });
+    }
+
+    /// Sends an operation's records, after what is out of place was taken out.
+    ///
+    /// # Errors
+    /// When the stream refuses one, or does not answer in time.
+    pub async fn write(&mut self, write: &Write, keys: Keys) -> Result<(), ApplyError> {
+        self.take_out(write).await?;
+        if self.removal.is_some() && Box::pin(self.write_removing(write, keys)).await? {
+            return Ok(());
+        }
+        if write.records.iter().any(|record| keys.decide(record)) {
+            return self.write_in_parts(write, keys).await;
+        }
+        if self.in_bursts || self.subscription.is_limited() {
+            return self.write_in_bursts(write).await;
+        }
+        let count = write.records.len() as u64;
+        let for_all = self.sparse && count > 1 && self.next_mark > 0;
+        self.in_flight.push_back(InFlight {
+            first: self.next_mark,
+            count,
+            left: if for_all { 1 } else { count },
+            for_all,
+            last: None,
+            through: Some(write.operation.through()),
+            since: Instant::now(),
+        });
+        let mut sent = 0;
+        while sent < write.records.len() {
+            let room = match self.sink.is_proven() {
+                true => usize::try_from(self.subscription.room(self.waiting).min(self.room_among_others()))
+                    .unwrap_or(usize::MAX),
+                false => usize::from(self.waiting == 0),
+            };
+            // A server that takes nothing would hold this loop, which is what notices that it does not answer.
+            let next = sent.saturating_add(room).min(write.records.len());
+            let step =
+                async { if room > 0 { self.send(write, sent..next, for_all).await } else { self.answer().await } };
+            tokio::time::timeout(ACK, step).await.map_err(|_| ApplyError::Unacknowledged)??;
+            sent = next;
+        }
+        Ok(())
+    }
+
+    /// How many more records may be sent where several write. With a batch of each in the server's queue, the last one would not
+    /// be answered in time.
+    fn room_among_others(&self) -> u64 {
+        let part = MAX_WAITING.div_ceil(self.writers);
+        match self.writers {
+            1 => u64::MAX,
+            // Not one for each answer.
+            _ if self.waiting > part / 2 => 0,
+            _ => part - self.waiting,
+        }
+    }
+
+    async fn take_out(&self, write: &Write) -> Result<(), ApplyError> {
+        let status = &self.subscription.status;
+        if let (Some(first), Some(last)) = (write.delete.last(), write.delete.first()) {
+            let (records, first, last) = (write.delete.len(), first.0, last.0);
+            info!(
+                parent: status.span(),
+                code = "messages_reordering",
+                records,
+                first,
+                last,
+                "deleting out-of-order messages from the destination stream to rewrite them in order; no action \
+                 needed"
+            );
+        }
+        for local in write.delete.iter().copied() {
+            self.sink.delete(local).await?;
+            failpoint::hit("misplaced-deleted");
+        }
+        if write.late > 0 {
+            let records = write.late;
+            if self.sink.denies_deletes() {
+                warn!(
+                    parent: status.span(),
+                    code = "out_of_order_deny_delete",
+                    records,
+                    "writing missing messages after newer ones, because deny_delete on the destination stream \
+                     prevents reordering"
+                );
+            } else if self.subscription.is_forbidden() {
+                warn!(
+                    parent: status.span(),
+                    code = "out_of_order_permission",
+                    records,
+                    "writing missing messages after newer ones, because NATS denied permission to publish them \
+                     earlier"
+                );
+            } else {
+                debug!(parent: status.span(), records, "writing newly subscribed messages after newer ones");
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes an operation's records to a stream that may drop one and take the next. They are all stored when this
+    /// returns.
+    async fn write_in_bursts(&mut self, write: &Write) -> Result<(), ApplyError> {
+        self.drain().await?;
+        let first = self.next_mark;
+        self.send_in_bursts(write, &write.records).await?;
+        let last = (!write.records.is_empty()).then_some(self.last_local);
+        self.previous = Some(self.last_local);
+        self.note_stored(first, last, None);
+        Ok(())
+    }
+
+    /// Takes the answers that are still to come: a burst would pass them over.
+    async fn drain(&mut self) -> Result<(), ApplyError> {
+        while self.in_flight.iter().any(|flight| flight.left > 0) {
+            tokio::time::timeout(ACK, self.answer()).await.map_err(|_| ApplyError::Unacknowledged)??;
+        }
+        Ok(())
+    }
+
+    /// How many records a burst may have. Half of a short queue is left to apps.
+    fn most_at_once(&self) -> usize {
+        let room = usize::try_from(self.subscription.room(0)).unwrap_or(usize::MAX);
+        let share = if let Some(Intake::Narrow(most)) = self.intake { most / 2 } else { usize::MAX };
+        room.min(share / self.writers as usize).clamp(1, burst::MAX_RECORDS)
+    }
+
+    /// Notes that all records of an operation are stored, those with marks from `first` on, and the last one as `last`.
+    fn note_stored(&mut self, first: u64, last: Option<LocalSeq>, through: Option<Position>) {
+        let (count, since) = (self.next_mark - first, Instant::now());
+        self.in_flight.push_back(InFlight { first, count, left: 0, for_all: false, last, through, since });
+    }
+
+    /// Writes some records of an operation in bursts. Those before them are there, or were left out.
+    async fn send_in_bursts(&mut self, write: &Write, records: &[Outgoing]) -> Result<(), ApplyError> {
+        let (subscription, first) = (self.subscription, self.next_mark);
+        // Everything before the first record that is to be written is there.
+        let before = records.first().map_or(usize::MAX, |record| record.index);
+        let there = write.operation.records().iter().take(before).next_back();
+        self.written = there.map(|entry| entry.position).or(self.written);
+        let most = self.most_at_once();
+        let stamp = self.stamp(write);
+        self.waiting = most as u64;
+        let mut bursts =
+            Bursts::new(&mut self.sink, subscription, (stamp, &self.life), &self.log_filter, self.last_local);
+        (bursts.most, bursts.next_mark, bursts.written) = (most, first, self.written);
+        let outcome = burst::write(&mut bursts, records, self.last_local).await;
+        (self.next_mark, self.written) = (bursts.next_mark, bursts.written);
+        self.last_local = outcome?;
+        self.waiting = 0;
+        Ok(())
+    }
+
+    /// The stamp of the operation that is being written.
+    fn stamp(&self, write: &Write) -> Stamp {
+        self.sink.stamp(&self.life, write.operation.hash()).applying_rollups(&self.rollups)
+    }
+
+    /// Sends some of an operation's records.
+    async fn send(&mut self, write: &Write, which: Range<usize>, for_all: bool) -> Result<(), ApplyError> {
+        let stamp = self.stamp(write);
+        for (index, record) in write.records.iter().enumerate().take(which.end).skip(which.start) {
+            let answered = !for_all || index + 1 == write.records.len();
+            self.sink.publish(&stamp, record, answered.then_some(self.next_mark)).await?;
+            self.next_mark += 1;
+            self.waiting += 1;
+            failpoint::hit("record-published");
+        }
+        Ok(())
+    }
+
+    /// Takes the stream's next answer. Cancel-safe.
+    ///
+    /// # Errors
+    /// When the stream refused a record, dropped one, or is another one than before.
+    pub async fn answer(&mut self) -> Result<(), ApplyError> {
+        let (mark, told) = self.sink.told().await?;
+        self.answered = Instant::now();
+        let index = self.in_flight.partition_point(|flight| flight.first + flight.count <= mark);
+        // What was waited for in vain, and was looked for since, may be answered late.
+        let flight = self.in_flight.get_mut(index).filter(|flight| flight.first <= mark && flight.left > 0);
+        let Some(flight) = flight else { return Ok(()) };
+        let local = told?;
+        if local <= self.last_local {
+            return Err(ApplyError::Recreated);
+        }
+        self.last_local = local;
+        let together = self.previous.is_some_and(|previous| local.0 == previous.0 + flight.count);
+        self.waiting = self.next_mark.saturating_sub(mark + 1);
+        if flight.for_all && !together {
+            // With fewer numbers than records the stream did not store them all; with more somebody else writes.
+            if self.previous.is_some_and(|previous| local.0 < previous.0 + flight.count) {
+                return Err(ApplyError::Dropped);
+            }
+            self.subscription.set_shared();
+            return Err(ApplyError::Shared);
+        }
+        flight.left = flight.left.saturating_sub(1);
+        flight.last = flight.last.max(Some(local));
+        self.previous = Some(local);
+        Ok(())
+    }
+
+    /// The next operation that the stream has whole, with the number that it gave its last record (`None` when there was
+    /// nothing to write).
+    pub fn stored(&mut self) -> Option<Option<LocalSeq>> {
+        let flight = self.in_flight.pop_front_if(|flight| flight.left == 0)?;
+        self.written = flight.through.or(self.written);
+        Some(flight.last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_that_stores_slowly_is_not_silent() {
+        let ago = |seconds| Instant::now() - Duration::from_secs(seconds);
+        let is_silent = |sent, answered| is_silent(ago(sent), ago(answered), Duration::from_secs(10));
+        assert!(!is_silent(20, 5), "it answers to what was sent before");
+        assert!(is_silent(20, 15));
+        assert!(!is_silent(5, 20), "there was nothing to answer to");
+    }
+}

@@ -1,0 +1,196 @@
+//! Writes records to a local stream that may drop one and take the next: the [`Target`] of [`rhio_core::apply::burst`].
+
+use std::time::Duration;
+
+use rhio_core::apply::Outgoing;
+use rhio_core::apply::burst::{self, Fate, Room, StreamEnd, Target};
+use rhio_core::headers::Stamp;
+use rhio_core::id::LocalSeq;
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_nats::fault::ServerFault;
+use rhio_nats::sink::{Sink, SinkError};
+use tokio::time::{Instant, timeout};
+
+use crate::messages::subscriber::error::{ApplyError, LEADERLESS};
+use crate::messages::subscription::Subscription;
+
+/// How long nothing may be answered before the stream is asked what became of a burst.
+const SILENCE: Duration = Duration::from_millis(300);
+/// Between two looks at a stream that has no leader.
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// A local stream, and what the records that are written to it have in common.
+pub struct Bursts<'a> {
+    sink: &'a mut Sink,
+    subscription: &'a Subscription,
+    /// What is added to each record.
+    stamp: Stamp,
+    /// The life of the author's stream.
+    life: &'a str,
+    log_filter: &'a Filter,
+    /// How many records a burst may have, if the server has shown that it takes few.
+    pub most: usize,
+    /// The next mark; none is ever used again.
+    pub next_mark: u64,
+    /// The last record that the stream has acknowledged.
+    pub written: Option<Position>,
+    /// The last number that it has given us.
+    last: LocalSeq,
+    burst: Burst,
+    /// When something was last stored.
+    stored: Instant,
+}
+
+/// What is under way.
+#[derive(Default)]
+struct Burst {
+    /// The mark of its first record.
+    first: u64,
+    /// The number that was the last one before it.
+    before: LocalSeq,
+    subject: Vec<u8>,
+    positions: Vec<Position>,
+    /// So many of its records were acknowledged, one after the other.
+    acknowledged: usize,
+    /// Nobody took one.
+    dropped: bool,
+}
+
+impl<'a> Bursts<'a> {
+    /// Nothing is under way yet, and `last` is a number that the stream has given.
+    pub fn new(
+        sink: &'a mut Sink,
+        subscription: &'a Subscription,
+        (stamp, life): (Stamp, &'a str),
+        log_filter: &'a Filter,
+        last: LocalSeq,
+    ) -> Self {
+        let (burst, stored) = (Burst::default(), Instant::now());
+        let (most, next_mark, written) = (burst::MAX_RECORDS, 0, None);
+        Self { sink, subscription, stamp, life, log_filter, most, next_mark, written, last, burst, stored }
+    }
+
+    fn mark(&mut self) -> u64 {
+        self.next_mark += 1;
+        self.next_mark - 1
+    }
+
+    /// Which of these records the stream has behind a number, and others that belong behind the first of them.
+    async fn find(&self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
+        let filters = (&self.subscription.filter, self.log_filter);
+        let (found, _) = self.sink.find(filters, self.life, after, &[]).await?;
+        Ok(found.among(records))
+    }
+
+    fn acknowledged(&mut self, index: usize, local: LocalSeq) -> Result<(), ApplyError> {
+        if local <= self.burst.before {
+            return Err(ApplyError::Recreated);
+        }
+        if local.0 > self.last.0 + 1 {
+            self.subscription.set_shared();
+        }
+        (self.last, self.stored) = (self.last.max(local), Instant::now());
+        if index == self.burst.acknowledged {
+            self.written = self.burst.positions.get(index).copied().or(self.written);
+            self.burst.acknowledged += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Target for Bursts<'_> {
+    type Error = ApplyError;
+
+    async fn room(&mut self) -> Result<Room, ApplyError> {
+        let room = self.sink.room().await?;
+        let most = if self.sink.is_proven() { self.most } else { 1 };
+        Ok(Room { records: room.records.min(most), ..room })
+    }
+
+    async fn send(&mut self, burst: &[Outgoing]) -> Result<(), ApplyError> {
+        let positions = burst.iter().map(|record| record.position).collect();
+        let subject = burst.first().map(|record| record.parts.subject.to_vec()).unwrap_or_default();
+        let (first, before) = (self.next_mark, self.last);
+        self.burst = Burst { first, before, subject, positions, ..Burst::default() };
+        for record in burst {
+            let mark = self.mark();
+            self.sink.publish(&self.stamp, record, Some(mark)).await?;
+            failpoint::hit("record-published");
+        }
+        Ok(())
+    }
+
+    async fn answer(&mut self) -> Result<Option<(usize, Fate)>, ApplyError> {
+        if self.sink.is_silent() {
+            return Ok(None);
+        }
+        loop {
+            let Ok(told) = timeout(SILENCE, self.sink.told()).await else { return Ok(None) };
+            let (mark, told) = told?;
+            // What is left over from the burst before is known already.
+            let Some(index) = mark.checked_sub(self.burst.first).and_then(|index| usize::try_from(index).ok()) else {
+                continue;
+            };
+            let fate = match told {
+                Ok(local) => {
+                    self.acknowledged(index, local)?;
+                    Fate::Stored(local)
+                }
+                Err(SinkError::Refused { fault: ServerFault::Missing, .. }) => {
+                    self.burst.dropped = true;
+                    Fate::Dropped
+                }
+                Err(error) => return Err(error.into()),
+            };
+            return Ok(Some((index, fate)));
+        }
+    }
+
+    async fn end(&mut self) -> Result<Option<StreamEnd>, ApplyError> {
+        if self.sink.is_silent() {
+            let wanted = self.burst.before.0 + self.burst.positions.len() as u64;
+            let end = self.sink.grown(LocalSeq(wanted)).await?;
+            self.last = self.last.max(end);
+            return Ok(Some(StreamEnd { given: end, stored: end }));
+        }
+        let mark = self.mark();
+        Ok(self.sink.end(&self.burst.subject, mark).await?)
+    }
+
+    async fn held(
+        &mut self,
+        records: &[Outgoing],
+        after: LocalSeq,
+        end: LocalSeq,
+    ) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
+        let given = usize::try_from(end.0.saturating_sub(after.0)).unwrap_or(usize::MAX);
+        if self.sink.drops_consumed() && given <= records.len() && !self.subscription.is_shared() {
+            // They may be consumed already, but their numbers are given, and nobody else writes.
+            let numbers = (after.0 + 1..).map(LocalSeq);
+            return Ok(records.iter().take(given).map(|record| record.position).zip(numbers).collect());
+        }
+        let mut found = self.find(records, after).await?;
+        // Of a stream that says nothing, what lacks may still be on its way.
+        while self.sink.is_silent() && found.len() < records.len() {
+            tokio::time::sleep(SILENCE).await;
+            let again = self.find(records, after).await?;
+            if again.len() == found.len() {
+                break;
+            }
+            found = again;
+        }
+        Ok(found)
+    }
+
+    async fn rest(&mut self) -> Result<(), ApplyError> {
+        if self.stored.elapsed() > LEADERLESS {
+            return Err(ApplyError::Leaderless);
+        }
+        if std::mem::take(&mut self.burst.dropped) {
+            self.sink.check(&self.burst.subject).await?;
+        }
+        tokio::time::sleep(PAUSE).await;
+        Ok(())
+    }
+}

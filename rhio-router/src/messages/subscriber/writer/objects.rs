@@ -1,0 +1,282 @@
+//! Purges the chunks and names that an author's overwrites, deletes and renames make obsolete in a NATS object store.
+//!
+//! New metadata is stored without its rollup. The old chunks are purged next, and the old metadata last. So the stream itself
+//! records unfinished work, and a sweep completes it: at the start of a session, and with backoff after a failure. A failure
+//! degrades health and never stops replication.
+
+use std::collections::{BTreeSet, HashSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::apply::Outgoing;
+use rhio_core::headers;
+use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
+use rhio_nats::reader::Scanned;
+use rhio_nats::sink::SinkError;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::metadata::{Metadata, Stored, is_chunk, is_metadata, obsolete};
+use super::purger::Purger;
+use super::uploads::{LastChunk, MAX_UPLOADS, Prober, Uploads};
+use crate::runtime::timeouts::RESPONSE_TIMEOUT;
+use crate::status::EntryStatus;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// How often the background task looks for work.
+const TICK: Duration = Duration::from_secs(1);
+/// The longest backoff between failed sweeps.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// How long probes may delay one operation.
+const PROBE_BUDGET: Duration = Duration::from_secs(2);
+/// Most metadata messages that are read at once.
+const MAX_METADATA: usize = 1 << 20;
+
+/// What the writer and the background task share.
+pub(super) struct Store {
+    purger: Purger,
+    prober: Arc<Prober>,
+    status: EntryStatus,
+    /// The life of the author's stream.
+    life: String,
+    /// The last sweep completed, and nothing failed since. Until then the writer purges nothing.
+    is_swept: bool,
+    uploads: Uploads,
+}
+
+/// The object stores in one destination stream.
+pub(super) struct Objects {
+    store: Arc<Mutex<Store>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Objects {
+    /// Starts the first sweep.
+    pub(super) fn start(purger: Purger, prober: Prober, status: EntryStatus, life: String) -> Self {
+        let store =
+            Store { purger, prober: Arc::new(prober), status, life, is_swept: false, uploads: Uploads::default() };
+        let store = Arc::new(Mutex::new(store));
+        // Locked before the task runs, so that no write precedes the sweep that makes room for it.
+        let first = Arc::clone(&store).try_lock_owned().ok();
+        let task = tokio::spawn(maintain(Arc::clone(&store), first));
+        Self { store, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Held while an operation is written.
+    pub(super) fn lock(&self) -> impl Future<Output = OwnedMutexGuard<Store>> + use<> {
+        Arc::clone(&self.store).lock_owned()
+    }
+}
+
+/// Sweeps until that succeeds, and probes uploads when they are due.
+async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<Store>>) {
+    let mut backoff = TICK;
+    loop {
+        let mut store = match first.take() {
+            Some(store) => store,
+            None => Arc::clone(&shared).lock_owned().await,
+        };
+        if !store.is_swept {
+            let outcome = store.sweep().await;
+            store.is_swept = store.check(outcome).is_some();
+            if !store.is_swept {
+                drop(store);
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+                continue;
+            }
+            store.status.set_cleanup_failure(None);
+            backoff = TICK;
+        }
+        let (due, prober) = (store.uploads.next_due(Instant::now()), Arc::clone(&store.prober));
+        drop(store);
+        match due {
+            Some((subject, last)) if prober.is_gone(&subject, last, RESPONSE_TIMEOUT).await => {
+                shared.lock().await.discard(&subject, last).await;
+            }
+            Some(_) => {}
+            None => sleep(TICK).await,
+        }
+    }
+}
+
+impl Store {
+    pub(super) fn is_swept(&self) -> bool {
+        self.is_swept
+    }
+
+    /// Reports a failure, and leaves the rest to the next sweep.
+    pub(super) fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
+        let failed = |error: &SinkError| {
+            let words =
+                format!("failed to purge the chunks of replaced and deleted objects (replication continues): {error}");
+            self.status.set_cleanup_failure(Some(Diagnostic::new(error.into(), words)));
+            self.is_swept = false;
+        };
+        outcome.inspect_err(failed).ok()
+    }
+
+    fn is_authors(&self, message: &Scanned) -> bool {
+        headers::get(&message.headers, headers::PUBLIC_KEY) == Some(self.prober.author.to_string().as_bytes())
+    }
+
+    fn push(&self, all: &mut Vec<Stored>, message: &Scanned) -> ControlFlow<()> {
+        if let Ok(subject) = std::str::from_utf8(&message.subject) {
+            let metadata = Metadata::read(&message.subject, &message.payload);
+            let (subject, is_authors) = (subject.to_owned(), self.is_authors(message));
+            all.push(Stored { subject, seq: message.seq, is_authors, metadata });
+        }
+        if all.len() < MAX_METADATA { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    /// Purges everything obsolete, and finds the author's chunks that no metadata names.
+    async fn sweep(&mut self) -> Result<(), SinkError> {
+        // Before the metadata, so that an upload that completes in between does not seem to lack it.
+        let chunks = self.purger.subjects("$O.*.C.*", MAX_METADATA).await?;
+        let mut stored = Vec::new();
+        self.purger.scan("$O.*.M.>", |message| self.push(&mut stored, &message)).await?;
+        self.uploads = Uploads::default();
+        if stored.len() >= MAX_METADATA {
+            // Unread metadata may name any chunk.
+            let words = format!(
+                "the object store has over {MAX_METADATA} objects; orphaned chunks from earlier runs are not purged"
+            );
+            self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamFailed, words));
+            return Ok(());
+        }
+        let obsolete = obsolete(&stored);
+        for subject in &chunks {
+            if obsolete.chunks.contains(subject.as_str()) {
+                self.purger.purge(subject, None).await?;
+            }
+        }
+        for (subject, through) in obsolete.metadata {
+            self.purger.purge(subject, Some(LocalSeq(through))).await?;
+        }
+        let named: HashSet<&String> = stored.iter().filter_map(|one| one.metadata.chunks.as_ref()).collect();
+        let unnamed: Vec<_> = chunks.iter().filter(|subject| !named.contains(subject)).take(MAX_UPLOADS).collect();
+        for subject in unnamed {
+            let Some(last) = self.purger.last(subject).await?.filter(|last| self.is_authors(last)) else { continue };
+            if let Some((life, position)) = headers::get(&last.headers, headers::SOURCE).and_then(headers::read_source)
+                && life == self.life.as_bytes()
+            {
+                self.uploads.add(subject, LastChunk { position, operation: None }, Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Purges an upload that is gone at the author, unless it has continued since the probe.
+    async fn discard(&mut self, subject: &str, last: LastChunk) {
+        if self.is_swept && self.uploads.ends_with(subject, last) {
+            self.uploads.remove(subject);
+            let outcome = self.purger.purge(subject, None).await;
+            self.check(outcome);
+        }
+    }
+
+    /// Follows the uploads of an operation that is about to be written; `gap` is the last source message that it lacks.
+    /// Returns the indexes of metadata whose chunks were not just uploaded: it may rename or delete an object.
+    pub(super) fn track(&mut self, operation: OpSeq, records: &[Outgoing], gap: Option<SourceSeq>) -> BTreeSet<usize> {
+        let (mut reusing, now) = (BTreeSet::new(), Instant::now());
+        for record in records {
+            let Ok(subject) = std::str::from_utf8(&record.parts.subject) else { continue };
+            if is_chunk(subject.as_bytes()) && self.purger.covers(subject) {
+                self.uploads.add(subject, LastChunk { position: record.position, operation: Some(operation) }, now);
+            } else if is_metadata(subject.as_bytes()) {
+                let metadata = Metadata::read(subject.as_bytes(), &record.parts.payload);
+                let is_uploaded = metadata.chunks.is_some_and(|chunks| self.uploads.remove(&chunks));
+                if metadata.is_deleted || metadata.has_content && !is_uploaded {
+                    reusing.insert(record.index);
+                }
+            }
+        }
+        if let Some(missing) = gap {
+            self.uploads.note_gap(missing, now);
+        }
+        reusing
+    }
+
+    /// Probes suspect uploads now, because they may hold the room that this operation needs.
+    pub(super) async fn make_room(&mut self, operation: OpSeq) {
+        let deadline = Instant::now() + PROBE_BUDGET;
+        while let Some(left) = deadline.checked_duration_since(Instant::now())
+            && let Some((subject, last)) = self.uploads.next_suspect(operation, Instant::now())
+        {
+            if self.prober.is_gone(&subject, last, left).await {
+                self.discard(&subject, last).await;
+            }
+        }
+    }
+
+    /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing`: see
+    /// [`Store::track`]. `later`: the rest of its operation.
+    pub(super) async fn settle(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
+        if self.is_swept
+            && let Ok(subject) = std::str::from_utf8(&record.parts.subject)
+        {
+            let metadata = Metadata::read(subject.as_bytes(), &record.parts.payload);
+            let outcome = self.try_settle(subject, &metadata, is_reusing, later).await;
+            self.check(outcome);
+        }
+    }
+
+    async fn try_settle(
+        &self,
+        subject: &str,
+        metadata: &Metadata,
+        is_reusing: bool,
+        later: &[Outgoing],
+    ) -> Result<(), SinkError> {
+        let mut stored = Vec::new();
+        self.purger.walk(subject, 1, |message| self.push(&mut stored, &message)).await?;
+        let Some(newest) = stored.last().cloned() else { return Ok(()) };
+        let uses = stored.iter().filter(|one| one.metadata.chunks == metadata.chunks).count();
+        let chunks = metadata.chunks.as_deref().filter(|chunks| self.purger.covers(chunks));
+        if let Some(chunks) = chunks.filter(|_| is_reusing && uses == 1 && newest.metadata == *metadata) {
+            match self.purger.last(chunks).await? {
+                Some(last) => stored.extend(self.former_name(subject, chunks, last.seq).await?),
+                None if metadata.has_content => {
+                    let words = format!(
+                        "object '{subject:.200}' has no chunks in the destination stream; put it again at the source"
+                    );
+                    self.status.diagnostic(&Diagnostic::new(ErrorCode::MessagesLost, words));
+                }
+                None => {}
+            }
+            stored.sort_by_key(|one| one.seq);
+        }
+        let mut obsolete = obsolete(&stored);
+        // It lost against a newer object of the same name, but its chunks were stored.
+        obsolete.chunks.extend(chunks.filter(|_| uses == 0 && !is_reusing));
+        if !obsolete.chunks.is_empty() {
+            for record in later.iter().filter(|record| is_metadata(&record.parts.subject)) {
+                if let Some(kept) = Metadata::read(&record.parts.subject, &record.parts.payload).keeps() {
+                    obsolete.chunks.remove(kept.as_str());
+                }
+            }
+        }
+        for chunks in obsolete.chunks {
+            self.purger.purge(chunks, None).await?;
+            failpoint::hit("chunks-purged");
+        }
+        for (subject, through) in obsolete.metadata {
+            self.purger.purge(subject, Some(LocalSeq(through))).await?;
+        }
+        Ok(())
+    }
+
+    /// Metadata under another name for the same chunks. It is usually the first after them.
+    async fn former_name(&self, subject: &str, chunks: &str, last_chunk: u64) -> Result<Option<Stored>, SinkError> {
+        let (mut stored, mut found) = (Vec::new(), None);
+        let visit = |message: Scanned| {
+            let _ = self.push(&mut stored, &message);
+            found = stored.pop().filter(|one| one.subject != subject && one.metadata.chunks.as_deref() == Some(chunks));
+            if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        self.purger.walk("$O.*.M.>", last_chunk, visit).await?;
+        Ok(found)
+    }
+}

@@ -1,0 +1,37 @@
+//! Reads a catalog from the state stream, this node's own or a copy of another's.
+
+use rhio_core::catalog::resume::Commits;
+use rhio_core::id::LogId;
+use rhio_core::log::operation::Operation;
+use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
+
+use crate::replication::format1::Converter;
+
+/// Reads one catalog.
+pub(crate) struct CommitReader<'a> {
+    reader: StateReader,
+    state: &'a StateStore,
+    /// For a catalog that the first release stored.
+    converter: Option<Converter>,
+}
+
+impl<'a> CommitReader<'a> {
+    /// Begins with its first commit.
+    pub(crate) async fn begin(state: &'a StateStore, log: LogId, subject: &LogSubject) -> Result<Self, StateError> {
+        let converter = state.is_format1(log).then(|| Converter::new(log));
+        Ok(Self { reader: state.read(subject, 1).await?, state, converter })
+    }
+}
+
+impl Commits for CommitReader<'_> {
+    type Error = StateError;
+
+    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
+        let Some(stored) = self.reader.next().await? else { return Ok(None) };
+        let operations = match &mut self.converter {
+            Some(converter) => stored.operations_with(self.state, |raw| converter.convert(raw))?,
+            None => stored.operations(self.state)?,
+        };
+        Ok(Some((stored.seq, operations)))
+    }
+}

@@ -1,0 +1,52 @@
+//! Finds content of other authors' objects that this node has and may hand on.
+
+use std::time::Duration;
+
+use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::wire::Interest;
+
+use crate::objects::context::Context;
+use crate::objects::publication::Location;
+use crate::objects::subscription::BucketSubscription;
+
+/// How long it may take to find out where something is.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Where an object is that has this content, if the author that it came from lets this node give it to the other one.
+pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option<Location> {
+    for subscription in cx.registry.subscriptions() {
+        if !may_have(cx, reader, &subscription) {
+            continue;
+        }
+        if let Ok(Some(location)) = tokio::time::timeout(PATIENCE, find(&subscription, hash)).await {
+            return Some(location);
+        }
+    }
+    None
+}
+
+/// Whether another node may have, at present, what was brought into a local bucket.
+pub fn lends(cx: &Context, reader: &PublicKey, bucket: &str) -> bool {
+    let subscriptions = cx.registry.subscriptions();
+    subscriptions.iter().any(|one| one.bucket.name() == bucket && may_have(cx, reader, one))
+}
+
+fn may_have(cx: &Context, reader: &PublicKey, subscription: &BucketSubscription) -> bool {
+    let interest = Interest::Bucket(subscription.remote.clone());
+    cx.replication.forwarding.enabled
+        && !cx.replication.grants.governing(subscription.author, &interest, reader).is_empty()
+}
+
+async fn find(subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {
+    let key = subscription.queries.find(*hash).await?;
+    let object = subscription.bucket.head(&key).await.ok()??;
+    // What somebody has put in its place is not the author's.
+    let origin = object.own_origin()?;
+    let is_right = origin.hash == hash.to_string() && origin.author == subscription.author.to_string();
+    is_right.then(|| Location {
+        bucket: std::sync::Arc::clone(&subscription.bucket),
+        key,
+        etag: object.etag.clone(),
+        size: object.size,
+    })
+}

@@ -1,0 +1,4 @@
+//! Serves replicated catalogs and objects to other subscribers.
+
+pub mod catalog;
+pub mod content;

@@ -1,0 +1,5 @@
+//! Stores local files, and the blobs that messages reference, in a bucket.
+
+pub mod blob_download;
+pub mod blob_worker;
+pub mod file;

@@ -1,0 +1,21 @@
+//! Replicates buckets.
+//!
+//! The [`publisher`] signs a bucket's catalog and serves its content. The [`subscriber`] copies a catalog and has the [`writer`]
+//! store each object; the [`forwarder`] serves both to other subscribers. [`import`] stores local files, and blobs that messages
+//! reference.
+
+pub mod blob_requests;
+pub mod catalog_reader;
+pub mod context;
+pub mod events;
+pub mod failures;
+pub mod forwarder;
+pub mod import;
+pub mod publication;
+pub mod publisher;
+pub mod registry;
+pub mod store;
+pub mod subscriber;
+pub mod subscription;
+pub mod transfers;
+pub mod writer;

@@ -1,0 +1,261 @@
+//! Sends content to a node that asks for it by its hash, over the iroh-blobs protocol.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_blobs::bucket::BucketError;
+use rhio_blobs::serve::{self, BlobLocation, BlobRequest, ServeError};
+use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::wire::CloseCode;
+use rhio_net::links::Incoming;
+use rhio_net::stream::{StreamError, abandon};
+use thiserror::Error;
+use tracing::{debug, warn};
+
+use super::hashing::{self, ImportError};
+use crate::objects::context::Context;
+use crate::objects::forwarder::content;
+use crate::objects::publication::{BucketPublication, Location};
+use crate::objects::transfers::Direction;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+use rhio_net::connection::Connection;
+
+/// Content goes after everything else.
+const PRIORITY: i32 = -1;
+/// How long a peer may take to say what it wants.
+const REQUEST: Duration = Duration::from_secs(10);
+/// How often it is looked at whether a peer may still have what it is sent.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Why content was not sent.
+#[derive(Debug, Error)]
+pub enum BlobError {
+    /// The stream broke, or the peer broke the protocol before content was asked for.
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    /// Nothing that the peer may read has this content.
+    #[error("no bucket that the peer may read has this content")]
+    NotFound,
+    /// Enough others get it from here, and serve it as well.
+    #[error("fan-out limit reached; replicas serve this content")]
+    Crowded,
+    /// The object can't be read.
+    #[error(transparent)]
+    Import(#[from] ImportError),
+    /// Asking or sending failed.
+    #[error(transparent)]
+    Serve(#[from] ServeError),
+    /// The bucket has the object as its catalog says, and does not give it.
+    #[error("failed to read the object: {0}")]
+    Unread(String),
+    /// The peer does not wait any more.
+    #[error("the peer cancelled the request")]
+    Left,
+    /// The node stops.
+    #[error("rhio is shutting down")]
+    Stopped,
+}
+
+impl BlobError {
+    fn code(&self) -> CloseCode {
+        match self {
+            Self::Stream(error) => error.code(),
+            Self::Serve(ServeError::Request(_)) => CloseCode::Protocol,
+            Self::NotFound => CloseCode::Refused,
+            Self::Crowded => CloseCode::Crowded,
+            Self::Unread(_) => CloseCode::Unread,
+            Self::Import(_) | Self::Serve(_) | Self::Left | Self::Stopped => CloseCode::Unavailable,
+        }
+    }
+
+    /// Whether the peer broke the protocol.
+    pub fn is_violation(&self) -> bool {
+        matches!(self, Self::Serve(ServeError::Request(_)))
+    }
+}
+
+/// Answers one request.
+///
+/// # Errors
+/// When it can't be answered to its end.
+pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), BlobError> {
+    let Incoming { peer, writer, reader, connection } = incoming;
+    writer.set_priority(PRIORITY);
+    let mut send = writer.into_stream()?;
+    let mut recv = reader.into_stream()?;
+    let left = send.stopped();
+    let outcome: Result<(), BlobError> = async {
+        let request = tokio::time::timeout(REQUEST, serve::read_request(&mut recv)).await;
+        let request = request.map_err(|_| StreamError::Timeout)??;
+        tokio::select! {
+            biased;
+            outcome = answer(cx, peer, &connection, &request, &mut send) => outcome,
+            // Nobody else is to wait for a peer that does not.
+            _ = left => Err(BlobError::Left),
+        }
+    }
+    .await;
+    match &outcome {
+        Ok(()) => {
+            let _ = send.finish();
+            // So long the peer may take to read what is under way.
+            let _ = tokio::time::timeout(FRAME_TIMEOUT, send.stopped()).await;
+        }
+        Err(error) => {
+            debug!(peer = %peer, %error, "failed to serve object content");
+            abandon(&mut send, &mut recv, error.code());
+        }
+    }
+    outcome
+}
+
+/// Sends what a peer asks for, in its turn.
+async fn answer(
+    cx: &Context,
+    peer: PublicKey,
+    connection: &Connection,
+    request: &BlobRequest,
+    send: &mut impl serve::SendStream,
+) -> Result<(), BlobError> {
+    let _share = cx.store.may_serve(peer).await.ok_or(BlobError::Stopped)?;
+    let admitted: Vec<Arc<BucketPublication>> =
+        cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(&peer)).collect();
+    let (publication, location) = find(cx, &peer, &admitted, &request.hash).await?;
+    let outboard = match hashing::outboard(&cx.store, &location, request.hash).await {
+        Ok(outboard) => outboard,
+        Err(error) => return Err(broke(cx, publication, &location, &request.hash, error.into()).await),
+    };
+    let bucket = location.bucket.name();
+    let progress = cx.store.transfers.begin(Direction::Send, bucket, &location.key, location.size, Some(peer));
+    // Its room is taken as long as it is sent.
+    let (content, _room) = cx.store.fresh.get(&request.hash).unzip();
+    let source = BlobLocation {
+        bucket: Arc::clone(&location.bucket),
+        key: location.key.clone(),
+        etag: location.etag.clone(),
+        content,
+        outboard,
+    };
+    let sent = tokio::select! {
+        biased;
+        () = struck_off(cx, &peer, bucket) => return Err(BlobError::NotFound),
+        sent = serve::respond_in_turn(request, &source, send, |bytes| connection.turn(bytes)) => sent,
+    };
+    let sent = match sent {
+        Ok(sent) => sent,
+        Err(error) => return Err(broke(cx, publication, &location, &request.hash, error.into()).await),
+    };
+    progress.add(sent.content);
+    progress.done();
+    // Further readers take it from those. Kept for them, it would hold up the reading of what comes next.
+    let readers = publication.map_or(1, |of| of.readership.list().len().min(of.max_direct() as usize));
+    cx.store.fresh.sent(&request.hash, sent.content, readers);
+    if let Some(publication) = publication {
+        publication.given(&location.key);
+    }
+    Ok(())
+}
+
+/// Waits until a node may not have any more what is in a bucket here. An object may take hours.
+async fn struck_off(cx: &Context, peer: &PublicKey, bucket: &str) {
+    let is_reader = || cx.registry.publication(bucket).is_some_and(|publication| publication.readership.admits(peer));
+    while is_reader() || content::lends(cx, peer, bucket) {
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Finds content that a node may have: in a bucket of ours, or among others' objects that are here.
+async fn find<'a>(
+    cx: &Context,
+    peer: &PublicKey,
+    admitted: &'a [Arc<BucketPublication>],
+    hash: &BlobHash,
+) -> Result<(Option<&'a BucketPublication>, Location), BlobError> {
+    let places = admitted.iter().filter_map(|p| Some((&**p, p.locate(hash)?)));
+    // One bucket may give what another one does not.
+    let best = places.min_by_key(|(publication, location)| publication.unserved.has(location.key.as_str()));
+    let Some((publication, location)) = best else {
+        let location = content::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
+        cx.store.lend(*hash);
+        return Ok((None, location));
+    };
+    if !publication.serves(&cx.replication.grants, peer, (hash, location.size)) {
+        return Err(BlobError::Crowded);
+    }
+    Ok((Some(publication), location))
+}
+
+/// Has the bucket looked at when an object is not what its catalog says, and says so when it can't be read. Returns what the
+/// peer is told.
+async fn broke(
+    cx: &Context,
+    publication: Option<&BucketPublication>,
+    location: &Location,
+    hash: &BlobHash,
+    error: BlobError,
+) -> BlobError {
+    if is_damaged(&error) {
+        let span = publication.and_then(|of| of.status.span().id());
+        warn!(
+            parent: span,
+            code = "object_hash_mismatch",
+            bucket = location.bucket.name(),
+            key = %location.key,
+            %error,
+            "stored object no longer matches its hash and was not served; rhio will hash it again; if this repeats, \
+             check the bucket's storage"
+        );
+        let _ = cx.store.outboards.remove(*hash);
+    }
+    let Some(publication) = publication else { return error };
+    let cause = match &error {
+        // It was read again, and is not what the catalog says either. No listing tells of that where the version is the same.
+        BlobError::Import(ImportError::Bucket(BucketError::Changed)) => None,
+        error if is_damaged(error) => None,
+        BlobError::Import(error) => Some(ErrorCode::from(error)),
+        BlobError::Serve(ServeError::Bucket(error)) => Some(ErrorCode::from(error)),
+        BlobError::Serve(ServeError::Body(_)) => Some(ErrorCode::ContentFailed),
+        // The peer is gone.
+        _ => return error,
+    };
+    let Some(cause) = cause else {
+        publication.doubt(&location.key);
+        return error;
+    };
+    match is_there(location).await {
+        Some(true) => {
+            let diagnostic = Diagnostic::new(cause, format!("failed to read '{}': {error}", location.key));
+            publication.withheld(&location.key, &diagnostic);
+            BlobError::Unread(error.to_string())
+        }
+        Some(false) => {
+            // The bucket will tell what it holds by now.
+            publication.look();
+            error
+        }
+        None => {
+            publication.pass_over(&location.key);
+            error
+        }
+    }
+}
+
+/// Whether the object or its outboard is not what the catalog says, although the bucket has the same version.
+fn is_damaged(error: &BlobError) -> bool {
+    matches!(error, BlobError::Serve(ServeError::Outboard(_) | ServeError::Content { .. }))
+}
+
+/// Whether the bucket has the object as the catalog says. `None`: it is away itself, which its listings tell.
+async fn is_there(location: &Location) -> Option<bool> {
+    let bucket = &location.bucket;
+    let asking = async {
+        match bucket.head(&location.key).await {
+            Ok(there) => Some(there.is_some_and(|there| there.etag == location.etag)),
+            // Perhaps this object can't even be looked at.
+            Err(_) => bucket.check().await.is_ok().then_some(true),
+        }
+    };
+    tokio::time::timeout(RESPONSE_TIMEOUT, asking).await.ok().flatten()
+}

@@ -1,0 +1,52 @@
+//! Writes the charter of a bucket: who may read it, until when others may forward it, and which catalog counts.
+//!
+//! A new epoch of a catalog says everything again. Until it has, the one before is what others can go by, so the charter
+//! names that one.
+
+use std::sync::Arc;
+
+use rhio_core::charter::{LogTerms, Offer, SignedCharter, Trimmed};
+
+use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
+use crate::replication::grant_issuer::{GrantIssuer, Terms};
+use crate::runtime::supervisor::Job;
+
+/// Keeps the charter of a bucket up to date, until its publication is stopped.
+pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> Job {
+    Box::pin(async move {
+        tokio::select! {
+            () = publication.stop.cancelled() => {}
+            () = keep(&cx, &publication) => {}
+        }
+    })
+}
+
+async fn keep(cx: &Context, publication: &BucketPublication) {
+    cx.replication.grants.loaded().await;
+    let offer = Offer::Bucket(publication.bucket.name().to_owned());
+    let mut issuer = GrantIssuer::new(&cx.replication, offer.clone());
+    let mut views = publication.view();
+    loop {
+        let epoch = views.borrow_and_update().as_ref().map(|view| view.descriptor.epoch);
+        let readers = publication.readership.rule();
+        let stands = epoch.is_none() || !publication.is_complete();
+        let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| stands);
+        // While the catalog can't be written, what was said last stands, but for who may read.
+        let has_changed = |charter: &Arc<SignedCharter>| !charter.said().admission.is_of(&readers);
+        let is_news = epoch.is_some() || before.as_ref().is_some_and(has_changed);
+        let before = before.map(|charter| charter.said().logs.clone()).filter(|logs| !logs.is_empty());
+        let now = |epoch| vec![LogTerms { epoch, created: 0, closed: None, trimmed: Trimmed::default() }];
+        if let Some(logs) = before.or_else(|| epoch.map(now)).filter(|_| is_news) {
+            issuer.issue(&cx.replication, Terms { readers, logs });
+        }
+        tokio::select! {
+            changed = views.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = tokio::time::sleep(issuer.pause()) => {}
+        }
+    }
+}

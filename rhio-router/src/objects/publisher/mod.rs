@@ -1,0 +1,15 @@
+//! Lists and hashes a bucket, signs its catalog, and serves catalog and content.
+
+pub mod content_server;
+pub mod epochs;
+pub mod grant;
+pub mod hashing;
+pub mod lanes;
+pub mod listings;
+pub mod metadata_rescan;
+pub mod notifications;
+pub mod ownership;
+pub mod probe;
+pub mod served_log;
+pub mod watch;
+pub mod worker;

@@ -1,0 +1,120 @@
+//! Takes the looks at objects that [`Census`](rhio_core::catalog::census::Census) asks for.
+
+use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
+use rhio_core::catalog::census::{Look, LookResult, Seen};
+use rhio_core::catalog::inventory::Inventory;
+use rhio_core::id::PublicKey;
+use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
+
+use super::hashing::{self, ImportError, Imported};
+use super::ownership::Ownership;
+use crate::objects::store::ObjectStore;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// An object as a listing tells it.
+pub(super) fn listed(listed: Listed) -> Seen {
+    Seen { key: listed.key, size: listed.size, modified: listed.modified, etag: listed.etag.0 }
+}
+
+fn seen(key: &ObjectKey, object: Object) -> Seen {
+    Seen { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
+}
+
+/// Whether the catalog says that an object has tags.
+pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
+    inventory.get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some())
+}
+
+/// Takes a look. `tagged`: the catalog says that the object has tags.
+///
+/// # Errors
+/// When the object can't be read, or looked at.
+pub(super) async fn take(
+    (blobs, me): (&ObjectStore, PublicKey),
+    bucket: &dyn Bucket,
+    look: &Look,
+    tagged: bool,
+) -> Result<LookResult, ImportError> {
+    let key = look.key();
+    if let Look::Glance(_) = look {
+        return glance(me, bucket, key, tagged).await;
+    }
+    let read = matches!(look, Look::Read { .. });
+    // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
+    if blobs.is_destination(bucket.name()) || !read {
+        let there = match bucket.head(key).await {
+            // It may be this object alone that can't be looked at. That anything is listed tells as much of the bucket.
+            Err(_) if matches!(look, Look::Witness(_)) => {
+                let first = bucket.list(None).await?.objects.into_iter().next();
+                return Ok(first.map_or(LookResult::Gone, |first| LookResult::There(listed(first))));
+            }
+            there => there?,
+        };
+        let Some(object) = there else {
+            let link = if read { None } else { bucket.obstructs(key).await };
+            return Ok(link.map_or(LookResult::Gone, LookResult::Hidden));
+        };
+        if Ownership::of(&object, me) == Ownership::Foreign {
+            return Ok(LookResult::Foreign(object.etag.0));
+        }
+        if !read {
+            return Ok(LookResult::There(seen(key, object)));
+        }
+    }
+    let (size, wanted) = match look {
+        Look::Read { seen, exact } => (seen.size, exact.then_some(seen)),
+        Look::Find(_) | Look::Glance(_) | Look::Witness(_) => (0, None),
+    };
+    match hashing::import(blobs, bucket, key, size, wanted, Some(me)).await {
+        Ok(Imported::Foreign(etag)) => Ok(LookResult::Foreign(etag.0)),
+        Ok(Imported::Put(put)) => {
+            failpoint::hit("object-hashed");
+            Ok(LookResult::Put(put))
+        }
+        Ok(Imported::Other(object)) => Ok(LookResult::Changed(Some(seen(key, object)))),
+        Ok(Imported::Gone) => Ok(LookResult::Gone),
+        Err(ImportError::Bucket(BucketError::Changed)) => Ok(LookResult::Changed(None)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Looks at an object and what travels with it.
+async fn glance(me: PublicKey, bucket: &dyn Bucket, key: &ObjectKey, tagged: bool) -> Result<LookResult, ImportError> {
+    let (object, mut all) = hashing::describe(bucket, key).await?;
+    let Some(object) = object else { return Ok(LookResult::Gone) };
+    let ownership = Ownership::of(&object, me);
+    if ownership == Ownership::Foreign {
+        return Ok(LookResult::Foreign(object.etag.0));
+    }
+    let mut attributes = object.attributes.clone();
+    // Not every server says without the content that there are tags, and S3 does not to who may not read them any more.
+    if all && tagged && attributes.get(TAGS_ATTRIBUTE).is_none() {
+        match bucket.tags(key).await {
+            Ok(tags) => attributes = attributes.tagged(tags),
+            Err(_) => all = false,
+        }
+    }
+    let seen = seen(key, object);
+    Ok(if all && ownership == Ownership::Own {
+        LookResult::Described(seen, attributes)
+    } else {
+        LookResult::There(seen)
+    })
+}
+
+/// What is told of something that is no object, and whether it is missed elsewhere: nobody expects a pipe to arrive.
+pub(super) fn unfit(skipped: &Skipped) -> (Diagnostic, bool) {
+    let name = &skipped.name;
+    let (cause, words) = match &skipped.why {
+        Unfit::Name => {
+            (ErrorCode::ObjectUnsuitable, format!("cannot replicate '{name}': its name is not a valid object key"))
+        }
+        Unfit::Version => (
+            ErrorCode::ObjectUnsuitable,
+            format!("cannot replicate '{name}': the server reports no usable ETag for it"),
+        ),
+        Unfit::Kind(what) => (ErrorCode::NotAnObject, format!("skipped '{name}': it is {what}")),
+        Unfit::Unreadable(why) => (ErrorCode::ObjectUnread, format!("failed to read the metadata of '{name}': {why}")),
+    };
+    (Diagnostic::new(cause, words), !matches!(skipped.why, Unfit::Kind(_)))
+}

@@ -1,0 +1,245 @@
+//! What the tasks about buckets share: the way to the buckets, the outboards, and bounds on what goes on at once.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rhio_blobs::bucket::Bucket;
+use rhio_blobs::bucket::folder::FolderRoot;
+use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server};
+use rhio_blobs::outboard::OutboardStore;
+use rhio_core::catalog::depth;
+use rhio_core::catalog::landing::{MAX_LARGE, SMALL};
+use rhio_core::id::{BlobHash, PublicKey};
+use tokio::sync::{AcquireError, Semaphore, SemaphorePermit, watch};
+use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, error};
+
+use super::publication::BucketPublication;
+use super::transfers::Transfers;
+use crate::runtime::quotas::{Pool, Quotas, Share, Taken};
+use crate::settings;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use crate::status::metrics::Metrics;
+use checksums::Checksums;
+use content_cache::ContentCache;
+
+pub mod checksums;
+pub mod content_cache;
+
+/// Objects from this size on are asked for in several ranges at once, and worth a line in the log.
+pub const LARGE: u64 = 64 * 1024 * 1024;
+/// Objects that are read and hashed at once: small ones, and large ones. Each kind waits for its own, because a large one may
+/// take hours.
+const MAX_IMPORTS: (usize, usize) = (16, 2);
+/// Requests for content that are answered at once; more wait. Each takes less than 1 MiB.
+const MAX_SERVED: usize = 128;
+/// The same for one peer, so that a slow one leaves room for others.
+const MAX_SERVED_PER_PEER: usize = 32;
+/// How long outboards of other authors' objects are kept after they were asked for, and of how many.
+const LENT: Duration = Duration::from_secs(600);
+const MAX_LENT: usize = 10_000;
+const _: () = assert!(MAX_LARGE < depth::LEAST, "small objects pass large ones");
+/// KiB of content that may be under way into local buckets at once, and as much in reserve for when slow authors' content has
+/// taken that; and the same for small content, which would wait for all of the other otherwise. Memory is bounded by the sum,
+/// however many subscriptions there are.
+const MAX_LANDING_KIB: u32 = 80 * 1024;
+const MAX_SMALL_KIB: u32 = 16 * 1024;
+/// Requests of one subscription that may take from the reserve at once: for large content, and for small.
+pub const RESERVED_LANDINGS: [usize; 2] = [1, 2];
+
+/// Where buckets are.
+#[derive(Debug)]
+enum Place {
+    Server(S3Server),
+    Folder(FolderRoot),
+}
+
+/// What the tasks share.
+#[derive(Debug)]
+pub struct ObjectStore {
+    place: Option<Place>,
+    /// Hash trees of published objects.
+    pub outboards: OutboardStore,
+    /// What was just hashed.
+    pub fresh: ContentCache,
+    /// Whether buckets give what they have.
+    pub sums: Checksums,
+    /// What goes on.
+    pub transfers: Transfers,
+    /// One permit for each object that is read and hashed.
+    imports: Semaphore,
+    large_imports: Semaphore,
+    served: Quotas,
+    /// One permit for each KiB that may be under way.
+    landing: Pool,
+    small_landing: Pool,
+    /// Outboards that are made again just now, and why that has failed.
+    pub(crate) rebuilding: Mutex<HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>>,
+    /// Other authors' objects that were asked for here, and when: outboards are made for them.
+    lent: Mutex<HashMap<BlobHash, Instant>>,
+    /// Buckets that something is brought into.
+    destinations: RwLock<BTreeSet<String>>,
+    /// Tasks that outlive what asked for them.
+    pub tasks: TaskTracker,
+}
+
+impl ObjectStore {
+    /// Prepares everything; nothing is asked of a server yet.
+    ///
+    /// # Errors
+    /// When the folder for outboards can't be used, or a file that the configuration names can't be read.
+    pub fn open(s3: Option<&settings::S3>, blobs_dir: &Path, metrics: Arc<Metrics>) -> Result<Self> {
+        let outboards = OutboardStore::open(blobs_dir)
+            .with_context(|| format!("cannot use 'blobs_dir' {}", blobs_dir.display()))?;
+        let place = s3.map(place).transpose()?;
+        Ok(Self {
+            place,
+            outboards,
+            fresh: ContentCache::default(),
+            sums: Checksums::default(),
+            transfers: Transfers::new(metrics),
+            imports: Semaphore::new(MAX_IMPORTS.0),
+            large_imports: Semaphore::new(MAX_IMPORTS.1),
+            served: Quotas::new(MAX_SERVED, MAX_SERVED_PER_PEER),
+            landing: Pool::new(MAX_LANDING_KIB as usize, MAX_LANDING_KIB as usize),
+            small_landing: Pool::new(MAX_SMALL_KIB as usize, MAX_SMALL_KIB as usize),
+            rebuilding: Mutex::default(),
+            lent: Mutex::default(),
+            destinations: RwLock::default(),
+            tasks: TaskTracker::new(),
+        })
+    }
+
+    /// A bucket. `None` when there can't be one, which is logged.
+    pub fn bucket(&self, name: &str) -> Option<Arc<dyn Bucket>> {
+        let found = self.find_bucket(name);
+        found
+            .map_err(|reason| {
+                error!(code = reason.code(), bucket = name, remedy = reason.remedy(), "cannot use bucket: {reason}")
+            })
+            .ok()
+    }
+
+    /// A bucket.
+    ///
+    /// # Errors
+    /// When there can't be one: the configuration has no `s3`, or the name does not fit the server.
+    pub fn find_bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
+        let unfit = |words: String| Diagnostic::new(ErrorCode::BucketName, words);
+        match &self.place {
+            None => Err(Diagnostic::new(ErrorCode::NoS3, "the configuration has no 's3' section")),
+            Some(Place::Server(server)) => match server.bucket(name) {
+                Ok(bucket) => Ok(Arc::new(bucket)),
+                Err(error) => Err(unfit(error.to_string())),
+            },
+            Some(Place::Folder(root)) => match root.bucket(name) {
+                Ok(bucket) => Ok(Arc::new(bucket)),
+                Err(error) => Err(unfit(error.to_string())),
+            },
+        }
+    }
+
+    /// Names the buckets that something is brought into.
+    pub fn set_destinations(&self, buckets: BTreeSet<String>) {
+        *self.destinations.write().unwrap_or_else(PoisonError::into_inner) = buckets;
+    }
+
+    /// Whether something is brought into a bucket.
+    pub fn is_destination(&self, bucket: &str) -> bool {
+        self.destinations.read().unwrap_or_else(PoisonError::into_inner).contains(bucket)
+    }
+
+    /// Drops outboards of what is not published any more, once it is known what is.
+    pub fn sweep_outboards(&self, published: Vec<Arc<BucketPublication>>) {
+        if published.iter().all(|publication| publication.is_complete()) {
+            let wanted = move |hash: BlobHash| published.iter().any(|publication| publication.locate(&hash).is_some());
+            let outboards = self.outboards.clone();
+            // It looks at every file.
+            self.tasks.spawn_blocking(move || {
+                if let Err(error) = outboards.retain(wanted) {
+                    debug!(%error, "failed to remove unused hash trees");
+                }
+            });
+        }
+    }
+
+    /// Another author's object is asked for. Outboards of those that nobody has asked for lately go.
+    pub fn lend(&self, hash: BlobHash) {
+        let mut lent = self.lent.lock().unwrap_or_else(PoisonError::into_inner);
+        let age = if lent.len() < MAX_LENT { LENT } else { Duration::ZERO };
+        lent.retain(|hash, asked| {
+            let is_wanted = asked.elapsed() < age;
+            if !is_wanted && let Err(error) = self.outboards.remove(*hash) {
+                debug!(%error, "failed to remove a hash tree");
+            }
+            is_wanted
+        });
+        lent.insert(hash, Instant::now());
+    }
+
+    /// Waits until one more object of this size may be read and hashed.
+    ///
+    /// # Errors
+    /// When the node stops.
+    pub async fn may_import(&self, size: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
+        if size < LARGE { self.imports.acquire().await } else { self.large_imports.acquire().await }
+    }
+
+    /// Waits until there is memory for so many bytes on their way into a local bucket. What the subscription may take from the
+    /// reserve are as many permits as [`RESERVED_LANDINGS`]. `None` when the node stops.
+    pub async fn may_land(&self, [large, small]: &[Arc<Semaphore>; 2], bytes: u64) -> Option<Taken> {
+        let (room, few, most) = match bytes <= SMALL {
+            true => (&self.small_landing, small, MAX_SMALL_KIB),
+            false => (&self.landing, large, MAX_LANDING_KIB),
+        };
+        room.take(few, u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, most)).await
+    }
+
+    /// Waits until one more request of a peer may be answered. `None` when the node stops.
+    pub async fn may_serve(&self, peer: PublicKey) -> Option<Share> {
+        self.served.take(peer).await
+    }
+
+    pub(crate) fn lock_rebuilding(
+        &self,
+    ) -> std::sync::MutexGuard<'_, HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>> {
+        self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn place(s3: &settings::S3) -> Result<Place> {
+    match &s3.endpoint {
+        settings::S3Endpoint::Folder(path) => Ok(Place::Folder(FolderRoot::open(path))),
+        settings::S3Endpoint::Server(endpoint) => Ok(Place::Server(server(s3, endpoint)?)),
+    }
+}
+
+/// The S3 server at an endpoint, with everything else as configured. Nothing is asked of it yet.
+///
+/// # Errors
+/// When a file that the configuration names can't be read, or the endpoint makes no sense.
+pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
+    let ca_pem = s3
+        .ca
+        .as_ref()
+        .map(|path| std::fs::read(path).with_context(|| format!("failed to read 's3.ca' {}", path.display())));
+    let login = match &s3.credentials {
+        Some(keys) => S3Login::Keys(S3Credentials {
+            access_key: keys.access_key.clone(),
+            secret_key: keys.secret_key.expose().to_owned(),
+            session_token: keys.session_token.as_ref().map(|token| token.expose().to_owned()),
+        }),
+        None => S3Login::surroundings(),
+    };
+    let config = S3Config {
+        login,
+        path_style: s3.path_style,
+        ca_pem: ca_pem.transpose()?,
+        ..S3Config::new(endpoint, s3.region.clone())
+    };
+    S3Server::connect(config).context("failed to create the S3 client from the 's3' section")
+}

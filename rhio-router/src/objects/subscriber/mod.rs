@@ -1,0 +1,11 @@
+//! Copies an author's catalog, schedules object transfers, and checkpoints their completion.
+
+pub mod arrival_events;
+pub mod checkpoint;
+pub mod error;
+pub mod missing;
+pub mod replica_source;
+pub mod replicas;
+pub mod scheduler;
+pub mod session;
+pub mod worker;

@@ -1,0 +1,54 @@
+//! What the log server and the log client use.
+
+use std::sync::Arc;
+
+use p2panda_core::SigningKey;
+use rhio_core::id::PublicKey;
+use rhio_nats::state::StateStore;
+use rhio_net::gossip::Gossip;
+use rhio_net::links::Links;
+
+use super::forks::Forks;
+use super::grants::Grants;
+use crate::runtime::barrier::Barrier;
+use crate::runtime::log_throttle::LogThrottle;
+use crate::runtime::quotas::Quotas;
+use crate::settings::Forwarding;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// This node's identity, its peers, and what it knows of their logs.
+pub struct Context {
+    pub me: PublicKey,
+    pub key: SigningKey,
+    pub state: Arc<StateStore>,
+    pub links: Links,
+    pub gossip: Arc<Gossip>,
+    pub grants: Arc<Grants>,
+    pub forks: Forks,
+    pub forwarding: Forwarding,
+    /// Limits the sessions that re-read a log.
+    pub catch_ups: Quotas,
+    /// Stops an author's subscriptions while it recovers its log from this node.
+    pub recovery: Barrier,
+    /// Limits log lines about rejected requests.
+    pub log_throttle: LogThrottle,
+}
+
+impl Context {
+    /// Why a peer is out of reach.
+    pub fn unreached(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
+        let (cause, words) = if refused {
+            let words = format!(
+                "peer {peer} refused the connection: its 'nodes' does not list this node's public key {}",
+                self.me
+            );
+            (ErrorCode::RefusesUs, words)
+        } else if self.links.can_dial(peer) {
+            (ErrorCode::NotConnected, format!("not connected to peer {peer}"))
+        } else {
+            let words = format!("not connected to peer {peer}: no address is known for it");
+            (ErrorCode::NoAddress, words)
+        };
+        Diagnostic::new(cause, words)
+    }
+}

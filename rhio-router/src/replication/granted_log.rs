@@ -1,0 +1,72 @@
+//! A copy of another author's log, and how long its author lets this node hand it on to somebody.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::id::PublicKey;
+use rhio_core::log::descriptor::About;
+use rhio_core::log::operation::Head;
+use rhio_core::seal::Tail;
+use rhio_core::wire::{CloseCode, Interest};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::grants::{Grants, KnownGrants};
+use super::replica::LogReplica;
+use crate::runtime::clock::now_millis;
+
+/// Notices when the copy grows, and when its author says something.
+pub type Notice = (watch::Receiver<Tail>, watch::Receiver<KnownGrants>);
+
+/// One of them.
+pub struct GrantedLog {
+    pub held: Arc<LogReplica>,
+    interest: Interest,
+    grants: Arc<Grants>,
+    /// The subscription that the copy belongs to is ended.
+    stop: CancellationToken,
+}
+
+impl GrantedLog {
+    pub fn new(cx: &Context, held: Arc<LogReplica>, stop: CancellationToken) -> Self {
+        let interest = match &held.descriptor.about {
+            About::Messages(source) => Interest::Messages(source.filter.clone()),
+            About::Bucket(bucket) => Interest::Bucket(bucket.clone()),
+        };
+        Self { held, interest, grants: Arc::clone(&cx.grants), stop }
+    }
+
+    /// Until when this reader may have it, in milliseconds since the Unix epoch; 0 when it may not.
+    fn until(&self, reader: &PublicKey) -> u64 {
+        let author = self.held.descriptor.author;
+        let governing = self.grants.governing(author, &self.interest, reader);
+        let about = governing.iter().find(|charter| charter.said().terms(author, self.held.log).is_some());
+        about.map_or(0, |charter| charter.said().until)
+    }
+
+    pub fn admits(&self, reader: &PublicKey) -> bool {
+        now_millis() < self.until(reader)
+    }
+
+    pub fn watch(&self) -> Notice {
+        (self.held.end(), self.grants.watch())
+    }
+
+    pub fn head(&self, (end, _): &mut Notice) -> Result<Option<Head>, CloseCode> {
+        if self.stop.is_cancelled() {
+            return Err(CloseCode::Unavailable);
+        }
+        Ok(end.borrow_and_update().head)
+    }
+
+    pub async fn moved(&self, (end, grants): &mut Notice, reader: &PublicKey) -> Result<(), CloseCode> {
+        let left = Duration::from_millis(self.until(reader).saturating_sub(now_millis()));
+        tokio::select! {
+            changed = end.changed() => changed.map_err(|_| CloseCode::Unavailable),
+            changed = grants.changed() => changed.map_err(|_| CloseCode::Unavailable),
+            () = tokio::time::sleep(left) => Ok(()),
+            () = self.stop.cancelled() => Err(CloseCode::Unavailable),
+        }
+    }
+}

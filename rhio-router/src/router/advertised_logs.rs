@@ -1,0 +1,84 @@
+//! What this node has of logs, and who may know that: for what nodes tell each other.
+
+use std::sync::Arc;
+
+use rhio_core::id::{LogId, PublicKey};
+use rhio_core::log::total::Total;
+use rhio_core::seal::Tail;
+use rhio_net::claiming::{self, Held};
+
+use crate::objects::subscription::BucketSubscription;
+use crate::replication::grants::Grants;
+use crate::replication::replica::LogReplica;
+use crate::runtime::clock::now_millis;
+use crate::{messages, objects};
+
+/// A live view of the logs that this node holds.
+pub struct AdvertisedLogs {
+    pub me: PublicKey,
+    pub messages: Arc<messages::registry::Registry>,
+    pub objects: Arc<objects::registry::Registry>,
+    /// Say who may know of other authors' logs.
+    pub grants: Arc<Grants>,
+    /// Whether this node serves other authors' logs.
+    pub forwards: bool,
+}
+
+fn held(author: PublicKey, log: LogId, end: Tail) -> Option<Held> {
+    Some(Held { author, log, head: end.head?, total: end.total })
+}
+
+/// What is held of another author's objects: as many entries as others can be told to be settled here.
+fn objects(of: &BucketSubscription) -> Vec<Held> {
+    let copy = |copy: Arc<LogReplica>| {
+        let end = *copy.end().borrow();
+        let total = Total { items: end.total.items.min(of.settled(copy.log).count()), ..end.total };
+        held(of.author, copy.log, Tail { total, ..end })
+    };
+    of.held.all().into_iter().filter_map(copy).collect()
+}
+
+impl claiming::Shelf for AdvertisedLogs {
+    fn holds(&self) -> Vec<Held> {
+        let own = self.messages.publications();
+        let own = own.iter().filter_map(|publication| publication.logs().borrow().live.clone());
+        let own = own.filter_map(|live| held(self.me, live.log, live.progress().borrow().tail));
+        let buckets = self.objects.publications();
+        let own = own.chain(buckets.iter().filter_map(|publication| {
+            let view = publication.view().borrow().clone()?;
+            Some(Held { author: self.me, log: view.log, head: view.head?, total: view.total })
+        }));
+        let others = if self.forwards { self.messages.subscriptions() } else { Vec::new() };
+        let others = others.iter().flat_map(|of| of.held.all().into_iter().map(|copy| (of.author, copy)));
+        let others = others.filter_map(|(author, copy)| held(author, copy.log, *copy.end().borrow()));
+        let buckets = if self.forwards { self.objects.subscriptions() } else { Vec::new() };
+        others.chain(buckets.iter().flat_map(|of| objects(of))).chain(own).collect()
+    }
+
+    fn follows(&self, author: &PublicKey) -> bool {
+        let buckets = self.objects.subscriptions();
+        self.messages.subscriptions().iter().any(|subscription| subscription.author == *author)
+            || buckets.iter().any(|subscription| subscription.author == *author)
+    }
+
+    fn serves(&self, author: &PublicKey) -> bool {
+        self.forwards && self.follows(author)
+    }
+
+    fn may_know(&self, peer: &PublicKey, author: &PublicKey, log: LogId) -> bool {
+        if *author == self.me {
+            return self.messages.publisher_of(log).is_some_and(|own| own.readership.admits(peer))
+                || self.objects.publisher_of(log).is_some_and(|own| own.readership.admits(peer));
+        }
+        self.grants.admits_to(peer, author, log, now_millis())
+    }
+
+    fn feeds(&self, peer: &PublicKey, log: LogId) -> bool {
+        let subscriptions = self.messages.subscriptions();
+        let buckets = self.objects.subscriptions();
+        let holders = subscriptions.iter().filter(|subscription| subscription.held.find(log).is_some());
+        let of_buckets = buckets.iter().filter(|subscription| subscription.held.find(log).is_some());
+        let mut readerships = holders.map(|of| &of.readership).chain(of_buckets.map(|of| &of.readership));
+        readerships.any(|readership| readership.list().iter().any(|reader| reader.peer == *peer))
+    }
+}

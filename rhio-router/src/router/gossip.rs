@@ -1,0 +1,54 @@
+//! Starts the gossip topics and the peer discovery that the settings enable.
+
+use std::sync::Arc;
+
+use p2panda_core::SigningKey;
+use rhio_nats::state::StateStore;
+use rhio_net::claiming::{Claiming, Shelf};
+use rhio_net::discovery::Discovery;
+use rhio_net::gossip::{Gossip, Topics};
+use rhio_net::inviting::Inviting;
+use rhio_net::links::Links;
+use rhio_net::nearby;
+use rhio_net::place::Place;
+
+use super::tasks::Tasks;
+use crate::replication::peer_records;
+use crate::settings::Settings;
+
+pub fn start(
+    settings: &Settings,
+    key: &SigningKey,
+    links: &Links,
+    state: &Arc<StateStore>,
+    logs: Arc<dyn Shelf>,
+    tasks: &Tasks,
+) -> Arc<Gossip> {
+    let place = Arc::new(Place::new(links.clone(), settings.addresses.clone()));
+    let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
+    let claiming = || Arc::new(Claiming::new(key.clone(), Arc::clone(&logs)));
+    let inviting = || Arc::new(Inviting::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
+    let topics = Topics {
+        discovery: settings.discovery.then(discovery),
+        claiming: settings.gossip.then(claiming),
+        // An introduction to a replica is useless without its advertisements.
+        inviting: settings.gossip.then(inviting),
+    };
+    let gossip = Arc::new(Gossip::new(links.clone(), place, topics.clone()));
+    tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
+    if let Some(discovery) = topics.discovery {
+        tasks.spawn(|stop| peer_records::keep(Arc::clone(state), Arc::clone(&discovery), stop));
+        tasks.spawn(|stop| async move { discovery.run(stop).await });
+    }
+    if let Some(claiming) = topics.claiming {
+        tasks.spawn(|stop| async move { claiming.run(stop).await });
+    }
+    if let Some(inviting) = topics.inviting {
+        tasks.spawn(|stop| async move { inviting.run(stop).await });
+    }
+    if settings.mdns {
+        let (me, network_id, links) = (key.verifying_key().into(), settings.network_id.clone(), links.clone());
+        tasks.spawn(|stop| async move { nearby::run(me, &network_id, links, stop).await });
+    }
+    gossip
+}

@@ -1,0 +1,27 @@
+//! The contexts of all layers.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rhio_core::apply::Outgoing;
+use rhio_core::id::PublicKey;
+use rhio_nats::state::StateError;
+
+use crate::messages::context::BlobQueue;
+use crate::objects::blob_requests::BlobRequests;
+use crate::runtime::clock::now_millis;
+use crate::{messages, objects, replication};
+
+/// Only the router sees all three. A worker receives the context of its own layer.
+#[derive(Clone)]
+pub struct Layers {
+    pub replication: Arc<replication::context::Context>,
+    pub messages: Arc<messages::context::Context>,
+    pub objects: Arc<objects::context::Context>,
+}
+
+impl BlobQueue for BlobRequests {
+    fn enqueue<'a>(&'a self, author: PublicKey, records: &'a [Outgoing]) -> BoxFuture<'a, Result<(), StateError>> {
+        Box::pin(BlobRequests::enqueue(self, author, records, now_millis()))
+    }
+}

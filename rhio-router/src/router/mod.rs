@@ -1,0 +1,208 @@
+//! The facade that the daemon uses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use p2panda_core::SigningKey;
+use rhio_blobs::bucket::Bucket;
+use rhio_core::id::PublicKey;
+use rhio_nats::client::Client;
+use rhio_nats::state::StateStore;
+use rhio_net::connection::Connection;
+use rhio_net::endpoint::Network;
+use rhio_net::links::Links;
+use tokio::sync::mpsc;
+
+use crate::messages::context::BlobQueue;
+use crate::objects::blob_requests::BlobRequests;
+use crate::objects::failures::ObjectFailure;
+use crate::objects::import::blob_worker;
+use crate::objects::publisher::notifications;
+use crate::objects::store::ObjectStore;
+use crate::objects::writer::multipart_checkpoint;
+use crate::replication::forks::Forks;
+use crate::replication::grants::Grants;
+use crate::replication::server;
+use crate::runtime::clock::now_millis;
+use crate::settings::{DEFAULT_S3_POLL_INTERVAL, Desired, S3, Settings};
+use crate::status::command_error::CommandError;
+use crate::status::diagnostic::Diagnostic;
+use crate::status::metrics::Metrics;
+use crate::status::traces::Traces;
+use crate::{messages, objects, replication};
+
+mod advertised_logs;
+mod commands;
+mod dispatch;
+mod gossip;
+mod layers;
+mod object_listing;
+mod pull;
+mod reconcile;
+mod replica_watch;
+mod snapshot;
+mod tasks;
+
+use advertised_logs::AdvertisedLogs;
+pub use commands::Command;
+use layers::Layers;
+pub use object_listing::{ObjectInfo, ObjectPage};
+pub use snapshot::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
+use tasks::Tasks;
+
+/// Peers' streams that wait for the dispatcher.
+const STREAM_BACKLOG: usize = 64;
+
+/// What the daemon has opened for the router.
+pub struct Resources {
+    /// This node's private key.
+    pub key: SigningKey,
+    /// The local NATS.
+    pub client: Client,
+    /// The state stream.
+    pub state: Arc<StateStore>,
+    /// The local buckets.
+    pub store: ObjectStore,
+    /// The QUIC endpoint.
+    pub network: Network,
+    /// The connections that the endpoint accepts.
+    pub connections: mpsc::Receiver<Connection>,
+    /// Counters and histograms.
+    pub metrics: Arc<Metrics>,
+    /// Receives spans.
+    pub traces: Traces,
+}
+
+/// Runs the publications and subscriptions of one node.
+pub struct Router {
+    layers: Layers,
+    settings: Settings,
+    tasks: Tasks,
+}
+
+impl Router {
+    /// Starts the workers that `desired` asks for, and then serves peers.
+    pub fn start(settings: Settings, resources: Resources, desired: &Desired) -> Self {
+        let Resources { key, client, state, store, network, connections, metrics, traces } = resources;
+        let (me, started) = (PublicKey::from(key.verifying_key()), now_millis());
+        let tasks = Tasks { tracker: store.tasks.clone(), ..Tasks::default() };
+        let (streams, incoming) = mpsc::channel(STREAM_BACKLOG);
+        let links = Links::new(me, network, Arc::<Metrics>::clone(&metrics), streams, tasks.stop.clone());
+        let grants = Arc::new(Grants::new(me, Arc::clone(&state)));
+        if settings.forwarding.enabled {
+            links.set_guests(Arc::<Grants>::clone(&grants));
+        }
+        let logs = Arc::new(AdvertisedLogs {
+            me,
+            messages: Arc::default(),
+            objects: Arc::default(),
+            grants: Arc::clone(&grants),
+            forwards: settings.forwarding.enabled,
+        });
+        // Discovery drops the stored records of peers that are not in the directory.
+        links.set_directory(reconcile::directory(desired, &settings));
+        let replication = Arc::new(replication::context::Context {
+            me,
+            key: key.clone(),
+            state: Arc::clone(&state),
+            gossip: gossip::start(&settings, &key, &links, &state, Arc::<AdvertisedLogs>::clone(&logs), &tasks),
+            links,
+            grants,
+            forks: Forks::new(Arc::clone(&state)),
+            forwarding: settings.forwarding,
+            catch_ups: server::catch_ups(),
+            recovery: Default::default(),
+            log_throttle: Default::default(),
+        });
+        let objects = Arc::new(objects::context::Context {
+            me,
+            key: key.clone(),
+            client: client.clone(),
+            state: Arc::clone(&state),
+            replication: Arc::clone(&replication),
+            registry: Arc::clone(&logs.objects),
+            store: Arc::new(store),
+            blob_requests: Arc::new(BlobRequests::new(Arc::clone(&state))),
+            poll_interval: settings.s3.as_ref().map_or(DEFAULT_S3_POLL_INTERVAL, |s3| s3.poll_interval),
+            settle: settings.s3.as_ref().map_or(Duration::ZERO, S3::settle),
+            started,
+        });
+        let messages = Arc::new(messages::context::Context {
+            me,
+            key,
+            client,
+            state,
+            replication: Arc::clone(&replication),
+            registry: Arc::clone(&logs.messages),
+            budgets: Default::default(),
+            writers: Default::default(),
+            blob_requests: Arc::clone(&objects.blob_requests) as Arc<dyn BlobQueue>,
+            metrics,
+            traces,
+            started,
+        });
+        let router = Self { layers: Layers { replication, messages, objects }, settings, tasks };
+        router.reconcile(desired);
+        router.spawn_background(connections);
+        router.tasks.spawn(|stop| dispatch::serve(router.layers.clone(), incoming, stop, router.tasks.tracker.clone()));
+        router
+    }
+
+    fn spawn_background(&self, connections: mpsc::Receiver<Connection>) {
+        let (tasks, Layers { replication, objects, .. }) = (&self.tasks, &self.layers);
+        let (links, grants, cx) = (replication.links.clone(), Arc::clone(&replication.grants), Arc::clone(replication));
+        tasks.spawn(|_| async move { links.run(connections).await });
+        tasks.spawn(|stop| async move { grants.keep(stop).await });
+        tasks.spawn(|stop| async move { cx.forks.load(stop).await });
+        tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));
+        if let Some(subject) = self.settings.s3.as_ref().and_then(|s3| s3.events.clone()) {
+            tasks.spawn(|stop| notifications::run(Arc::clone(objects), subject, stop));
+        }
+        let cx = Arc::clone(objects);
+        tasks.spawn_cancellable(async move { multipart_checkpoint::abort_orphans(&cx).await });
+    }
+
+    /// Starts and stops workers to match `desired`. Unchanged entries are not interrupted.
+    pub fn reconcile(&self, desired: &Desired) {
+        reconcile::apply(&self.layers, &self.settings, &self.tasks, desired);
+    }
+
+    /// The state of every entry and peer. It does no IO.
+    pub fn status(&self) -> Status {
+        snapshot::take(&self.layers)
+    }
+
+    /// Runs an operator's command, and returns the reply.
+    ///
+    /// # Errors
+    /// When the command names nothing that exists, does not apply, or fails.
+    pub async fn command(&self, command: Command) -> Result<String, CommandError> {
+        commands::run(&self.layers, &self.settings, command).await
+    }
+
+    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or while a subscription does
+    /// not reply.
+    pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
+        object_listing::page(&self.layers.objects, bucket, cursor, max).await
+    }
+
+    /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
+    pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<ObjectFailure>> {
+        object_listing::failures(&self.layers.objects, id, after, max)
+    }
+
+    /// A local bucket.
+    ///
+    /// # Errors
+    /// When `s3` is not configured, or the name is invalid.
+    pub fn bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
+        self.layers.objects.store.find_bucket(name)
+    }
+
+    /// Stops all workers, and waits until they have drained. The caller sets the timeout.
+    pub async fn shutdown(&self) {
+        self.tasks.stop.cancel();
+        self.tasks.tracker.close();
+        self.tasks.tracker.wait().await;
+    }
+}

@@ -1,0 +1,143 @@
+//! Starts and stops workers to match the configuration.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rhio_core::charter::Offer;
+use rhio_core::id::PublicKey;
+use rhio_core::policy::Readers;
+use rhio_net::links::Directory;
+
+use super::layers::Layers;
+use super::tasks::Tasks;
+use crate::messages::publication::Publication;
+use crate::messages::subscription::Subscription;
+use crate::objects::publication::BucketPublication;
+use crate::objects::subscription::BucketSubscription;
+use crate::replication::grant_issuer;
+use crate::runtime::supervisor::reconcile;
+use crate::settings::{Desired, PublishBucket, PublishSubject, Settings};
+use crate::{messages, objects};
+
+pub fn apply(layers: &Layers, settings: &Settings, tasks: &Tasks, desired: &Desired) {
+    layers.replication.links.set_directory(directory(desired, settings));
+    reconcile_messages(&layers.messages, tasks, desired);
+    reconcile_objects(&layers.objects, tasks, desired);
+    tasks.spawn_cancellable(end_unpublished(layers.clone()));
+}
+
+/// The peers to accept and to dial.
+pub fn directory(desired: &Desired, settings: &Settings) -> Directory {
+    let Desired { nodes, publish, subscribe, .. } = desired;
+    let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
+    let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
+    let authors = subscribe.nats_subjects.iter().map(|entry| entry.public_key);
+    Directory {
+        nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
+        open: desired.is_open,
+        allowed: subjects.chain(buckets).flatten().flatten().copied().collect(),
+        wanted: authors.chain(subscribe.s3_buckets.iter().map(|entry| entry.public_key)).collect(),
+        keeps_company: settings.discovery,
+        max_rate: desired.max_rate,
+        max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
+    }
+}
+
+fn readers(desired: &Desired, allow: Option<&[PublicKey]>) -> Readers {
+    Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow)
+}
+
+fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, desired: &Desired) {
+    let update = |running: &Publication, entry: &PublishSubject| {
+        running.set_max_direct(entry.max_direct);
+        running.set_readers(readers(desired, entry.allow.as_deref()));
+        running.demand(entry.signatures);
+    };
+    cx.registry.set_publications(reconcile(
+        &cx.registry.publications(),
+        &desired.publish.nats_subjects,
+        |running, entry| running.filter == entry.subject && running.stream == entry.stream,
+        update,
+        |entry| {
+            let (filter, stream, stop) = (entry.subject.clone(), entry.stream.clone(), tasks.stop.child_token());
+            let publication =
+                Arc::new(Publication::new(filter, stream, readers(desired, entry.allow.as_deref()), stop));
+            update(&publication, entry);
+            tasks.tracker.spawn(messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication)));
+            tasks.tracker.spawn(messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication)));
+            Some(publication)
+        },
+    ));
+    cx.registry.set_subscriptions(reconcile(
+        &cx.registry.subscriptions(),
+        &desired.subscribe.nats_subjects,
+        |running, entry| {
+            running.filter == entry.subject && running.stream == entry.stream && running.author == entry.public_key
+        },
+        |running, entry| running.set_missing(entry.missing),
+        |entry| {
+            let (filter, stream, stop) = (entry.subject.clone(), entry.stream.clone(), tasks.stop.child_token());
+            let subscription = Arc::new(Subscription::new(filter, stream, entry.public_key, stop));
+            subscription.set_missing(entry.missing);
+            tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
+            Some(subscription)
+        },
+    ));
+}
+
+fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, desired: &Desired) {
+    let (published, subscribed) = (&desired.publish.s3_buckets, &desired.subscribe.s3_buckets);
+    // Before any publisher starts, so that replicated objects are not mistaken for local ones.
+    cx.store.set_destinations(subscribed.iter().map(|entry| entry.local_bucket.clone()).collect());
+    let update = |running: &BucketPublication, entry: &PublishBucket| {
+        running.set_max_direct(entry.max_direct);
+        running.set_readers(readers(desired, entry.allow.as_deref()));
+    };
+    cx.registry.set_publications(reconcile(
+        &cx.registry.publications(),
+        published,
+        |running, entry| running.bucket.name() == entry.bucket,
+        update,
+        |entry| {
+            let (bucket, readers) = (cx.store.bucket(&entry.bucket)?, readers(desired, entry.allow.as_deref()));
+            let (publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
+            update(&publication, entry);
+            let publication = Arc::new(publication);
+            tasks.tracker.spawn(objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests));
+            tasks.tracker.spawn(objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication)));
+            Some(publication)
+        },
+    ));
+    cx.registry.set_subscriptions(reconcile(
+        &cx.registry.subscriptions(),
+        subscribed,
+        |running, entry| {
+            running.remote == entry.remote_bucket
+                && running.bucket.name() == entry.local_bucket
+                && running.author == entry.public_key
+                && running.deletes == entry.deletes
+        },
+        |_, _| {},
+        |entry| {
+            let (bucket, remote) = (cx.store.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
+            let stop = tasks.stop.child_token();
+            let subscription = Arc::new(BucketSubscription::new(remote, bucket, entry.public_key, entry.deletes, stop));
+            tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
+            Some(subscription)
+        },
+    ));
+    if published.is_empty() {
+        // An earlier process may have left outboards of forwarded objects.
+        cx.store.sweep_outboards(Vec::new());
+    }
+}
+
+/// Revokes the forwarding grants of publications that were removed.
+async fn end_unpublished(Layers { replication, messages, objects }: Layers) {
+    replication.grants.loaded().await;
+    let subjects = messages.registry.publications().into_iter();
+    let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });
+    let buckets = objects.registry.publications().into_iter().map(|of| Offer::Bucket(of.bucket.name().to_owned()));
+    let offered: BTreeSet<String> = subjects.chain(buckets).map(|offer| offer.name()).collect();
+    grant_issuer::end_unpublished(&replication, &offered);
+}

@@ -1,0 +1,258 @@
+//! A snapshot of the router's state.
+
+use std::sync::Arc;
+
+use rhio_core::charter::Offer;
+use rhio_core::claims::Claim;
+use rhio_core::fork::Fork;
+use rhio_core::id::PublicKey;
+use rhio_core::wire::Interest;
+use rhio_net::records::PeerReport;
+
+use super::layers::Layers;
+use crate::messages::publication::Publication;
+use crate::messages::subscription::Subscription;
+use crate::objects::failures::ObjectFailure;
+use crate::objects::publication::BucketPublication;
+use crate::objects::subscription::BucketSubscription;
+use crate::objects::transfers::Transfer;
+use crate::replication::context::Context;
+use crate::replication::readership::Reader;
+use crate::status::diagnostic::Diagnostic;
+use crate::status::{Count, LogEnd, Report};
+
+/// Failed objects that are listed with an entry.
+const MAX_FAILURES: usize = 100;
+
+/// Everything that the router knows without IO.
+#[derive(Debug, Default)]
+pub struct Status {
+    /// Subjects first, then buckets.
+    pub publications: Vec<PublicationStatus>,
+    /// Subjects first, then buckets.
+    pub subscriptions: Vec<SubscriptionStatus>,
+    /// Known and connected peers.
+    pub peers: Vec<PeerStatus>,
+    /// Object transfers in flight.
+    pub transfers: Vec<Transfer>,
+    /// Proofs that an author signed two versions of a log.
+    pub forks: Vec<Arc<Fork>>,
+    /// The recent ones among them, of known authors.
+    pub recent_forks: Vec<Arc<Fork>>,
+    /// What degrades health besides waiting entries, each with what it is about.
+    pub conditions: Vec<(String, Diagnostic)>,
+}
+
+/// What an entry replicates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// JetStream messages.
+    Messages,
+    /// The objects of a bucket.
+    Objects,
+}
+
+/// A publication.
+#[derive(Debug)]
+pub struct PublicationStatus {
+    /// Its id in the API.
+    pub id: String,
+    /// What it replicates.
+    pub kind: Kind,
+    /// The subject filter or the bucket.
+    pub source: String,
+    /// The local stream or bucket.
+    pub local: String,
+    /// State and counters.
+    pub report: Report,
+    /// The durable end of its log.
+    pub end: Option<LogEnd>,
+    /// Messages or objects that are not signed yet; `None` while unknown.
+    pub pending: Option<u64>,
+    /// Objects that cannot be read.
+    pub unreadable: u64,
+    /// The objects in its catalog.
+    pub objects: Count,
+    /// The subscribers that it serves.
+    pub readers: Vec<Reader>,
+    /// When its forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
+    pub forwardable_until: u64,
+    /// How many objects have failed.
+    pub failure_count: usize,
+    /// The first of them.
+    pub failures: Vec<ObjectFailure>,
+}
+
+/// A subscription.
+#[derive(Debug)]
+pub struct SubscriptionStatus {
+    /// Its id in the API.
+    pub id: String,
+    /// What it replicates.
+    pub kind: Kind,
+    /// The author's subject filter or bucket.
+    pub source: String,
+    /// The destination stream or bucket.
+    pub local: String,
+    /// Who publishes it.
+    pub author: PublicKey,
+    /// The peer that it replicates from: the author or a replica.
+    pub provider: Option<PublicKey>,
+    /// State and counters.
+    pub report: Report,
+    /// The objects that it has stored.
+    pub objects: Count,
+    /// Whether deletes wait for confirmation.
+    pub holds_deletes: bool,
+    /// The subscribers that it forwards to.
+    pub readers: Vec<Reader>,
+    /// When the author's forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
+    pub forwardable_until: u64,
+    /// How many objects have failed.
+    pub failure_count: usize,
+    /// The first of them.
+    pub failures: Vec<ObjectFailure>,
+}
+
+/// A peer.
+#[derive(Debug)]
+pub struct PeerStatus {
+    /// Its connection.
+    pub link: PeerReport,
+    /// The logs that it advertises, each with its subject filter or bucket where that is known.
+    pub logs: Vec<(Claim, Option<String>)>,
+}
+
+pub fn take(layers: &Layers) -> Status {
+    let Layers { replication: cx, messages, objects } = layers;
+    let mut status = Status {
+        peers: peers(cx),
+        transfers: objects.store.transfers.list(),
+        forks: cx.forks.list(),
+        recent_forks: cx.forks.told(&cx.links.known()),
+        ..Status::default()
+    };
+    let mut degrade = |what: &str, conditions: Vec<Diagnostic>| {
+        status.conditions.extend(conditions.into_iter().map(|condition| (what.to_owned(), condition)));
+    };
+    for entry in messages.registry.publications() {
+        degrade(entry.status.name(), entry.status.conditions());
+        status.publications.push(stream_publication(&entry));
+    }
+    for entry in messages.registry.subscriptions() {
+        degrade(entry.status.name(), entry.status.conditions());
+        status.subscriptions.push(stream_subscription(cx, &entry));
+    }
+    for entry in objects.registry.publications() {
+        degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
+        status.publications.push(bucket_publication(cx, &entry));
+    }
+    for entry in objects.registry.subscriptions() {
+        degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
+        status.subscriptions.push(bucket_subscription(cx, &entry));
+    }
+    degrade("blobs referenced by messages", objects.blob_requests.conditions());
+    status
+}
+
+fn peers(cx: &Context) -> Vec<PeerStatus> {
+    let claims = cx.gossip.claiming().map(|claiming| claiming.claims().borrow().clone()).unwrap_or_default();
+    let peer = |link: PeerReport| {
+        let advertised = claims.all().filter(|(by, _)| *by == link.peer);
+        let logs = advertised.map(|(_, claim)| (*claim, cx.grants.name_of(&claim.author, claim.log))).collect();
+        PeerStatus { link, logs }
+    };
+    cx.links.report().into_iter().map(peer).collect()
+}
+
+fn stream_publication(publication: &Publication) -> PublicationStatus {
+    let live = publication.logs().borrow().live.clone();
+    let progress = live.map(|live| (live.log, *live.progress().borrow()));
+    PublicationStatus {
+        id: publication.status.id().to_owned(),
+        kind: Kind::Messages,
+        source: publication.filter.to_string(),
+        local: publication.stream.clone(),
+        report: publication.status.report(),
+        end: progress.map(|(log, progress)| LogEnd {
+            log,
+            head: progress.tail.head,
+            total: Count { messages: progress.tail.total.items, bytes: progress.tail.total.bytes },
+            source: progress.tail.head.map(|_| progress.tail.through.seq.0),
+        }),
+        pending: progress.and_then(|(_, progress)| progress.pending),
+        unreadable: 0,
+        objects: Count::default(),
+        readers: publication.readership.list(),
+        forwardable_until: publication.charter().map_or(0, |grant| grant.said().until),
+        failure_count: 0,
+        failures: Vec::new(),
+    }
+}
+
+fn bucket_publication(cx: &Context, publication: &BucketPublication) -> PublicationStatus {
+    let (bucket, view) = (publication.bucket.name(), publication.view().borrow().clone());
+    let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
+    let (unreadable, objects) = {
+        let inventory = publication.inventory();
+        (inventory.unread() as u64, Count { messages: inventory.len() as u64, bytes: inventory.bytes() })
+    };
+    PublicationStatus {
+        id: publication.status.id().to_owned(),
+        kind: Kind::Objects,
+        source: bucket.to_owned(),
+        local: bucket.to_owned(),
+        report: publication.status.report(),
+        end: view.as_ref().map(|view| LogEnd {
+            log: view.log,
+            head: view.head,
+            total: Count { messages: view.total.items, bytes: view.total.bytes },
+            source: None,
+        }),
+        pending: view.and_then(|view| view.pending),
+        unreadable,
+        objects,
+        readers: publication.readership.list(),
+        forwardable_until: grant.map_or(0, |grant| grant.said().until),
+        failure_count: publication.failures.count(),
+        failures: publication.failures.list(None, MAX_FAILURES),
+    }
+}
+
+fn stream_subscription(cx: &Context, subscription: &Subscription) -> SubscriptionStatus {
+    let interest = Interest::Messages(subscription.filter.clone());
+    SubscriptionStatus {
+        id: subscription.status.id().to_owned(),
+        kind: Kind::Messages,
+        source: subscription.filter.to_string(),
+        local: subscription.stream.clone(),
+        author: subscription.author,
+        provider: subscription.provider(),
+        report: subscription.status.report(),
+        objects: Count::default(),
+        holds_deletes: false,
+        readers: subscription.readership.list(),
+        forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
+        failure_count: 0,
+        failures: Vec::new(),
+    }
+}
+
+fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> SubscriptionStatus {
+    let interest = Interest::Bucket(subscription.remote.clone());
+    SubscriptionStatus {
+        id: subscription.status.id().to_owned(),
+        kind: Kind::Objects,
+        source: subscription.remote.clone(),
+        local: subscription.bucket.name().to_owned(),
+        author: subscription.author,
+        provider: subscription.provider(),
+        report: subscription.status.report(),
+        objects: subscription.here(),
+        holds_deletes: subscription.holds_deletes(),
+        readers: subscription.readership.list(),
+        forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
+        failure_count: subscription.failures.count(),
+        failures: subscription.failures.list(None, MAX_FAILURES),
+    }
+}

@@ -1,0 +1,501 @@
+//! What an operator can run into, as types: every reason why something waits, fails or is refused has a [`ErrorCode`], and
+//! every cause has a name that stays and the next thing to do.
+//!
+//! Errors of the crates below become a [`Diagnostic`] here, by matches that leave nothing out; those of this crate do so
+//! beside their types. No text is looked into.
+
+use std::fmt;
+
+use rhio_blobs::bucket::{BucketError, Denied};
+use rhio_core::text::without_digits;
+use rhio_core::wire::CloseCode;
+use rhio_net::records::Unconnected;
+use rhio_net::stream::StreamError;
+
+mod nats;
+
+/// Makes the enum and its table of one list, so that no cause can be without a code, a meaning or a remedy.
+macro_rules! causes {
+    ($($cause:ident: $code:literal => $meaning:literal, $remedy:literal;)*) => {
+        /// What is behind a trouble.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum ErrorCode {
+            $(#[doc = $meaning] $cause,)*
+        }
+
+        impl ErrorCode {
+            /// All of them.
+            pub const ALL: &[Self] = &[$(Self::$cause,)*];
+
+            /// Its name in the API and in metrics: kebab-case. It stays when the words change.
+            pub fn code(self) -> &'static str {
+                match self {
+                    $(Self::$cause => $code,)*
+                }
+            }
+
+            /// What the code means, in one sentence.
+            pub fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$cause => $meaning,)*
+                }
+            }
+
+            /// The next thing to do.
+            pub fn remedy(self) -> &'static str {
+                match self {
+                    $(Self::$cause => $remedy,)*
+                }
+            }
+        }
+    };
+}
+
+causes! {
+    // NATS
+
+    NatsUnreachable: "nats-unreachable" =>
+        "No NATS server accepts a connection at the configured address.",
+        "check that the NATS server is running, and that 'nats.endpoint' is correct and resolves";
+    NatsLost: "nats-lost" =>
+        "The connection to NATS was lost.",
+        "rhio reconnects automatically; if this persists, check the NATS server and 'nats.endpoint'";
+    NatsCredentials: "nats-credentials" =>
+        "NATS authentication failed.",
+        "check 'nats.credentials', and that the user exists on the NATS server";
+    NatsTls: "nats-tls" =>
+        "The TLS handshake with NATS failed.",
+        "check 'nats.tls', and that the server's certificate is valid for the host in 'nats.endpoint'";
+    NatsCrowded: "nats-crowded" =>
+        "A NATS connection or subscription limit is reached.",
+        "raise the limit named in the error for the server, account or user; rhio needs one connection per \
+         publication and subscription, plus a few more";
+    NatsFile: "nats-file" =>
+        "A NATS credentials or TLS file is unreadable or invalid.",
+        "check the path, permissions and content of the file set in 'nats.credentials' or 'nats.tls'";
+    NatsSilent: "nats-silent" =>
+        "A NATS request timed out.",
+        "check the NATS server's health and load, and the permissions of rhio's NATS user";
+    NatsPermission: "nats-permission" =>
+        "NATS reported a permission violation.",
+        "grant rhio's NATS user the permission named in the error (docs/reference/permissions.md); if it uses a \
+         custom inbox prefix or JetStream domain, set 'nats.inbox_prefix' or 'nats.domain'";
+    JetStreamDisabled: "jetstream-disabled" =>
+        "JetStream is not available to rhio's account.",
+        "enable JetStream on the NATS server and for rhio's account, or set 'nats.domain' to a domain that has it";
+    NatsOverrun: "nats-overrun" =>
+        "The NATS server dropped messages because its ingest queue overflowed.",
+        "rhio lowers its send rate automatically; if this persists, give the NATS server faster storage, or raise \
+         max_buffered_msgs and max_buffered_size in its jetstream section";
+    NatsStorageFull: "nats-storage-full" =>
+        "The JetStream storage of the server or account is full.",
+        "free space in JetStream, or raise the storage limit of the NATS server or of rhio's account";
+    AccountFullStreams: "account-full-streams" =>
+        "The NATS account has reached its stream limit.",
+        "raise the account's max_streams by one, or delete an unused stream (nats stream ls)";
+
+    // Streams
+
+    StreamMissing: "stream-missing" =>
+        "The stream does not exist.",
+        "create the stream in rhio's NATS account, or correct 'stream' in the configuration; rhio resumes \
+         automatically";
+    NotCaptured: "stream-does-not-capture" =>
+        "The stream's subjects do not include the configured subject.",
+        "add the subject to the stream (nats stream edit), or correct 'subject' or 'stream' in the configuration";
+    StreamChanges: "stream-changes-subjects" =>
+        "A subject transform or mapping rewrites subjects at the destination.",
+        "subscribe into a stream without subject_transform, on subjects that no account mapping rewrites; to change \
+         subjects, source a second stream from that one";
+    ReplicationLoop: "replication-loop" =>
+        "Writes to the destination stream also reach the source stream over a leaf node connection.",
+        "add these subjects to 'deny_exports' of the leaf node's remote, or to 'deny_imports' if the source is the \
+         leaf node (docs/guides/leaf-nodes.md); rhio resumes automatically";
+    StreamFullMessages: "stream-full-messages" =>
+        "The destination stream is at its message limit and rejects new messages.",
+        "raise max_msgs on the destination stream, or set its discard policy to old";
+    StreamFullPerSubject: "stream-full-per-subject" =>
+        "The destination stream is at its per-subject limit and rejects new messages.",
+        "raise max_msgs_per_subject on the destination stream, or set its discard policy to old";
+    StreamFullBytes: "stream-full-bytes" =>
+        "The destination stream is at its size limit and rejects new messages.",
+        "raise max_bytes on the destination stream, or set its discard policy to old";
+    StreamFullConsumers: "stream-full-consumers" =>
+        "The stream or account has reached its consumer limit.",
+        "raise max_consumers on the stream or account by one per waiting publication or subscription, or delete an \
+         unused consumer (nats consumer ls)";
+    SubjectTooLong: "subject-too-long" =>
+        "A subject exceeds the destination server's control line limit.",
+        "raise max_control_line on the destination NATS servers";
+    MessageTooLarge: "message-too-large" =>
+        "A message exceeds the size limit of the destination stream or server.",
+        "raise max_payload on all destination NATS servers, and max_msg_size on the stream";
+    StreamReadOnly: "stream-read-only" =>
+        "The destination stream is sealed, a mirror or a counter.",
+        "subscribe into another stream; sealed, mirror and counter streams do not accept replicated messages";
+    StreamLeaderless: "stream-without-leader" =>
+        "The stream has no leader because it has lost quorum.",
+        "start the NATS servers that host the stream's replicas; a majority must be running (nats stream info)";
+    StreamForgetsConsumers: "stream-forgets-consumers" =>
+        "An interest stream deletes inactive consumers, which loses messages while rhio is down.",
+        "remove inactive_threshold from the stream's consumer_limits, or set it longer than rhio's longest downtime";
+    QueueHeldUp: "queue-held-up" =>
+        "A queue is blocked because the maximum number of messages is waiting for a subscriber.",
+        "start the subscribers; make sure every published subject of this queue has one, or publish only the \
+         subjects that do";
+    StreamRefuses: "stream-refuses" =>
+        "JetStream rejected a request for the stream.",
+        "check the stream's configuration (nats stream info); on a work queue, check for another consumer on the \
+         same subjects";
+    StreamFailed: "stream-failed" =>
+        "Reading from or writing to the stream failed.",
+        "rhio retries automatically; if this persists, check the stream and the NATS server's log and disk";
+    StreamChanged: "stream-changed" =>
+        "The destination stream was recreated, restored or reconfigured, or has another writer.",
+        "no action needed if the change was intended; rhio resumes automatically";
+    StreamAltered: "stream-altered" =>
+        "A message in the source stream differs from the one that was signed.",
+        "restore the source stream, or delete that message (nats stream rmm) so that subscribers skip it";
+    Unreplicable: "message-not-replicable" =>
+        "A message was skipped because it exceeds a limit, or has rejected headers or a rejected signature.",
+        "fix the cause named in the error and republish the message (docs/reference/limits.md); other messages are \
+         not affected";
+    MessagesLost: "messages-lost" =>
+        "Messages were removed from the source stream before they were replicated.",
+        "check the source stream's limits, and whether it was purged or messages were deleted; republish them if \
+         needed; this clears 15 minutes after the last loss";
+
+    // What rhio keeps in NATS
+
+    StateFailed: "state-failed" =>
+        "A request to rhio's state stream failed.",
+        "check the state stream (nats stream info RHIO) and the NATS server's log; rhio retries automatically";
+    StateFull: "state-full" =>
+        "The state stream is full, even after pruning.",
+        "raise the state stream's limit (nats stream edit RHIO --max-bytes=SIZE); it needs 40 to 700 bytes per \
+         message retained in published and subscribed streams (docs/operations/sizing.md)";
+    StateMaxBytes: "state-max-bytes" =>
+        "The account requires a stream size limit, or a lower one than the state stream has.",
+        "set 'nats.state.max_bytes' to a size that the account allows for one stream, such as 1GiB";
+    StateReplicas: "state-replicas" =>
+        "The state stream cannot have the configured number of replicas.",
+        "set 'nats.state.replicas' to a number that the account allows and the cluster has servers for";
+    StateSubjects: "state-subjects-taken" =>
+        "Another stream captures the state stream's subjects.",
+        "remove '$RHIO.>' (or '>') from that stream's subjects, or set 'nats.state.stream' to that stream";
+    StateMessageSize: "state-message-size" =>
+        "A state record exceeds the message size limit of the server or state stream.",
+        "raise max_payload on the NATS servers to at least 128 KiB, and remove max_msg_size from the state stream; \
+         records are up to 64 KiB";
+    StateDamaged: "state-damaged" =>
+        "The state stream contains a record that rhio cannot read.",
+        "inspect the message in the state stream and stop other clients from publishing to '$RHIO.>'; restore the \
+         stream from a backup if you have one";
+    SameKey: "same-key-twice" =>
+        "Another process is using the same private key.",
+        "run one rhio per private key: stop the other process (nats micro info rhio lists them), or give it its own \
+         key";
+
+    // Other nodes
+
+    NotConnected: "peer-not-connected" =>
+        "There is no connection to the peer.",
+        "check that the peer is running, that its address in 'nodes' is correct, and that firewalls allow its UDP \
+         port (docs/troubleshooting.md)";
+    NoAddress: "peer-no-address" =>
+        "No address is known for the peer.",
+        "add 'endpoints' to the peer's entry in 'nodes', or enable discovery (docs/guides/discovery-and-relays.md)";
+    RefusesUs: "peer-refuses-us" =>
+        "The peer refused the connection because it does not know this node's key.",
+        "add this node's public key (rhio id) to 'nodes' in the peer's configuration";
+    NotPublished: "not-published-for-us" =>
+        "The author does not publish this data, or denies this node access to it.",
+        "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'";
+    NothingPublished: "author-publishes-nothing" =>
+        "The author has no matching publication, or that publication is starting or waiting.",
+        "run 'rhio status' on the author: fix the publication if it is waiting; if it is not listed, compare this \
+         'subject' with the author's 'publish'";
+    PeerUnavailable: "peer-unavailable" =>
+        "The peer is connected but cannot serve the data now.",
+        "run 'rhio status' on the peer; rhio retries automatically";
+    HeldByNobody: "held-by-nobody" =>
+        "The author is unavailable and no reachable replica has the next data.",
+        "start the author or a replica that has the data; to continue without the missing messages, set 'missing: \
+         skip' on the subscription";
+    Forked: "author-forked" =>
+        "The author signed two conflicting versions of one log.",
+        "check whether two processes use the author's key, or its NATS was restored from a backup; if neither, stop \
+         trusting that key; the evidence is at /api/v1/forks, and this clears after 7 days (docs/operations.md)";
+    ConnectionLost: "peer-connection-lost" =>
+        "The connection to the peer was lost.",
+        "rhio reconnects automatically; if this repeats, check the network between the nodes";
+    NoProgress: "no-progress" =>
+        "Replication stalled or the peer timed out.",
+        "rhio retries automatically; if this repeats, check the network between the nodes";
+    Violation: "peer-violation" =>
+        "The peer sent data that violates the protocol or fails verification.",
+        "the data was rejected; check the peer's version and log (docs/operations.md)";
+    NoSocket: "udp-not-bound" =>
+        "The UDP port for peer connections is not bound.",
+        "check that no other process uses the UDP port, then restart rhio";
+
+    // Buckets
+
+    BucketMissing: "bucket-missing" =>
+        "The bucket does not exist.",
+        "create the bucket; rhio resumes automatically";
+    S3Credentials: "s3-credentials" =>
+        "The S3 server rejected the credentials as unknown, wrong or expired.",
+        "correct the access key and secret in 's3.credentials' and restart rhio, or renew them at their provider; \
+         check that no proxy alters signed requests";
+    S3Permission: "s3-permission" =>
+        "Access to the bucket or an object was denied.",
+        "allow rhio's S3 credentials (for a directory, its OS user) to list, read and write this bucket \
+         (docs/reference/permissions.md); if only some objects fail, check the bucket policy";
+    S3Unsigned: "s3-no-credentials" =>
+        "The S3 credential provider returned no credentials.",
+        "fix the credential provider (docs/reference/configuration.md), or set 's3.credentials'";
+    S3Clock: "s3-clock" =>
+        "Clock skew between this host and the S3 server invalidates request signatures.",
+        "synchronize the clocks of this host and the S3 server";
+    S3Region: "s3-region" =>
+        "The request was signed for the wrong region.",
+        "set 's3.region' and 's3.endpoint' to the bucket's region and endpoint";
+    S3Refuses: "s3-refuses" =>
+        "The S3 server denied access without giving a reason.",
+        "check 's3.credentials' and the bucket policy";
+    BucketUnavailable: "bucket-unavailable" =>
+        "The S3 server is unreachable or returned an error.",
+        "check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; rhio \
+         retries automatically";
+    BucketFull: "bucket-full" =>
+        "The bucket's quota or disk is full.",
+        "free space in the bucket, or raise its quota; rhio resumes automatically";
+    NoS3: "s3-not-configured" =>
+        "A bucket is configured, but the configuration has no 's3' section.",
+        "add an 's3' section to the configuration and restart rhio";
+    BucketName: "bucket-name" =>
+        "The bucket name is not valid for this endpoint.",
+        "correct the bucket name in the configuration";
+    BucketEmpty: "bucket-lists-empty" =>
+        "A published bucket that had objects now lists as empty.",
+        "if it was emptied on purpose, put any object into the bucket to publish the deletes; otherwise repair its \
+         storage";
+    KeyTaken: "object-key-taken" =>
+        "The key is used by a destination object that was not replicated from this author.",
+        "delete or rename the object in the destination bucket, or subscribe into another bucket";
+    ObjectChanging: "object-changing" =>
+        "The object changed while rhio was reading or writing it.",
+        "no action needed; rhio retries until the object stops changing";
+    ObjectArchived: "object-archived" =>
+        "The object is in an archive storage class and cannot be read.",
+        "restore the object from the archive, or delete it; other objects are not affected";
+    ObjectRetained: "object-retained" =>
+        "A retention period or legal hold prevents changing the object.",
+        "wait for the retention period to end, or lift it or the legal hold; rhio retries automatically, and other \
+         objects are not affected";
+    ObjectUnsuitable: "object-unsuitable" =>
+        "The object's key or metadata is not supported.",
+        "rename the object at the source, or subscribe into a bucket that supports it (docs/reference/s3.md)";
+    NotAnObject: "not-an-object" =>
+        "A directory bucket contains a link, pipe, socket or other special file.",
+        "replace it with a regular file if it should be replicated";
+    ObjectUnread: "object-unread" =>
+        "The author cannot read the object.",
+        "on the author, grant rhio read access to the object or restore it from the archive; rhio resumes \
+         automatically";
+    ContentFailed: "object-content-failed" =>
+        "The object's content was truncated or could not be read.",
+        "rhio retries automatically; if this repeats, check the logs of rhio and the S3 server";
+    ObjectNotKept: "object-not-kept" =>
+        "The S3 server lost or corrupted an object after confirming the write.",
+        "check the S3 server's disks and log; rhio replicates the object again";
+    DeletesHeld: "deletes-held" =>
+        "A mass delete by the author is waiting for confirmation.",
+        "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
+    BlobsDir: "blobs-dir" =>
+        "The directory in 'blobs_dir' cannot be used.",
+        "check that 'blobs_dir' exists, is writable and has free space";
+
+    // Blobs that messages name
+
+    BlobNoBucket: "blob-no-bucket" =>
+        "A message references a blob, but there is no bucket to store it in.",
+        "set 'import.bucket' (and 's3') and restart rhio; blobs referenced within the last day are then fetched";
+    BlobRefused: "blob-refused" =>
+        "A blob's key is taken, or a published import bucket drops rhio's metadata.",
+        "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
+    BlobUnavailable: "blob-unavailable" =>
+        "No connected peer serves a referenced blob, or the import bucket is failing.",
+        "check that a connected peer publishes the content in a bucket that this node may read, and that \
+         'import.bucket' exists; rhio retries for a day";
+    BlobAbandoned: "blob-abandoned" =>
+        "Referenced blobs were dropped after a day of retries, or because too many were pending.",
+        "find the hashes and reasons in the log, then republish the messages; this clears 15 minutes after the last \
+         occurrence";
+
+    // The node
+
+    ReloadRefused: "config-reload-refused" =>
+        "The configuration file is invalid, so the previous configuration stays in effect.",
+        "correct the configuration file; rhio keeps the previous configuration until then, and would not start with \
+         this one";
+    RestartRequired: "config-restart-required" =>
+        "Changed configuration keys take effect only after a restart.",
+        "restart rhio, or revert these keys";
+    NotStarted: "not-started" =>
+        "A publication or subscription is still starting after a minute without progress.",
+        "check that NATS and the S3 server respond; enable debug logging for details";
+
+    Internal: "internal" =>
+        "An unexpected error occurred in rhio.",
+        "rhio retries automatically; if this persists, it is a bug; please report it with the log";
+}
+
+impl ErrorCode {
+    /// The cause with this name, as another rhio says it.
+    pub fn find(code: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|cause| cause.code() == code)
+    }
+
+    /// Where it is in [`ALL`](Self::ALL).
+    fn index(self) -> usize {
+        self as usize
+    }
+}
+
+/// Something that went wrong: what is behind it, and one sentence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnostic {
+    cause: ErrorCode,
+    words: String,
+}
+
+impl Diagnostic {
+    /// A trouble with its sentence.
+    pub fn new(cause: ErrorCode, words: impl Into<String>) -> Self {
+        Self { cause, words: words.into() }
+    }
+
+    /// What is behind it.
+    pub fn cause(&self) -> ErrorCode {
+        self.cause
+    }
+
+    /// Its name in the API and in metrics.
+    pub fn code(&self) -> &'static str {
+        self.cause.code()
+    }
+
+    /// The next thing to do.
+    pub fn remedy(&self) -> &'static str {
+        self.cause.remedy()
+    }
+
+    /// Whether another one only has other numbers in its sentence, if that differs at all.
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.cause == other.cause && without_digits(&self.words) == without_digits(&other.words)
+    }
+
+    /// The same trouble, told in a sentence about where it was met.
+    #[must_use]
+    pub fn with_message(self, words: impl Into<String>) -> Self {
+        Self { words: words.into(), ..self }
+    }
+}
+
+impl fmt::Display for Diagnostic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.words)
+    }
+}
+
+/// How often each cause was met.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErrorCounts(Box<[u64]>);
+
+impl Default for ErrorCounts {
+    fn default() -> Self {
+        Self(vec![0; ErrorCode::ALL.len()].into())
+    }
+}
+
+impl ErrorCounts {
+    /// Counts one more.
+    pub fn count(&mut self, cause: ErrorCode) {
+        if let Some(count) = self.0.get_mut(cause.index()) {
+            *count += 1;
+        }
+    }
+
+    /// Those that were met.
+    pub fn iter(&self) -> impl Iterator<Item = (ErrorCode, u64)> + '_ {
+        ErrorCode::ALL.iter().copied().zip(self.0.iter().copied()).filter(|(_, count)| *count > 0)
+    }
+}
+
+impl From<CloseCode> for ErrorCode {
+    fn from(code: CloseCode) -> Self {
+        match code {
+            CloseCode::Refused => Self::NotPublished,
+            CloseCode::Protocol | CloseCode::Unverified | CloseCode::Diverged => Self::Violation,
+            CloseCode::Unavailable | CloseCode::Crowded => Self::PeerUnavailable,
+            CloseCode::Unread => Self::ObjectUnread,
+            CloseCode::Stalled => Self::NoProgress,
+            CloseCode::Done | CloseCode::Shutdown | CloseCode::Superseded => Self::ConnectionLost,
+        }
+    }
+}
+
+impl From<&StreamError> for ErrorCode {
+    fn from(error: &StreamError) -> Self {
+        match error {
+            StreamError::Closed(code) | StreamError::Refused { code, .. } => (*code).into(),
+            StreamError::Lost(_) => Self::ConnectionLost,
+            StreamError::Timeout => Self::NoProgress,
+            StreamError::Bad(_) | StreamError::Truncated | StreamError::Unexpected => Self::Violation,
+        }
+    }
+}
+
+impl From<&Unconnected> for ErrorCode {
+    fn from(why: &Unconnected) -> Self {
+        if why.is_refusal() { Self::RefusesUs } else { Self::NotConnected }
+    }
+}
+
+impl From<&BucketError> for ErrorCode {
+    fn from(error: &BucketError) -> Self {
+        match error {
+            BucketError::Missing(_) => Self::BucketMissing,
+            BucketError::Forbidden { why: Denied::Credentials, .. } => Self::S3Credentials,
+            BucketError::Forbidden { why: Denied::Permission, .. } => Self::S3Permission,
+            BucketError::Forbidden { why: Denied::Unsigned, .. } => Self::S3Unsigned,
+            BucketError::Forbidden { why: Denied::Clock, .. } => Self::S3Clock,
+            BucketError::Forbidden { why: Denied::Region, .. } => Self::S3Region,
+            BucketError::Forbidden { why: Denied::Unknown, .. } => Self::S3Refuses,
+            BucketError::Changed | BucketError::NoUpload => Self::ObjectChanging,
+            BucketError::Conflict => Self::KeyTaken,
+            BucketError::Archived(_) => Self::ObjectArchived,
+            BucketError::Unsuitable(_) => Self::ObjectUnsuitable,
+            BucketError::Retained(_) => Self::ObjectRetained,
+            BucketError::Full { .. } => Self::BucketFull,
+            BucketError::NotKept(_) => Self::ObjectNotKept,
+            BucketError::Body(_) => Self::ContentFailed,
+            BucketError::NotAtOnce(_) | BucketError::Unavailable { .. } => Self::BucketUnavailable,
+        }
+    }
+}
+
+/// An error that has a cause becomes a trouble in its own words.
+impl<E: fmt::Display> From<&E> for Diagnostic
+where
+    for<'a> ErrorCode: From<&'a E>,
+{
+    fn from(error: &E) -> Self {
+        Self::new(error.into(), error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests;

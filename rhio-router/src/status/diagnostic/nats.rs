@@ -1,0 +1,201 @@
+//! What NATS says, as causes.
+
+use rhio_nats::connect::ConnectError;
+use rhio_nats::fault::{Limit, ServerFault, Setting};
+use rhio_nats::raw::connection::Lost;
+use rhio_nats::raw::exchange::AskError;
+use rhio_nats::reader::ReadError;
+use rhio_nats::sink::SinkError;
+use rhio_nats::source::SourceError;
+use rhio_nats::state::StateError;
+use rhio_nats::survey::{self, StreamFacts};
+
+use super::{Diagnostic, ErrorCode};
+
+impl Diagnostic {
+    /// What a stream that is published does to its readers one day, though it works now.
+    pub fn foreseen(stream: &StreamFacts) -> Option<Self> {
+        let within = stream.waits_for()?;
+        let words = format!(
+            "stream '{}' deletes rhio's consumer after {within:?} of inactivity (inactive_threshold in \
+             consumer_limits); if rhio is down for longer, pending messages and those published until it returns are \
+             lost",
+            stream.name
+        );
+        Some(Self::new(ErrorCode::StreamForgetsConsumers, words))
+    }
+}
+
+/// What a refusal of NATS means for a stream; `otherwise` where it is about this stream alone.
+fn of_fault(fault: ServerFault, otherwise: ErrorCode) -> ErrorCode {
+    match fault {
+        ServerFault::Missing => ErrorCode::StreamMissing,
+        ServerFault::Disabled => ErrorCode::JetStreamDisabled,
+        ServerFault::Full(Limit::Messages) => ErrorCode::StreamFullMessages,
+        ServerFault::Full(Limit::PerSubject) => ErrorCode::StreamFullPerSubject,
+        ServerFault::Full(Limit::Bytes) => ErrorCode::StreamFullBytes,
+        ServerFault::Full(Limit::MessageSize) => ErrorCode::MessageTooLarge,
+        ServerFault::Full(Limit::Storage) => ErrorCode::NatsStorageFull,
+        ServerFault::Full(Limit::Consumers) => ErrorCode::StreamFullConsumers,
+        ServerFault::Full(Limit::Streams) => ErrorCode::AccountFullStreams,
+        ServerFault::ReadOnly => ErrorCode::StreamReadOnly,
+        ServerFault::Overrun => ErrorCode::NatsOverrun,
+        ServerFault::Silent => ErrorCode::NatsSilent,
+        ServerFault::Forbidden => ErrorCode::NatsPermission,
+        ServerFault::Credentials => ErrorCode::NatsCredentials,
+        ServerFault::Lost => ErrorCode::NatsLost,
+        ServerFault::Refused(_) | ServerFault::Unsuited(_) | ServerFault::Other => otherwise,
+    }
+}
+
+/// The same for rhio's own stream, whose limits are not the local stream's.
+fn of_state_fault(fault: ServerFault) -> ErrorCode {
+    match fault {
+        ServerFault::Unsuited(Setting::MaxBytes) => return ErrorCode::StateMaxBytes,
+        ServerFault::Unsuited(Setting::Replicas) => return ErrorCode::StateReplicas,
+        ServerFault::Unsuited(Setting::Subjects) => return ErrorCode::StateSubjects,
+        ServerFault::Full(Limit::MessageSize) => return ErrorCode::StateMessageSize,
+        ServerFault::Full(Limit::Bytes | Limit::Messages) => return ErrorCode::StateFull,
+        _ => {}
+    }
+    match of_fault(fault, ErrorCode::StateFailed) {
+        cause @ (ErrorCode::JetStreamDisabled
+        | ErrorCode::AccountFullStreams
+        | ErrorCode::StreamFullConsumers
+        | ErrorCode::NatsOverrun
+        | ErrorCode::NatsStorageFull
+        | ErrorCode::NatsSilent
+        | ErrorCode::NatsPermission
+        | ErrorCode::NatsCredentials
+        | ErrorCode::NatsLost) => cause,
+        _ => ErrorCode::StateFailed,
+    }
+}
+
+impl From<&ConnectError> for ErrorCode {
+    fn from(error: &ConnectError) -> Self {
+        match error {
+            ConnectError::Refused { .. } => Self::NatsCredentials,
+            ConnectError::Tls { .. } => Self::NatsTls,
+            ConnectError::Crowded { .. } => Self::NatsCrowded,
+            ConnectError::Unreachable { .. } => Self::NatsUnreachable,
+            ConnectError::File { .. } => Self::NatsFile,
+            ConnectError::Auth(_) => Self::NatsCredentials,
+        }
+    }
+}
+
+impl From<&Lost> for ErrorCode {
+    fn from(lost: &Lost) -> Self {
+        match lost {
+            lost if lost.is_crowded() => Self::NatsCrowded,
+            lost if lost.is_refusal() => Self::NatsCredentials,
+            _ => Self::NatsLost,
+        }
+    }
+}
+
+impl From<&AskError> for ErrorCode {
+    fn from(error: &AskError) -> Self {
+        match error {
+            AskError::Connect(error) => error.into(),
+            AskError::Lost(lost) => lost.into(),
+            AskError::Denied(_) => Self::NatsPermission,
+            AskError::Write(_) => Self::StreamFailed,
+            AskError::TimedOut(_) => Self::NatsSilent,
+        }
+    }
+}
+
+impl From<&ReadError> for ErrorCode {
+    fn from(error: &ReadError) -> Self {
+        match error {
+            ReadError::Nats(error) => of_fault(ServerFault::of(error), Self::StreamFailed),
+            ReadError::Ask(error) => error.into(),
+            ReadError::Ended { .. } | ReadError::Message(_) | ReadError::Untold(_) | ReadError::Unreadable(_) => {
+                Self::StreamFailed
+            }
+            ReadError::Stalled => Self::NatsSilent,
+        }
+    }
+}
+
+impl From<&SourceError> for ErrorCode {
+    fn from(error: &SourceError) -> Self {
+        match error {
+            SourceError::Missing(_) => Self::StreamMissing,
+            SourceError::NotCaptured { .. } | SourceError::Changes { .. } => Self::NotCaptured,
+            SourceError::Consumer { fault, .. } => of_fault(*fault, Self::StreamRefuses),
+            SourceError::Nats { source, .. } => of_fault(ServerFault::of(source), Self::StreamFailed),
+            SourceError::Interrupted(_) => Self::StreamFailed,
+            SourceError::Read(error) => error.into(),
+        }
+    }
+}
+
+impl From<&SinkError> for ErrorCode {
+    fn from(error: &SinkError) -> Self {
+        match error {
+            SinkError::Connect(error) => error.into(),
+            SinkError::Missing(_) => Self::StreamMissing,
+            SinkError::NotCaptured { .. } => Self::NotCaptured,
+            SinkError::Changes { .. } | SinkError::Mapped { .. } => Self::StreamChanges,
+            SinkError::Overlap(overlap) if overlap.is_loop() => Self::ReplicationLoop,
+            SinkError::Overlap(_) => Self::StreamFailed,
+            SinkError::Refused { fault, .. } => of_fault(*fault, Self::StreamRefuses),
+            SinkError::TooLarge { .. } => Self::MessageTooLarge,
+            SinkError::TooLong(_) => Self::SubjectTooLong,
+            SinkError::Denied(_) => Self::NatsPermission,
+            SinkError::Unsayable(_) => Self::Unreplicable,
+            SinkError::Lost(lost) if lost.is_long_line() => Self::SubjectTooLong,
+            SinkError::Lost(lost) => lost.into(),
+            SinkError::Occupied(_) => Self::SameKey,
+            SinkError::Nats { source, .. } => of_fault(ServerFault::of(source), Self::StreamFailed),
+            SinkError::Read(error) => error.into(),
+        }
+    }
+}
+
+impl From<&StateError> for ErrorCode {
+    fn from(error: &StateError) -> Self {
+        match error {
+            StateError::Nats { source, .. } => of_state_fault(ServerFault::of(source)),
+            StateError::Ask { error, .. } => error.into(),
+            StateError::Refused { .. } => Self::SameKey,
+            StateError::Damaged { .. } | StateError::Format { .. } => Self::StateDamaged,
+            StateError::Read(ReadError::Nats(error)) => of_state_fault(ServerFault::of(error)),
+            StateError::Read(ReadError::Ask(error)) => error.into(),
+            StateError::Read(
+                ReadError::Ended { .. } | ReadError::Message(_) | ReadError::Untold(_) | ReadError::Unreadable(_),
+            ) => Self::StateFailed,
+            StateError::Read(ReadError::Stalled) => Self::NatsSilent,
+        }
+    }
+}
+
+impl From<&survey::StreamError> for ErrorCode {
+    fn from(error: &survey::StreamError) -> Self {
+        match error {
+            survey::StreamError::Missing => Self::StreamMissing,
+            survey::StreamError::Refused(fault, _) => of_fault(*fault, Self::StreamRefuses),
+            survey::StreamError::Silent(_) => Self::NatsSilent,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_that_the_state_stream_meets_is_named_and_never_taken_for_the_local_streams() {
+        for (limit, cause) in [
+            (Limit::MessageSize, ErrorCode::StateMessageSize),
+            (Limit::Consumers, ErrorCode::StreamFullConsumers),
+            (Limit::Storage, ErrorCode::NatsStorageFull),
+            (Limit::Bytes, ErrorCode::StateFull),
+        ] {
+            assert_eq!(of_state_fault(ServerFault::Full(limit)), cause);
+        }
+    }
+}

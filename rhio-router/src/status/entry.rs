@@ -1,0 +1,563 @@
+//! What an operator sees of each publication and subscription, kept in memory.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use rhio_core::apply::Lost;
+use tokio::time::Instant;
+use tracing::{Span, debug, info, warn};
+
+use super::conditions::REPEAT;
+use super::diagnostic::{Diagnostic, ErrorCode, ErrorCounts};
+use super::losses::{Absence, Losses, Unlogged, reasons};
+use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
+
+/// So many troubles with parts of an entry are logged in that time.
+const MAX_TROUBLES: u32 = 10;
+/// So often it is logged in that time that an entry begins to wait. One that does so all the time is told of once.
+const MAX_CHANGES: u32 = 5;
+/// How long an altered message degrades health after a subscriber last asked for it. Subscribers retry every few seconds.
+const ALTERED_WINDOW: Duration = Duration::from_secs(15);
+
+fn not_started() -> Diagnostic {
+    Diagnostic::new(ErrorCode::NotStarted, "still starting, with no progress for a minute")
+}
+
+/// How one entry is doing. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct EntryStatus {
+    id: Arc<str>,
+    name: Arc<str>,
+    span: Span,
+    inner: Arc<Mutex<Inner>>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    report: Report,
+    /// When it was last known that nothing was missing.
+    whole: Option<SystemTime>,
+    /// When the author told of the oldest thing that is missing, where that is known.
+    missing: Option<SystemTime>,
+    /// When the last record that was applied came into the author's stream, by the author's clock.
+    newest: Option<SystemTime>,
+    /// When a line last said what it waits for.
+    logged: Option<Instant>,
+    losses: Losses,
+    /// Why obsolete messages stay in the destination stream.
+    cleanup_failure: Option<Diagnostic>,
+    /// When it was made.
+    made: Instant,
+    /// Since when troubles are counted, and how many there were.
+    troubles: Option<(Instant, u32)>,
+    /// The same for how often it has begun to wait.
+    changes: Option<(Instant, u32)>,
+}
+
+impl Inner {
+    /// It begins to wait. Returns whether it has done so too often to be told of each time.
+    fn changes_often(&mut self) -> bool {
+        let (since, before) =
+            self.changes.filter(|(since, _)| since.elapsed() <= REPEAT).unwrap_or((Instant::now(), 0));
+        self.changes = Some((since, before + 1));
+        before >= MAX_CHANGES
+    }
+
+    fn report(&self) -> Report {
+        let age = || {
+            let since = self.missing.or(self.whole.max(self.newest))?;
+            Some(SystemTime::now().duration_since(since).unwrap_or_default())
+        };
+        let lag_age = match self.report.lag.messages {
+            None => None,
+            Some(0) => Some(Duration::ZERO),
+            Some(_) => age(),
+        };
+        Report { lag_age, ..self.report.clone() }
+    }
+
+    /// Whether it has progressed lately. The first listing of a large bucket lasts as long as its objects are read.
+    fn gets_on(&self) -> bool {
+        self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < REPEAT))
+    }
+
+    fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
+        let mut conditions = self.losses.conditions(now);
+        conditions.extend(self.cleanup_failure.clone());
+        let is_altered = |last: &&LastError| {
+            last.diagnostic.cause() == ErrorCode::StreamAltered
+                && last.at.elapsed().is_ok_and(|ago| ago < ALTERED_WINDOW)
+        };
+        conditions.extend(self.report.last_error.as_ref().filter(is_altered).map(|last| last.diagnostic.clone()));
+        if self.report.state == State::Starting && now.saturating_duration_since(self.made) >= REPEAT && !self.gets_on()
+        {
+            conditions.push(not_started());
+        }
+        conditions
+    }
+
+    fn count_refusal(&mut self, why: Rejection) {
+        let index = Rejection::ALL.iter().position(|(reason, _)| *reason == why);
+        if let Some(count) = index.and_then(|index| self.report.refused.get_mut(index)) {
+            *count += 1;
+        }
+    }
+
+    fn note_error(&mut self, diagnostic: &Diagnostic) {
+        self.report.troubles.count(diagnostic.cause());
+        self.note_lasting(diagnostic);
+    }
+
+    fn note_lasting(&mut self, diagnostic: &Diagnostic) {
+        self.report.last_error = Some(LastError { diagnostic: diagnostic.clone(), at: SystemTime::now() });
+    }
+
+    /// Returns whether it is to be logged.
+    fn note_trouble(&mut self, diagnostic: &Diagnostic) -> bool {
+        let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
+        self.note_error(diagnostic);
+        if self.troubles.is_none_or(|(since, _)| since.elapsed() > REPEAT) {
+            self.troubles = Some((Instant::now(), 0));
+            return true;
+        }
+        let Some((_, count)) = &mut self.troubles else { return true };
+        *count += u32::from(new);
+        new && *count < MAX_TROUBLES
+    }
+}
+
+impl EntryStatus {
+    /// A new entry. `name` describes it in health problems, and `span` holds the fields of its log events.
+    /// Create the span with `error_span!`, so that it is enabled at every log level.
+    pub fn new(id: String, name: String, span: Span) -> Self {
+        let report = Report {
+            state: State::Starting,
+            done: Count::default(),
+            operations: 0,
+            verified: Count::default(),
+            sent: Count::default(),
+            lost: Lost::default(),
+            unclear: Lost::default(),
+            lag: Lag::default(),
+            lag_age: None,
+            end: None,
+            last_progress: None,
+            last_error: None,
+            troubles: ErrorCounts::default(),
+            refused: [0; Rejection::ALL.len()],
+            restarts: 0,
+        };
+        let made = Instant::now();
+        let inner = Inner {
+            report,
+            whole: None,
+            missing: None,
+            newest: None,
+            logged: None,
+            losses: Losses::default(),
+            cleanup_failure: None,
+            made,
+            troubles: None,
+            changes: None,
+        };
+        Self { id: id.into(), name: name.into(), span, inner: Arc::new(Mutex::new(inner)) }
+    }
+
+    fn with<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
+        change(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// What is known now.
+    pub fn report(&self) -> Report {
+        self.with(|inner| inner.report())
+    }
+
+    /// What degrades health besides the state [`State::Waiting`].
+    pub fn conditions(&self) -> Vec<Diagnostic> {
+        self.with(|inner| inner.conditions(Instant::now()))
+    }
+
+    /// The entry's id in the API.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The entry's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The parent of the entry's log events.
+    pub fn span(&self) -> &Span {
+        &self.span
+    }
+
+    /// It works.
+    pub fn active(&self) {
+        let (before, changes) = self.with(|inner| {
+            let before = std::mem::replace(&mut inner.report.state, State::Active);
+            (before, inner.changes.map_or(0, |(_, changes)| changes))
+        });
+        match before {
+            State::Active => {}
+            State::Waiting(_) if changes > MAX_CHANGES => debug!(parent: self.span(), "replication is active"),
+            State::Waiting(_) | State::Starting => {
+                info!(parent: self.span(), code = "replication_active", "replication is active")
+            }
+        }
+    }
+
+    /// Whether it waits because NATS has no room for what rhio keeps there.
+    pub fn lacks_room(&self) -> bool {
+        let full =
+            |diagnostic: &Diagnostic| matches!(diagnostic.cause(), ErrorCode::StateFull | ErrorCode::NatsStorageFull);
+        self.with(|inner| matches!(&inner.report.state, State::Waiting(diagnostic) if full(diagnostic)))
+    }
+
+    /// It waits for something. Logged at once when it is new, and again while it lasts.
+    pub fn waiting(&self, diagnostic: Diagnostic) {
+        let log = self.with(|inner| {
+            let before = match &inner.report.state {
+                State::Waiting(before) => Some(before),
+                State::Starting | State::Active => None,
+            };
+            let new = before.is_none_or(|before| !before.is_like(&diagnostic));
+            if before.is_some_and(|before| before.cause() == diagnostic.cause()) {
+                inner.note_lasting(&diagnostic);
+            } else {
+                inner.note_error(&diagnostic);
+            }
+            inner.report.state = State::Waiting(diagnostic.clone());
+            inner.report.lag = Lag::default();
+            let due = new && !inner.changes_often() || inner.logged.is_none_or(|at| at.elapsed() > REPEAT);
+            if due {
+                inner.logged = Some(Instant::now());
+            }
+            due
+        });
+        if log {
+            self.log_waiting(&diagnostic);
+        }
+    }
+
+    fn log_waiting(&self, diagnostic: &Diagnostic) {
+        warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "waiting: {diagnostic}");
+    }
+
+    /// Tells again what it waits for, or that it has not begun, when that was not told for a minute. Whoever calls this
+    /// must not wait for what the entry waits for.
+    pub fn remind(&self) {
+        if let Some(diagnostic) = self.due(Instant::now()) {
+            self.log_waiting(&diagnostic);
+        }
+        self.tell_losses();
+    }
+
+    /// Logs what was lost, subject to the rate limit.
+    fn tell_losses(&self) {
+        let (lost, Unlogged { skipped, unclear, deletes }) =
+            self.with(|inner| inner.losses.take_unlogged(Instant::now()));
+        for (messages, why) in reasons(lost) {
+            warn!(
+                parent: self.span(),
+                code = ErrorCode::MessagesLost.code(),
+                messages,
+                reason = why,
+                "messages were lost; fix the cause (usually the source stream's limits) and republish them if needed"
+            );
+        }
+        if skipped > 0 {
+            info!(
+                parent: self.span(),
+                code = "messages_skipped",
+                messages = skipped,
+                "skipped messages that left the source stream before replication began, or that its retention policy \
+                 replaced or consumed; no action needed"
+            );
+        }
+        if deletes > 0 {
+            info!(
+                parent: self.span(),
+                code = "kv_deletes_possibly_missed",
+                at_most = deletes,
+                "source KV bucket was overwritten or compacted while this node was offline; keys deleted at the \
+                 source may remain here"
+            );
+        }
+        for (at_most, why) in reasons(unclear) {
+            info!(
+                parent: self.span(),
+                code = "messages_possibly_lost",
+                at_most,
+                reason = why,
+                "messages may have been lost; it is unknown how many of them matched the subject filter; check the \
+                 source stream's limits"
+            );
+        }
+    }
+
+    /// What is to be told again at this time.
+    fn due(&self, now: Instant) -> Option<Diagnostic> {
+        self.with(|inner| {
+            let diagnostic = match &inner.report.state {
+                State::Active => return None,
+                State::Waiting(diagnostic) => diagnostic.clone(),
+                State::Starting if inner.gets_on() => return None,
+                State::Starting => not_started(),
+            };
+            let told = inner.logged.unwrap_or(inner.made);
+            (now.saturating_duration_since(told) >= REPEAT).then(|| {
+                inner.logged = Some(now);
+                diagnostic
+            })
+        })
+    }
+
+    /// Something is wrong with a part of it, such as one object; the rest goes on. Logged at once when it is new, and
+    /// again while it lasts; when there are many, only some are.
+    pub fn diagnostic(&self, diagnostic: &Diagnostic) {
+        if self.with(|inner| inner.note_trouble(diagnostic)) {
+            warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "{diagnostic}");
+        } else {
+            debug!(parent: self.span(), code = diagnostic.code(), "{diagnostic}");
+        }
+    }
+
+    /// Something was sealed, or applied.
+    pub fn progress(&self, done: Count) {
+        self.with(|inner| {
+            inner.report.done += done;
+            inner.report.last_progress = Some(SystemTime::now());
+        });
+    }
+
+    /// One more operation was sealed.
+    pub fn sealed_operation(&self) {
+        self.with(|inner| inner.report.operations += 1);
+    }
+
+    /// Something of the author's was verified.
+    pub fn verified(&self, count: Count) {
+        self.with(|inner| inner.report.verified += count);
+    }
+
+    /// Something was sent to another node.
+    pub fn sent(&self, count: Count) {
+        self.with(|inner| inner.report.sent += count);
+    }
+
+    /// Records are lost. That is a warning, and degrades health for a while.
+    pub fn lost(&self, lost: Lost) {
+        self.missing(lost, Absence::Loss);
+    }
+
+    /// Records do not come. All are counted; those that `absence` does not excuse are [lost](Self::lost).
+    pub fn missing(&self, lost: Lost, absence: Absence) {
+        if lost.items() == 0 {
+            return;
+        }
+        self.with(|inner| {
+            inner.report.lost = inner.report.lost.plus(lost);
+            inner.losses.add(lost, absence, Instant::now());
+            inner.report.last_progress = Some(SystemTime::now());
+        });
+        self.tell_losses();
+    }
+
+    /// So many more records may not come, at most.
+    pub fn may_have_lost(&self, unclear: Lost) {
+        if unclear.items() == 0 {
+            return;
+        }
+        self.with(|inner| {
+            inner.report.unclear = inner.report.unclear.plus(unclear);
+            inner.losses.add_unclear(unclear);
+        });
+        self.tell_losses();
+    }
+
+    /// So many messages of a KV bucket do not come, and any of them may have been a delete marker.
+    pub fn may_have_missed_deletes(&self, count: u64) {
+        if count > 0 {
+            self.with(|inner| inner.losses.add_deletes(count));
+            self.tell_losses();
+        }
+    }
+
+    /// Sets or clears why obsolete messages can't be purged from the destination. It degrades health while it is set.
+    pub fn set_cleanup_failure(&self, failure: Option<Diagnostic>) {
+        if let Some(diagnostic) = &failure {
+            self.diagnostic(diagnostic);
+        }
+        self.with(|inner| inner.cleanup_failure = failure);
+    }
+
+    /// A record does not come, for it can't be replicated. Whoever may publish can make many of them: the log names some, and
+    /// tells each minute how many there were.
+    pub fn unreplicable(&self, why: &str) {
+        self.diagnostic(&Diagnostic::new(ErrorCode::Unreplicable, why));
+        self.lost(Lost { unreplicable: 1, ..Lost::default() });
+    }
+
+    /// How far a subscription is, and when the last record of that came into the author's stream.
+    pub fn set_end(&self, end: LogEnd, newest: Option<SystemTime>) {
+        self.with(|inner| {
+            inner.report.end = Some(end);
+            inner.newest = newest.or(inner.newest);
+        });
+    }
+
+    /// When the author told of the oldest thing that is missing.
+    pub fn set_missing_since(&self, missing: Option<SystemTime>) {
+        self.with(|inner| inner.missing = missing);
+    }
+
+    /// How far behind it is.
+    pub fn set_lag(&self, lag: Lag) {
+        self.with(|inner| {
+            inner.report.lag = lag;
+            if lag.messages == Some(0) {
+                inner.whole = Some(SystemTime::now());
+            }
+        });
+    }
+
+    /// A peer sent what was not accepted.
+    pub fn refused(&self, why: Rejection, diagnostic: &Diagnostic) {
+        self.with(|inner| {
+            inner.count_refusal(why);
+            inner.note_error(diagnostic);
+        });
+    }
+
+    /// A peer sent something for a part of it, such as one object, that was not accepted. Returns whether it is time to
+    /// log it, which is decided as for [`diagnostic`](Self::diagnostic).
+    pub fn refused_part(&self, why: Rejection, diagnostic: &Diagnostic) -> bool {
+        self.with(|inner| {
+            inner.count_refusal(why);
+            inner.note_trouble(diagnostic)
+        })
+    }
+
+    /// It was begun anew because nothing moved.
+    pub fn restarted(&self) {
+        self.with(|inner| inner.report.restarts += 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rhio_core::id::LogId;
+
+    use super::*;
+
+    fn lag(messages: Option<u64>) -> Lag {
+        Lag { messages, bytes: None }
+    }
+
+    #[test]
+    fn the_age_of_a_lag_is_unknown_until_something_bounds_it() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        assert_eq!(entry.report().lag_age, None);
+        entry.set_lag(lag(Some(3)));
+        assert_eq!(entry.report().lag_age, None, "how old they are, nobody knows");
+        entry.set_lag(lag(Some(0)));
+        assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
+        entry.set_lag(lag(Some(1)));
+        assert!(entry.report().lag_age.is_some_and(|age| age < Duration::from_secs(60)));
+        entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is away"));
+        assert_eq!((entry.report().lag_age, entry.report().lag), (None, Lag::default()));
+    }
+
+    #[test]
+    fn what_waits_is_told_again_each_minute_and_so_is_what_does_not_begin() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        let (begun, second) = (Instant::now(), Duration::from_secs(1));
+        let told = |at: u32| entry.due(begun + at * second);
+        assert_eq!(told(50), None);
+        assert_eq!(told(61).map(|diagnostic| diagnostic.cause()), Some(ErrorCode::NotStarted));
+        assert_eq!((told(62), told(120)), (None, None));
+        assert!(told(122).is_some());
+        entry.progress(Count::default());
+        assert_eq!(told(200), None, "it has begun");
+        entry.active();
+        assert_eq!(told(300), None);
+        entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is away"));
+        assert_eq!(told(50), None, "it was just said");
+        assert_eq!(told(400), Some(Diagnostic::new(ErrorCode::NotConnected, "the author is away")));
+        assert_eq!(told(459), None);
+    }
+
+    #[test]
+    fn what_begins_to_wait_all_the_time_is_told_of_a_few_times_and_then_each_minute() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        let is_told = || {
+            let before = entry.with(|inner| inner.logged);
+            entry.active();
+            entry.waiting(Diagnostic::new(ErrorCode::StreamFullBytes, "full"));
+            entry.with(|inner| inner.logged) != before
+        };
+        assert_eq!((0..20).filter(|_| is_told()).count(), MAX_CHANGES as usize);
+        assert_eq!(entry.due(Instant::now() + REPEAT), Some(Diagnostic::new(ErrorCode::StreamFullBytes, "full")));
+    }
+
+    #[test]
+    fn what_is_applied_bounds_the_age_of_what_is_missing() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        let end = LogEnd { log: LogId::from_bytes([1; 32]), head: None, total: Count::default(), source: Some(1) };
+        entry.set_end(end, Some(SystemTime::now() - Duration::from_secs(3600)));
+        entry.set_lag(lag(Some(5)));
+        let age = entry.report().lag_age.unwrap();
+        assert!((3600..3700).contains(&age.as_secs()), "{age:?}");
+        // The author's clock may be ahead of ours.
+        entry.set_end(end, Some(SystemTime::now() + Duration::from_secs(3600)));
+        assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        let causes = |after: Duration| {
+            let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
+            conditions.iter().map(Diagnostic::cause).collect::<Vec<_>>()
+        };
+        assert_eq!((causes(Duration::ZERO), causes(REPEAT)), (vec![], vec![ErrorCode::NotStarted]));
+        entry.active();
+        assert_eq!(causes(REPEAT), []);
+        entry.diagnostic(&Diagnostic::new(ErrorCode::StreamAltered, "message 2"));
+        assert_eq!(causes(Duration::ZERO), [ErrorCode::StreamAltered]);
+    }
+
+    #[test]
+    fn refusals_are_counted_by_reason() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        let diagnostic = Diagnostic::new(ErrorCode::Violation, "no");
+        entry.refused(Rejection::Digest, &diagnostic);
+        entry.refused_part(Rejection::Other, &diagnostic);
+        assert_eq!(entry.report().refused, [0, 0, 1, 0, 1]);
+    }
+
+    #[test]
+    fn troubles_are_counted_by_cause_and_one_that_lasts_counts_once() {
+        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+        let away = |words: &str| Diagnostic::new(ErrorCode::NotConnected, words);
+        entry.waiting(away("not connected"));
+        entry.waiting(away("not connected, still"));
+        entry.waiting(Diagnostic::new(ErrorCode::StreamMissing, "no stream"));
+        entry.waiting(away("not connected"));
+        entry.active();
+        entry.waiting(away("not connected"));
+        entry.diagnostic(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
+        entry.unreplicable("a message");
+        let counts: Vec<_> = entry.report().troubles.iter().collect();
+        let expected = [
+            (ErrorCode::StreamMissing, 1),
+            (ErrorCode::Unreplicable, 1),
+            (ErrorCode::NotConnected, 3),
+            (ErrorCode::KeyTaken, 1),
+        ];
+        assert_eq!(counts, expected);
+        let last = entry.report().last_error.unwrap().diagnostic;
+        assert_eq!((last.code(), last.to_string().as_str()), ("message-not-replicable", "a message"));
+    }
+}

@@ -1,0 +1,15 @@
+//! What operators see: the state of each entry, diagnostics with error codes, metrics and traces.
+
+pub mod command_error;
+mod conditions;
+pub mod diagnostic;
+mod entry;
+mod losses;
+pub mod metrics;
+mod report;
+pub mod traces;
+
+pub use conditions::{Recent, summarize};
+pub use entry::EntryStatus;
+pub use losses::{Absence, AbsenceRule};
+pub use report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
