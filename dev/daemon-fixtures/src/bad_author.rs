@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use testkit::{Cluster, SubscribeBucket, eventually};
+use testkit::{Cluster, LogEvent, SubscribeBucket, eventually};
 
 use super::SOON;
 use super::blob_peer::{Author, CatalogLog};
@@ -39,8 +39,8 @@ impl Scene {
         });
         b.rhio.set_env("RHIO_TEST_STALL_SECONDS", "2");
         // Whatever is said about the bad author; the good one's entry must be quiet.
-        b.rhio.allow_log("into 'wares'");
-        b.rhio.allow_log("can't reach node");
+        b.rhio.allow_event(LogEvent::subscription().field("bucket", "wares"));
+        b.rhio.allow_event("peer_connect_failed");
         super::start(&mut a, &mut b).await;
         Self { a, b, bad }
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use serde_json::Value;
-use testkit::{Cluster, ObjectServer, eventually};
+use testkit::{Cluster, LogEvent, ObjectServer, eventually};
 
 use super::{SOON, expect_departures};
 
@@ -216,9 +216,10 @@ pub async fn ask(cluster: &Cluster, subject: &str, payload: &str) -> Result<Stri
     }
 }
 
-/// How many lines of its log hold these words, over all starts.
-pub fn lines_with(cluster: &Cluster, words: &str) -> usize {
-    cluster.rhio.logs().iter().filter(|line| line.message.contains(words)).count()
+/// How many lines of its log match this event, over all starts.
+pub fn lines_with<'a>(cluster: &Cluster, event: impl Into<LogEvent<'a>>) -> usize {
+    let event = event.into();
+    cluster.rhio.logs().iter().filter(|line| event.matches(line)).count()
 }
 
 /// Content that no two numbers have in common.

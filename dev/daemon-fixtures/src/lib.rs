@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_nats::jetstream;
 use testkit::checker::Record;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 /// How long anything may take that should happen soon.
 pub const SOON: Duration = Duration::from_secs(30);
@@ -50,34 +50,33 @@ pub async fn finish(a: Cluster, b: Cluster) {
 
 /// Stops what the author's going away first makes a subscriber say from counting.
 pub fn expect_departures(cluster: &mut Cluster) {
-    for words in [
-        "can't reach node",
-        "not connected to",
-        "has no more of them than there are here",
-        "does not keep up with the author",
-    ] {
-        cluster.rhio.allow_log(words);
-    }
+    cluster.rhio.allow_events([
+        LogEvent::code("peer_connect_failed"),
+        LogEvent::code("peer-not-connected"),
+        LogEvent::code("peer-no-address"),
+        LogEvent::subscription().text("has no newer"),
+        LogEvent::subscription().text("is falling behind the author"),
+    ]);
 }
 
 /// Stops what a rhio says while its NATS is away from counting: whatever it was asking may time out.
 pub fn expect_outages(cluster: &mut Cluster) {
     expect_departures(cluster);
-    for words in [
-        "lost the connection to NATS",
-        "no connection to NATS",
-        "cannot be reached",
-        "connection to the local NATS was lost",
-        "did not acknowledge a message",
-        "subscription to '",
-        "publication of '",
-        "NATS says",
+    cluster.rhio.allow_events([
+        LogEvent::code("nats_disconnected"),
+        LogEvent::code("nats_connect_failed"),
+        LogEvent::code("nats-unreachable"),
+        LogEvent::containing("cannot connect to NATS at"),
+        LogEvent::containing("lost the connection to the destination NATS server"),
+        LogEvent::containing("did not acknowledge a message"),
+        LogEvent::subscription().has("subject"),
+        LogEvent::publication().has("subject"),
+        LogEvent::code("nats_server_error"),
         // While servers elect a leader, all of these are tried again until they succeed.
-        "state stream RHIO: ",
-        "the NATS service can't be offered",
-    ] {
-        cluster.rhio.allow_log(words);
-    }
+        LogEvent::containing("state stream RHIO: "),
+        LogEvent::code("nats_service_failed"),
+        LogEvent::code("nats_service_connection_limit"),
+    ]);
 }
 
 /// Publishes one message and waits for JetStream's acknowledgement.

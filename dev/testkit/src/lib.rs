@@ -33,7 +33,7 @@ pub use objects::ObjectServer;
 pub use ports::PortLease;
 pub use process::Ended;
 pub use rhio::{
-    Answer, LogLine, Node, Publish, PublishBucket, Rhio, RhioBuilder, RhioConfig, S3Section, Subscribe,
+    Answer, LogEvent, LogLine, Node, Publish, PublishBucket, Rhio, RhioBuilder, RhioConfig, S3Section, Subscribe,
     SubscribeBucket, find_rhio,
 };
 pub use weed::{ACCESS_KEY as S3_ACCESS_KEY, Bucket, Headers, SECRET_KEY as S3_SECRET_KEY, WeedServer, find_weed};

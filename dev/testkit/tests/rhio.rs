@@ -39,14 +39,14 @@ fn fake(name: &str) -> (TempDir, RhioBuilder) {
 async fn a_rhio_starts_reloads_restarts_and_ends() {
     let (_folder, builder) = fake("a");
     let mut rhio = builder.env("RHIO_FAILPOINTS", "x=1").argument("--flag").start().await;
-    let line = rhio.wait_for_log("started with", SOON).await;
+    let line = rhio.wait_for_text("started with", SOON).await;
     assert!(line.message.starts_with("started with --config ") && line.message.contains("config.yaml --flag"));
     assert!(line.message.ends_with("2 variables: x=1"), "{}", line.message);
     assert!(rhio.rss_peak_bytes() > 0);
 
     let (port, key, mark) = (rhio.port(), rhio.public_key(), rhio.log_mark());
     rhio.reload();
-    rhio.wait_for_log_after(mark, "reloaded", SOON).await;
+    rhio.wait_for_text_after(mark, "reloaded", SOON).await;
     let ended = rhio.terminate().await;
     assert_eq!(ended.code(), Some(0));
     assert!(!rhio.is_running());
@@ -101,7 +101,7 @@ async fn a_rhio_that_ends_at_its_start_is_an_error_with_its_words() {
 #[tokio::test]
 async fn warnings_that_are_allowed_are_fine() {
     let (_folder, builder) = fake("a");
-    let rhio = builder.env("FAKE_WARNING", "the disk is slow").allow_log("disk is").start().await;
+    let rhio = builder.env("FAKE_WARNING", "the disk is slow").allow_text("disk is").start().await;
     assert!(rhio.loud_lines().is_empty());
     rhio.finish().await;
 }

@@ -2,26 +2,28 @@
 
 use common::buckets::{Kind, bucket_pair, content, get, keys, linked, pair_of, put, wait_for_keys, wait_for_object};
 use common::{SOON, finish, start, waits_with};
-use testkit::{Cluster, Node, PublishBucket, eventually};
+use testkit::{Cluster, LogEvent, Node, PublishBucket, eventually};
 
-const REFUSED_CONNECTION: &str = "refused a connection";
-const REFUSED_SUBSCRIPTION: &str = "refused a subscription";
-const RELOADED: &str = "configuration reloaded";
+const REFUSED_CONNECTION: &str = "peer_unknown";
+const REFUSED_SUBSCRIPTION: &str = "bucket_subscription_denied";
+const RELOADED: &str = "config_reloaded";
 
 fn allow_refusals(a: &mut Cluster, b: &mut Cluster) {
-    for words in [REFUSED_CONNECTION, REFUSED_SUBSCRIPTION] {
-        a.rhio.allow_log(words);
-    }
-    for words in ["refuses us", "refused by the peer", "access refused", "is not published for"] {
-        b.rhio.allow_log(words);
-    }
+    a.rhio.allow_events([REFUSED_CONNECTION, REFUSED_SUBSCRIPTION]);
+    b.rhio.allow_events([
+        LogEvent::code("peer_rejected_this_node"),
+        LogEvent::code("peer-refuses-us"),
+        LogEvent::containing("request rejected by the peer"),
+        LogEvent::containing("access denied"),
+        LogEvent::containing("is not published for"),
+    ]);
 }
 
 /// Each sees the other's key, and what to change.
 async fn both_say_so(a: &Cluster, b: &Cluster, at_author: &str, at_reader: &str) {
-    let line = a.rhio.wait_for_log(at_author, SOON).await;
+    let line = a.rhio.wait_for_event(at_author, SOON).await;
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(b.rhio.public_key().as_str()));
-    let line = b.rhio.wait_for_log(at_reader, SOON).await;
+    let line = b.rhio.wait_for_event(at_reader, SOON).await;
     for words in [b.rhio.public_key().as_str(), "'nodes'"] {
         assert!(line.message.contains(words), "{words} in {}", line.message);
     }
@@ -34,7 +36,7 @@ async fn a_node_that_is_not_listed_gets_nothing_until_it_is() {
     a.rhio.rewrite_config(|config| config.nodes.clear());
     put(&a, "out", "k", "v").await;
     start(&mut a, &mut b).await;
-    both_say_so(&a, &b, REFUSED_CONNECTION, "refuses us").await;
+    both_say_so(&a, &b, REFUSED_CONNECTION, "peer_rejected_this_node").await;
     waits_with(&b, "peer-refuses-us", "rhio id").await;
     assert_eq!(keys(&b, "inbox").await, Vec::<String>::new());
     let node = Node { public_key: b.rhio.public_key(), endpoints: Vec::new() };
@@ -65,7 +67,7 @@ async fn only_who_is_on_a_buckets_list_reads_it() {
     }
     both_say_so(&a, &b, REFUSED_SUBSCRIPTION, "bucket 'for-some' is not published for").await;
     waits_with(&b, "not-published-for-us", "'allow'").await;
-    let line = a.rhio.wait_for_log(REFUSED_SUBSCRIPTION, SOON).await;
+    let line = a.rhio.wait_for_event(REFUSED_SUBSCRIPTION, SOON).await;
     assert_eq!(line.field("bucket").and_then(|bucket| bucket.as_str()), Some("for-some"));
     assert_eq!(get(&b, "for-some", "k").await, None);
     finish(a, b).await;
@@ -86,7 +88,7 @@ async fn a_bucket_that_is_not_published_looks_like_one_that_is_not_allowed() {
     }
     start(&mut a, &mut b).await;
     for remote in ["private", "nowhere"] {
-        let line = b.rhio.wait_for_log(&format!("bucket '{remote}' is not published for"), SOON).await;
+        let line = b.rhio.wait_for_text(&format!("bucket '{remote}' is not published for"), SOON).await;
         assert!(line.message.contains("waiting: "), "{}", line.message);
     }
     assert_eq!(keys(&b, "one").await, Vec::<String>::new());
@@ -107,12 +109,12 @@ async fn access_that_is_taken_away_ends_at_once_and_comes_back() {
     let mark = a.rhio.log_mark();
     a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = Some(Vec::new()));
     a.rhio.reload();
-    a.rhio.wait_for_log_after(mark, RELOADED, SOON).await;
+    a.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
     put(&a, "out", "after", "2").await;
     // The other bucket goes on.
     put(&a, "other", "k", "v").await;
     wait_for_object(&b, "other", "k", b"v").await;
-    a.rhio.wait_for_log_after(mark, REFUSED_SUBSCRIPTION, SOON).await;
+    a.rhio.wait_for_event_after(mark, REFUSED_SUBSCRIPTION, SOON).await;
     assert_eq!(keys(&b, "inbox").await, ["before"]);
     a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = None);
     a.rhio.reload();
@@ -138,7 +140,7 @@ async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others
     b.rhio.reload();
     wait_for_object(&b, "late-in", "k", b"v").await;
     wait_for_object(&b, "inbox", "large", &large).await;
-    let connected = b.rhio.logs().iter().filter(|line| line.message == "connected").count();
+    let connected = b.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1);
 
     // The subscription goes, then comes back; meanwhile nothing arrives.
@@ -146,7 +148,7 @@ async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others
     let entry = b.rhio.config.subscribe_buckets[0].clone();
     b.rhio.rewrite_config(|config| drop(config.subscribe_buckets.remove(0)));
     b.rhio.reload();
-    b.rhio.wait_for_log_after(mark, RELOADED, SOON).await;
+    b.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
     put(&a, "out", "two", "2").await;
     put(&a, "late", "witness", "w").await;
     wait_for_object(&b, "late-in", "witness", b"w").await;
@@ -159,7 +161,7 @@ async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others
     let mark = b.rhio.log_mark();
     a.rhio.rewrite_config(|config| drop(config.publish_buckets.remove(0)));
     a.rhio.reload();
-    b.rhio.wait_for_log_after(mark, "bucket 'out' is not published for", SOON).await;
+    b.rhio.wait_for_text_after(mark, "bucket 'out' is not published for", SOON).await;
     put(&a, "out", "three", "3").await;
     put(&a, "late", "last", "l").await;
     wait_for_object(&b, "late-in", "last", b"l").await;
@@ -183,7 +185,7 @@ async fn deletes_that_are_to_be_followed_from_now_on_are() {
     let mark = b.rhio.log_mark();
     b.rhio.rewrite_config(|config| config.subscribe_buckets[0].deletes = Some("follow".into()));
     b.rhio.reload();
-    b.rhio.wait_for_log_after(mark, RELOADED, SOON).await;
+    b.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
     std::fs::remove_file(a.folder().join("out/one")).expect("it can be deleted");
     eventually!(SOON, "the delete", keys(&b, "inbox").await == ["two"]);
     finish(a, b).await;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use common::buckets::{Heard, Kind, bucket_pair, get, keys, lines_with, pair_of, put, sync, wait_for_object};
 use common::{SOON, finish, start};
 use serde_json::Value;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 /// The year 2019 had just begun.
 const THEN: Duration = Duration::from_secs(1_546_300_800);
@@ -135,8 +135,8 @@ async fn obstacles(cluster: &Cluster, list: &str, missing: u64) -> Vec<(String, 
 async fn every_object_that_does_not_come_has_its_reason_beside_others() {
     use std::os::unix::ffi::OsStrExt as _;
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    a.rhio.allow_log("its name can't be a key");
-    b.rhio.allow_log("somebody else's object has this key");
+    a.rhio.allow_event(LogEvent::code("object-unsuitable").text("not a valid object key"));
+    b.rhio.allow_event("object-key-taken");
     b.rhio.set_env("RHIO_TEST_AWAITED_SECONDS", "1");
     for name in [&b"x-\xff"[..], b"x-\xfe"] {
         let path = a.folder().join("out").join(std::ffi::OsStr::from_bytes(name));
@@ -148,7 +148,7 @@ async fn every_object_that_does_not_come_has_its_reason_beside_others() {
     let named: Vec<_> = obstacles(&a, "publications", 2).await.into_iter().map(|(name, _)| name).collect();
     assert_eq!(named, ["x-\\xfe", "x-\\xff"]);
     let told = obstacles(&b, "subscriptions", 3).await;
-    assert!(told[0].1.contains("2 objects wait at the author") && told[1].0 == "taken", "{told:?}");
+    assert!(told[0].1.contains("not been able to read 2 objects") && told[1].0 == "taken", "{told:?}");
     finish(a, b).await;
 }
 
@@ -156,9 +156,10 @@ async fn every_object_that_does_not_come_has_its_reason_beside_others() {
 async fn what_is_no_file_or_has_no_text_for_a_name_is_named_and_hides_nothing() {
     use std::os::unix::ffi::OsStrExt as _;
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    for words in ["its name can't be a key", "is a symbolic link"] {
-        a.rhio.allow_log(words);
-    }
+    a.rhio.allow_events([
+        LogEvent::code("object-unsuitable").text("not a valid object key"),
+        LogEvent::containing("is a symbolic link"),
+    ]);
     put(&a, "out", "before", "1").await;
     let odd = a.folder().join("out").join(std::ffi::OsStr::from_bytes(b"no-\xff-text"));
     fs::write(odd, "nobody gets it").expect("it can be written");
@@ -178,7 +179,7 @@ async fn what_is_no_file_or_has_no_text_for_a_name_is_named_and_hides_nothing() 
         let status = b.rhio.get("/api/v1/status").await.json();
         status["subscriptions"][0]["lag"]["objects"] == 1
     });
-    assert_eq!(lines_with(&a, "its name can't be a key"), 1);
+    assert_eq!(lines_with(&a, LogEvent::code("object-unsuitable").text("not a valid object key")), 1);
     assert!(!keys(&b, "inbox").await.iter().any(|key| key.contains("link")));
     finish(a, b).await;
 }

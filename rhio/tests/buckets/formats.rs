@@ -17,15 +17,15 @@ async fn catalogs_of_another_format_are_named_and_what_is_there_is_found_again()
     wait_for_object(&b, "inbox", "large", &large).await;
     sync(&a, &b, "before").await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log(SAYS_SO);
+        cluster.rhio.allow_text(SAYS_SO);
         cluster.rhio.terminate().await;
         use_unknown_format(cluster).await;
     }
     put(&a, "out", "changed", "after").await;
     put(&a, "out", "new", "new").await;
     start(&mut a, &mut b).await;
-    a.rhio.wait_for_log(SAYS_SO, SOON).await;
-    b.rhio.wait_for_log(SAYS_SO, SOON).await;
+    a.rhio.wait_for_text(SAYS_SO, SOON).await;
+    b.rhio.wait_for_text(SAYS_SO, SOON).await;
     wait_for_object(&b, "inbox", "changed", b"after").await;
     wait_for_object(&b, "inbox", "new", b"new").await;
     // What was brought before is the author's still: it goes with what the author deletes.

@@ -49,7 +49,7 @@ async fn a_file_is_imported_and_arrives(kind: Kind) {
         assert!(get(&a, "out", &key).await.as_ref() == Some(&bytes), "{key}");
         wait_for_object(&b, "inbox", &key, &bytes).await;
     }
-    assert_eq!(lines_with(&a, "imported"), 7);
+    assert_eq!(lines_with(&a, "file_imported"), 7);
     // The listing finds nothing new in them: they were hashed on their way.
     if let Some(weed) = &a.weed {
         assert_eq!(weed.bucket("out").uploads().await, []);
@@ -131,7 +131,7 @@ async fn a_files_time_is_imported_with_it() {
 }
 
 async fn refused(a: &Cluster, request: &str, code: u16, words: &str) {
-    let before = lines_with(a, "import refused");
+    let before = lines_with(a, "import_failed");
     let (got, sentence) = match ask(a, "rhio.import", request).await {
         Err(refused) => refused,
         Ok(hash) => panic!("{request}: imported as {hash}"),
@@ -139,7 +139,7 @@ async fn refused(a: &Cluster, request: &str, code: u16, words: &str) {
     assert!(got == code && sentence.contains(words), "{request}: {got} {sentence}");
     // A request that can't even be read names no path.
     if !words.contains("JSON") {
-        eventually!(SOON, "a line in the log", lines_with(a, "import refused") == before + 1);
+        eventually!(SOON, "a line in the log", lines_with(a, "import_failed") == before + 1);
     }
 }
 
@@ -158,7 +158,7 @@ async fn what_may_not_be_imported_is_refused_with_a_sentence() {
     let made = std::process::Command::new("mkfifo").arg(&fifo).status().expect("mkfifo runs");
     assert!(made.success());
 
-    const OUTSIDE: &str = "not below a folder that may be imported from";
+    const OUTSIDE: &str = "outside the directories in 'import.dirs'";
     refused(&a, &secret, 403, OUTSIDE).await;
     refused(&a, &at("allowed/link"), 403, OUTSIDE).await;
     refused(&a, &at("allowed/linked/secret"), 403, OUTSIDE).await;
@@ -168,9 +168,9 @@ async fn what_may_not_be_imported_is_refused_with_a_sentence() {
     // Nobody learns which other files there are.
     refused(&a, &at("nothing"), 403, OUTSIDE).await;
     refused(&a, "/etc/shadow", 403, OUTSIDE).await;
-    refused(&a, &at("allowed/nothing"), 404, "no such file").await;
-    refused(&a, &at("allowed/folder"), 400, "no regular file").await;
-    refused(&a, &at("allowed/fifo"), 400, "no regular file").await;
+    refused(&a, &at("allowed/nothing"), 404, "file not found").await;
+    refused(&a, &at("allowed/folder"), 400, "not a regular file").await;
+    refused(&a, &at("allowed/fifo"), 400, "not a regular file").await;
     refused(&a, &at("allowed"), 403, OUTSIDE).await;
     refused(&a, "allowed/inside", 400, "must be absolute").await;
     refused(&a, "", 400, "must be absolute").await;
@@ -178,7 +178,7 @@ async fn what_may_not_be_imported_is_refused_with_a_sentence() {
     refused(&a, &json!({ "path": inside, "key": "" }).to_string(), 400, "1 to 1024 bytes").await;
     refused(&a, &json!({ "path": inside, "key": "k".repeat(1025) }).to_string(), 400, "1 to 1024 bytes").await;
     for request in ["{", "{}", r#"{"path": 1}"#, r#"{"path": "/x", "more": 1}"#, "{\"path\": \"/x\"} x"] {
-        refused(&a, request, 400, "is no JSON").await;
+        refused(&a, request, 400, "invalid import request").await;
     }
     assert_eq!(keys(&a, "out").await, Vec::<String>::new());
 
@@ -198,7 +198,7 @@ async fn without_folders_or_buckets_nothing_is_imported() {
     start(&mut a, &mut b).await;
     refused(&a, &path, 403, "import.dirs").await;
     // The other one publishes nothing.
-    refused(&b, &path, 404, "no bucket is published here").await;
+    refused(&b, &path, 404, "publishes no bucket").await;
     finish(a, b).await;
 }
 
@@ -206,7 +206,7 @@ async fn without_folders_or_buckets_nothing_is_imported() {
 async fn an_import_into_a_bucket_that_is_missing_says_so() {
     let (mut a, mut b, folder) = importing_pair(Kind::Folder).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("does not exist");
+        cluster.rhio.allow_event("bucket-missing");
     }
     let path = write(&folder, "allowed/file", &content(1, 20 << 20));
     std::fs::remove_dir(a.folder().join("out")).expect("it can be removed");

@@ -123,11 +123,13 @@ async fn an_apps_object_under_the_name_of_a_blob_is_left_alone() {
         let hash = blake3::hash(&bytes).to_hex().to_string();
         put(&b, "landing", &hash, "an app's").await;
         put(&a, "out", "x", bytes.clone()).await;
-        a.rhio.wait_for_log("the catalog is complete", SOON).await;
+        a.rhio.wait_for_event("catalog_complete", SOON).await;
         name(&a, &bytes).await;
         let event = wait_for(&b, &hash, "waiting").await;
         assert!(
-            event["reason"].as_str().is_some_and(|reason| reason.contains("another object has the key")),
+            event["reason"]
+                .as_str()
+                .is_some_and(|reason| reason.contains("already holds an object with different content")),
             "{event}"
         );
         assert_eq!(get(&b, "landing", &hash).await.as_deref(), Some(&b"an app's"[..]));
@@ -180,7 +182,7 @@ async fn a_blob_of_a_bucket_that_a_node_may_not_read_does_not_come() {
     start(&mut a, &mut b).await;
     let bytes = content(9, 1000);
     put(&a, "out", "secret", bytes.clone()).await;
-    a.rhio.wait_for_log("the catalog is complete", SOON).await;
+    a.rhio.wait_for_event("catalog_complete", SOON).await;
     let hash = name(&a, &bytes).await;
     let event = wait_for(&b, &hash, "waiting").await;
     assert!(event["reason"].as_str().is_some_and(|reason| reason.contains("may read")), "{event}");
@@ -188,7 +190,7 @@ async fn a_blob_of_a_bucket_that_a_node_may_not_read_does_not_come() {
     // What is no name of a blob is a message like any other.
     publish(&a, "s.x", &[("Rhio-Blob", "nothing")], "x").await;
     wait_for_records(&b, "S", 2).await;
-    assert_eq!(lines_with(&b, "brought a blob"), 0);
+    assert_eq!(lines_with(&b, "blob_stored"), 0);
     finish(a, b).await;
 }
 
@@ -323,7 +325,7 @@ async fn replicas_are_not_published_after_their_subscription_is_removed() {
 async fn a_blob_without_a_bucket_degrades_health_and_is_fetched_once_there_is_one() {
     let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
     b.rhio.rewrite_config(|config| config.import_bucket = None);
-    b.rhio.allow_log("'import.bucket' is not set");
+    b.rhio.allow_text("'import.bucket' is not set");
     let bytes = content(4, 1000);
     put(&a, "out", "x", bytes.clone()).await;
     start(&mut a, &mut b).await;

@@ -89,8 +89,8 @@ async fn objects_are_replaced_and_deleted_and_come_again(source: Kind, destinati
 /// Also where the server leaves our note with its object.
 async fn what_an_app_has_written_over_ours_is_its_own(source: Kind, destination: Kind) {
     let (mut a, mut b, _, _) = pair(source, destination).await;
-    let words = "is left alone: somebody else's object has this key";
-    b.rhio.allow_log(words);
+    let code = "object-key-taken";
+    b.rhio.allow_event(code);
     for key in ["replaced", "deleted", "stays"] {
         put(&a, "out", key, "ours").await;
     }
@@ -103,7 +103,7 @@ async fn what_an_app_has_written_over_ours_is_its_own(source: Kind, destination:
     }
     put(&a, "out", "replaced", "newer").await;
     delete(&a, "out", "deleted").await;
-    b.rhio.wait_for_log(words, SOON).await;
+    b.rhio.wait_for_event(code, SOON).await;
     sync(&a, &b, "said").await;
     // Longer than deletes wait for more of their kind.
     put(&a, "out", "passing", "passes").await;

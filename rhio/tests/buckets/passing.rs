@@ -10,7 +10,7 @@ use common::buckets::{
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, counted, finish, start, wait_for_commits};
 use serde_json::Value;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 async fn entry(cluster: &Cluster, list: &str) -> Value {
     cluster.rhio.get("/api/v1/status").await.json()[list][0].clone()
@@ -28,7 +28,7 @@ async fn small_objects_and_deletes_pass_objects_that_take_hours_to_read() {
         let file = File::create(a.folder().join("out").join(format!("huge-{number}"))).expect("a file");
         file.set_len(1 << 38).expect("it is as long as wanted");
     }
-    eventually!(SOON, "some of them to be read", lines_with(&a, "reads and hashes a large object") >= 2);
+    eventually!(SOON, "some of them to be read", lines_with(&a, "object_hashing") >= 2);
     put(&a, "out", "small", "small").await;
     delete(&a, "out", "goes").await;
     wait_for_object(&b, "inbox", "small", b"small").await;
@@ -39,14 +39,14 @@ async fn small_objects_and_deletes_pass_objects_that_take_hours_to_read() {
 /// As where a lifecycle rule has moved it to an archive. `forgotten`: the author has to read it before it can give it.
 async fn an_object_that_cant_be_read_any_more(forgotten: bool) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
-    a.rhio.allow_log("'ice' can't be read");
-    b.rhio.allow_log("'ice' is not here yet");
+    a.rhio.allow_text("failed to read 'ice'");
+    b.rhio.allow_text("failed to replicate 'ice'");
     let proxy = S3Proxy::of(&mut a).await;
     let cold = content(1, 100_000);
     put(&a, "out", "ice", cold.clone()).await;
     put(&a, "out", "x", "x").await;
     a.start().await;
-    a.rhio.wait_for_log("the catalog is complete", SOON).await;
+    a.rhio.wait_for_event("catalog_complete", SOON).await;
     // What was just read is still in memory.
     a.rhio.terminate().await;
     if forgotten {
@@ -60,7 +60,7 @@ async fn an_object_that_cant_be_read_any_more(forgotten: bool) {
     wait_for_object(&b, "inbox", "x", b"x").await;
     for (cluster, list, code, words) in [
         (&a, "publications", "object-archived", "InvalidObjectState"),
-        (&b, "subscriptions", "object-unread", "its author can't read the object now"),
+        (&b, "subscriptions", "object-unread", "the author cannot read the object"),
     ] {
         eventually!(SOON, format!("'ice' among the {list}"), {
             let entry = entry(cluster, list).await;
@@ -86,14 +86,18 @@ async fn an_object_that_cant_be_read_any_more_is_named_on_both_sides() {
 #[tokio::test]
 async fn content_comes_from_another_object_that_has_it_when_one_cant_be_read() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
-    a.rhio.allow_log("can't be read");
-    b.rhio.allow_log("is not here yet");
+    a.rhio.allow_events([
+        LogEvent::containing("failed to read"),
+        LogEvent::containing("the author cannot read '"),
+        LogEvent::containing("object temporarily unreadable"),
+    ]);
+    b.rhio.allow_text("failed to replicate '");
     let proxy = S3Proxy::of(&mut a).await;
     for (key, number) in [("one-a", 1), ("one-b", 1), ("two-a", 2), ("two-b", 2)] {
         put(&a, "out", key, content(number, 100_000)).await;
     }
     a.start().await;
-    a.rhio.wait_for_log("the catalog is complete", SOON).await;
+    a.rhio.wait_for_event("catalog_complete", SOON).await;
     // What was just read is still in memory.
     a.rhio.terminate().await;
     // Whichever is looked for first.
@@ -112,7 +116,11 @@ async fn content_comes_from_another_object_that_has_it_when_one_cant_be_read() {
 async fn deletes_pass_objects_that_nobody_may_look_at() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("can't be read");
+        cluster.rhio.allow_events([
+            LogEvent::containing("failed to read"),
+            LogEvent::containing("the author cannot read '"),
+            LogEvent::containing("object temporarily unreadable"),
+        ]);
     }
     let proxy = S3Proxy::of(&mut a).await;
     proxy.set(|asked| match asked.path.contains("/secret/") {
@@ -164,7 +172,7 @@ fn is_stuck(asked: &Asked) -> bool {
 /// A subscriber whose S3 server refuses so what is in one folder.
 async fn refusing(status: u16, code: &'static str) -> (Cluster, Cluster, S3Proxy) {
     let (a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
-    b.rhio.allow_log("is not here yet");
+    b.rhio.allow_text("failed to replicate '");
     let proxy = S3Proxy::of(&mut b).await;
     proxy.set(move |asked| if is_stuck(asked) { Fate::refusal(status, code) } else { Fate::Pass });
     (a, b, proxy)
@@ -192,7 +200,7 @@ async fn what_has_no_room_is_not_fetched_before_there_is_some() {
     let (mut a, mut b, proxy) = refusing(507, "XMinioStorageFull").await;
     put(&a, "out", "stuck/first", content(0, 5_000)).await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log("'stuck/first' is not here yet", SOON).await;
+    b.rhio.wait_for_text("failed to replicate 'stuck/first'", SOON).await;
     for number in 1..=20 {
         put(&a, "out", &format!("stuck/{number}"), content(number, 5_000)).await;
     }

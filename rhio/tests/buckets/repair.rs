@@ -11,7 +11,7 @@ use common::buckets::{
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, expect_outages, finish, start};
 use serde_json::Value;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 /// Puts the same again as a program would that copies it once more: S3 tells another time only after a second.
 async fn put_again(a: &Cluster, key: &str, bytes: &[u8]) {
@@ -75,7 +75,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
     sync(&a, &b, "first").await;
     delete(&a, "out", "gone").await;
     sync(&a, &b, "gone").await;
-    b.rhio.allow_log("somebody else's object has this key");
+    b.rhio.allow_event("object-key-taken");
     for key in ["folder/b", "large", "gone"] {
         delete(&b, "inbox", key).await;
     }
@@ -86,7 +86,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
     assert_eq!(get(&b, "inbox", "large").await, None);
 
     let (done, text) = resync(&b, "inbox");
-    assert!(done && text.contains("3 objects are missing in bucket 'inbox'"), "{text}");
+    assert!(done && text.contains("3 objects are missing from bucket 'inbox'"), "{text}");
     wait_for_object(&b, "inbox", "folder/b", b"folder/b").await;
     wait_for_object(&b, "inbox", "large", &large).await;
     eventually!(SOON, "a stream to have its second arrival", {
@@ -95,7 +95,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
     assert_eq!(get(&b, "inbox", "mine").await.as_deref(), Some(&b"an app's own"[..]));
     assert_eq!(get(&b, "inbox", "gone").await, None, "its author has it no more");
     let (done, text) = resync(&b, "out");
-    assert!(!done && text.contains("no subscription goes into a bucket 'out'"), "{text}");
+    assert!(!done && text.contains("no subscription writes to bucket 'out'"), "{text}");
     // An app asks.
     delete(&b, "inbox", "mine").await;
     let answer = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
@@ -103,7 +103,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
     wait_for_object(&b, "inbox", "mine", b"mine").await;
     eventually!(SOON, "nothing to be missing", {
         let answer = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
-        if answer.contains("has everything") { Ok(()) } else { Err(answer) }
+        if answer.contains("is up to date") { Ok(()) } else { Err(answer) }
     });
     finish(a, b).await;
 }
@@ -125,7 +125,7 @@ async fn entry(cluster: &Cluster, list: &str) -> Value {
 
 async fn what_is_the_same_on_both_sides_is_adopted(kind: Kind) {
     let (mut a, mut b) = pair_of(kind, kind, Some("follow")).await;
-    b.rhio.allow_log("somebody else's object has this key");
+    b.rhio.allow_event("object-key-taken");
     for number in 0..8 {
         let (key, bytes) = (format!("k{number}"), content(number, 3_000));
         put(&a, "out", &key, bytes.clone()).await;
@@ -178,7 +178,7 @@ async fn what_is_the_same_on_both_sides_is_adopted_in_folders() {
 #[tokio::test]
 async fn what_is_the_same_on_both_sides_is_adopted_as_soon_as_it_can_be_read() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
-    b.rhio.allow_log("can't be read to its end");
+    b.rhio.allow_text("failed to read back the stored object");
     let proxy = S3Proxy::of(&mut b).await;
     proxy.set(|asked| if asked.is_reading("k") { Fate::Half } else { Fate::Pass });
     for (cluster, bucket) in [(&a, "out"), (&b, "inbox")] {
@@ -189,7 +189,8 @@ async fn what_is_the_same_on_both_sides_is_adopted_as_soon_as_it_can_be_read() {
     eventually!(SOON, "the key to be named", {
         let entry = entry(&b, "subscriptions").await;
         let one = &entry["obstacles"][0];
-        let words = one["problem"].as_str().is_some_and(|words| words.contains("can't be read to its end"));
+        let words =
+            one["problem"].as_str().is_some_and(|words| words.contains("failed to read back the stored object"));
         if words && one["name"] == "k" && entry["lag"]["objects"] == 1 { Ok(()) } else { Err(entry.to_string()) }
     });
     proxy.heal();
@@ -240,7 +241,11 @@ async fn an_object_that_cant_be_read_holds_up_nothing_and_is_named_on_both_sides
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
         expect_outages(cluster);
-        cluster.rhio.allow_log("can't be read");
+        cluster.rhio.allow_events([
+            LogEvent::containing("failed to read"),
+            LogEvent::containing("the author cannot read '"),
+            LogEvent::containing("object temporarily unreadable"),
+        ]);
     }
     let proxy = S3Proxy::of(&mut a).await;
     let freeze = |proxy: &S3Proxy| {
@@ -274,7 +279,7 @@ async fn an_object_that_cant_be_read_holds_up_nothing_and_is_named_on_both_sides
     a.start().await;
     wait_for_keys(&b, "inbox", &["y"]).await;
     told(&b, "subscriptions").await;
-    assert!(lines_with(&a, "'ice' can't be read") <= 2, "once for each start");
+    assert!(lines_with(&a, LogEvent::containing("failed to read 'ice'")) <= 2, "once for each start");
     let blobs = b.rhio.get("/api/v1/blobs").await.json();
     let ice = blobs.as_array().and_then(|all| all.iter().find(|blob| blob["key"] == "ice")).expect("it is listed");
     assert!(ice["hash"].is_null() && ice["here"] == false && ice["code"] == "object-unread", "{ice}");
@@ -293,8 +298,16 @@ async fn an_object_that_cant_be_read_holds_up_nothing_and_is_named_on_both_sides
 #[tokio::test]
 async fn an_object_that_is_listed_and_not_there_is_named_on_both_sides_and_asked_for_rarely() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
-    a.rhio.allow_log("can't be read");
-    b.rhio.allow_log("can't be read");
+    a.rhio.allow_events([
+        LogEvent::containing("failed to read"),
+        LogEvent::containing("the author cannot read '"),
+        LogEvent::containing("object temporarily unreadable"),
+    ]);
+    b.rhio.allow_events([
+        LogEvent::containing("failed to read"),
+        LogEvent::containing("the author cannot read '"),
+        LogEvent::containing("object temporarily unreadable"),
+    ]);
     let proxy = S3Proxy::of(&mut a).await;
     proxy.set(|asked| match asked.path.ends_with("/ghost") {
         true => Fate::refusal(404, "NoSuchKey"),
@@ -317,7 +330,7 @@ async fn an_object_that_is_listed_and_not_there_is_named_on_both_sides_and_asked
     let (before, listed) = (asked(), listings());
     eventually!(SOON, "more listings", listings() > listed + 20);
     assert!(asked() - before <= 5, "{} requests in {} listings", asked() - before, listings() - listed);
-    assert_eq!(lines_with(&a, "'ghost' can't be read"), 1);
+    assert_eq!(lines_with(&a, LogEvent::containing("failed to read 'ghost'")), 1);
     // It goes from the listing, too.
     delete(&a, "out", "ghost").await;
     for (cluster, list) in [(&a, "publications"), (&b, "subscriptions")] {
@@ -420,7 +433,7 @@ async fn what_an_app_has_edited_is_the_apps_although_it_has_kept_our_notes() {
     // When a large object is written it is not known what the server will call it.
     for (destination, size) in [(Kind::S3, 1_000), (Kind::Versity, 1_000), (Kind::S3, 17 << 20)] {
         let (mut a, mut b) = pair_of(Kind::Folder, destination, Some("follow")).await;
-        b.rhio.allow_log("somebody else's object has this key");
+        b.rhio.allow_event("object-key-taken");
         b.rhio.set_env("RHIO_TEST_LARGEST_PUT", "33554432");
         start(&mut a, &mut b).await;
         for (number, key) in (0..).zip(["changed", "deleted", "untouched"]) {
@@ -440,7 +453,7 @@ async fn what_an_app_has_edited_is_the_apps_although_it_has_kept_our_notes() {
         delete(&a, "out", "deleted").await;
         wait_for_object(&b, "inbox", "untouched", b"a new version").await;
         sync(&a, &b, "end").await;
-        eventually!(SOON, "the key to be named", lines_with(&b, "somebody else's object has this key") > 0);
+        eventually!(SOON, "the key to be named", lines_with(&b, "object-key-taken") > 0);
         for key in ["changed", "deleted"] {
             assert_eq!(get(&b, "inbox", key).await.as_deref(), Some(&b"by an app here"[..]), "{key}");
         }
@@ -451,8 +464,8 @@ async fn what_an_app_has_edited_is_the_apps_although_it_has_kept_our_notes() {
 #[tokio::test]
 async fn a_local_bucket_that_is_replaced_by_an_empty_one_is_filled_again() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    b.rhio.allow_log("the local bucket is gone");
-    b.rhio.allow_log("does not exist");
+    b.rhio.allow_event("destination_bucket_deleted");
+    b.rhio.allow_event("bucket-missing");
     start(&mut a, &mut b).await;
     let keys = ["one", "two", "folder/three"];
     for key in keys {

@@ -5,10 +5,10 @@ use common::buckets::{
     wait_for_keys, wait_for_object, wait_until_gone,
 };
 use common::{SOON, finish, start, waits_with};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
-const LEFT_ALONE: &str = "is left alone: somebody else's object has this key";
-const MISSING: &str = "does not exist";
+const LEFT_ALONE: &str = "object-key-taken";
+const MISSING: &str = "bucket-missing";
 
 async fn objects_from_before_and_after_arrive(kind: Kind) {
     let (mut a, mut b) = bucket_pair(kind).await;
@@ -89,12 +89,12 @@ async fn buckets_of_two_authors_go_into_buckets_of_one_subscriber() {
 
 async fn a_foreign_object_is_left_alone(kind: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, kind, Some("follow")).await;
-    b.rhio.allow_log(LEFT_ALONE);
+    b.rhio.allow_event(LEFT_ALONE);
     put(&b, "inbox", "taken", "foreign").await;
     put(&b, "inbox", "other", "foreign").await;
     put(&a, "out", "taken", "the author's").await;
     start(&mut a, &mut b).await;
-    let line = b.rhio.wait_for_log(LEFT_ALONE, SOON).await;
+    let line = b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     assert!(line.message.contains("'taken'"), "{}", line.message);
     // Nothing that the author does touches it, and it is said once.
     sync(&a, &b, "one").await;
@@ -129,14 +129,14 @@ async fn a_foreign_object_is_left_alone_in_a_folder() {
 #[tokio::test]
 async fn a_foreign_object_is_left_alone_where_the_author_has_copied_another_one() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, None).await;
-    b.rhio.allow_log(LEFT_ALONE);
+    b.rhio.allow_event(LEFT_ALONE);
     start(&mut a, &mut b).await;
     put(&a, "out", "x", "the author's").await;
     wait_for_object(&b, "inbox", "x", b"the author's").await;
     sync(&a, &b, "first").await;
     put(&b, "inbox", "y", "foreign").await;
     put(&a, "out", "y", "the author's").await;
-    b.rhio.wait_for_log(LEFT_ALONE, SOON).await;
+    b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     assert_eq!(get(&b, "inbox", "y").await.as_deref(), Some(&b"foreign"[..]));
     finish(a, b).await;
 }
@@ -144,13 +144,13 @@ async fn a_foreign_object_is_left_alone_where_the_author_has_copied_another_one(
 #[tokio::test]
 async fn a_delete_does_not_take_the_foreign_object_under_its_key() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
-    b.rhio.allow_log(LEFT_ALONE);
+    b.rhio.allow_event(LEFT_ALONE);
     put(&b, "inbox", "taken", "foreign").await;
     put(&a, "out", "stays", "so that the bucket is never empty").await;
     put(&a, "out", "taken", "the author's").await;
     put(&a, "out", "landed", "the author's").await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log(LEFT_ALONE, SOON).await;
+    b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     wait_for_object(&b, "inbox", "landed", b"the author's").await;
     // An app here takes the author's place.
     put(&b, "inbox", "landed", "foreign now").await;
@@ -169,13 +169,13 @@ async fn a_delete_does_not_take_the_foreign_object_under_its_key() {
 
 async fn an_app_that_overwrites_what_arrived_keeps_its_own(kind: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, kind, None).await;
-    b.rhio.allow_log(LEFT_ALONE);
+    b.rhio.allow_event(LEFT_ALONE);
     put(&a, "out", "k", "first").await;
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "k", b"first").await;
     put(&b, "inbox", "k", "the app's").await;
     put(&a, "out", "k", "second").await;
-    b.rhio.wait_for_log(LEFT_ALONE, SOON).await;
+    b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     assert_eq!(get(&b, "inbox", "k").await.as_deref(), Some(&b"the app's"[..]));
     finish(a, b).await;
 }
@@ -231,18 +231,19 @@ async fn buckets_that_are_missing_are_said_and_heal(kind: Kind) {
     a.publish_bucket("out");
     b.subscribe_bucket("out", "inbox", &a);
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log(MISSING);
+        cluster.rhio.allow_event(MISSING);
     }
     start(&mut a, &mut b).await;
-    let at_source = a.rhio.wait_for_log("publication of bucket 'out': waiting: ", SOON).await;
+    let at_source = a.rhio.wait_for_event(LogEvent::waiting().has("publication").field("bucket", "out"), SOON).await;
     assert!(at_source.message.contains("bucket 'out' does not exist"), "{}", at_source.message);
-    let at_destination = b.rhio.wait_for_log("into 'inbox': waiting: ", SOON).await;
+    let at_destination =
+        b.rhio.wait_for_event(LogEvent::waiting().has("subscription").field("bucket", "inbox"), SOON).await;
     assert!(at_destination.message.contains("bucket 'inbox' does not exist"), "{}", at_destination.message);
     a.create_bucket("out").await;
     put(&a, "out", "k", "v").await;
     b.create_bucket("inbox").await;
     wait_for_object(&b, "inbox", "k", b"v").await;
-    a.rhio.wait_for_log("publication of bucket 'out': active", SOON).await;
+    a.rhio.wait_for_event(LogEvent::code("replication_active").has("publication").field("bucket", "out"), SOON).await;
     finish(a, b).await;
 }
 
@@ -265,9 +266,7 @@ async fn remove_bucket(cluster: &Cluster, bucket: &str) {
 
 async fn a_destination_that_is_made_anew_is_filled_again(kind: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, kind, None).await;
-    for words in [MISSING, "the local bucket is gone"] {
-        b.rhio.allow_log(words);
-    }
+    b.rhio.allow_events([MISSING, "destination_bucket_deleted"]);
     let large = content(1, 9 << 20);
     put(&a, "out", "large", large.clone()).await;
     put(&a, "out", "small", "small").await;
@@ -277,7 +276,7 @@ async fn a_destination_that_is_made_anew_is_filled_again(kind: Kind) {
     remove_bucket(&b, "inbox").await;
     // Whatever comes next finds it out.
     put(&a, "out", "new", "new").await;
-    b.rhio.wait_for_log("the local bucket is gone", SOON).await;
+    b.rhio.wait_for_event("destination_bucket_deleted", SOON).await;
     b.create_bucket("inbox").await;
     wait_for_object(&b, "inbox", "large", &large).await;
     wait_for_keys(&b, "inbox", &["large", "new", "small"]).await;
@@ -297,13 +296,13 @@ async fn a_destination_that_is_made_anew_is_filled_again_in_a_folder() {
 #[tokio::test]
 async fn a_source_bucket_that_goes_away_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_log(MISSING);
+    a.rhio.allow_event(MISSING);
     put(&a, "out", "one", "1").await;
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "one", b"1").await;
     let (out, away) = (a.folder().join("out"), a.folder().join("away"));
     std::fs::rename(&out, &away).expect("it can be moved");
-    a.rhio.wait_for_log("bucket 'out' does not exist", SOON).await;
+    a.rhio.wait_for_event(LogEvent::code("bucket-missing").text("bucket 'out'"), SOON).await;
     waits_with(&a, "bucket-missing", "create the bucket").await;
     std::fs::rename(&away, &out).expect("it can be moved back");
     sync(&a, &b, "back").await;
@@ -319,14 +318,20 @@ async fn a_wrong_secret_is_said_on_either_side_and_deletes_nothing() {
     wait_for_object(&b, "inbox", "k", b"v").await;
     let right = |cluster: &Cluster| cluster.rhio.config.s3.clone().expect("a section").credentials;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("refuses access");
+        cluster.rhio.allow_text("access to bucket '");
         cluster.rhio.terminate().await;
         let credentials = right(cluster).map(|(access, _)| (access, "wrong".to_owned()));
         cluster.rhio.rewrite_config(|config| config.s3.as_mut().expect("a section").credentials = credentials);
         cluster.start().await;
     }
-    a.rhio.wait_for_log("publication of bucket 'out': waiting: bucket 'out' refuses access", SOON).await;
-    b.rhio.wait_for_log("into 'inbox': waiting: local bucket 'inbox' refuses access", SOON).await;
+    a.rhio.wait_for_event(LogEvent::publication().text("waiting: access to bucket 'out' denied"), SOON).await;
+    b.rhio
+        .wait_for_event(
+            LogEvent::subscription()
+                .text("waiting: cannot use the destination bucket: access to bucket 'inbox' denied"),
+            SOON,
+        )
+        .await;
     for cluster in [&a, &b] {
         waits_with(cluster, "s3-credentials", "'s3.credentials'").await;
         let health = eventually!(SOON, "a look at the bucket", {

@@ -197,7 +197,7 @@ async fn one_content_under_two_keys_is_fetched_once(kind: Kind) {
     sync(&a, &b, "one").await;
     put(&a, "out", "two", bytes.clone()).await;
     wait_for_object(&b, "inbox", "two", &bytes).await;
-    let line = b.rhio.wait_for_log("copied: the content is here already", SOON).await;
+    let line = b.rhio.wait_for_text("copied the object from a local key", SOON).await;
     let field = |name: &str| line.field(name).and_then(|value| value.as_str()).map(str::to_owned);
     assert_eq!((field("key"), field("from")), (Some("two".to_owned()), Some("one".to_owned())));
     // Each is an object of its own.
@@ -374,7 +374,7 @@ async fn keys_that_the_server_changes_arrive_as_it_lists_them() {
 /// The author keeps both apart.
 async fn of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(destination: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, destination, Some("follow")).await;
-    b.rhio.allow_log("the server takes this key for 'a/b'");
+    b.rhio.allow_text("the server normalizes this key to 'a/b'");
     // How a folder has 'a//b'.
     let doubled = "a/.rhio~/b";
     put(&a, "out", "a/b", "plain").await;
@@ -417,7 +417,7 @@ async fn of_two_keys_that_are_one_on_seaweedfs_the_plain_one_is_there() {
 #[tokio::test]
 async fn a_key_that_the_destination_refuses_is_not_missed_once_its_author_has_deleted_it() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, Some("follow")).await;
-    b.rhio.allow_log("which no URL can have");
+    b.rhio.allow_text("which a URL cannot address");
     // How a folder has 'a/./b'.
     let dotted = "a/.rhio~%2E/b";
     put(&a, "out", dotted, "dotted").await;
@@ -429,7 +429,7 @@ async fn a_key_that_the_destination_refuses_is_not_missed_once_its_author_has_de
     delete(&a, "out", "sync-other-1").await;
     wait_until_gone(&b, "inbox", "sync-other-1").await;
     eventually!(SOON, "nothing to be missing", lag().await == 0);
-    assert!(!b.rhio.has_logged("is still here"));
+    assert!(!b.rhio.has_text("failed to replicate the deletion of"));
     finish(a, b).await;
 }
 
@@ -442,7 +442,7 @@ async fn links_in_a_folder_are_not_published() {
     std::fs::write(secret.join("file"), "secret").expect("it can be written");
     std::os::unix::fs::symlink(secret.join("file"), out.join("link")).expect("a link");
     std::os::unix::fs::symlink(&secret, out.join("linked")).expect("a link");
-    a.rhio.allow_log("is a symbolic link, and is not replicated");
+    a.rhio.allow_event("not-an-object");
     start(&mut a, &mut b).await;
     sync(&a, &b, "seen").await;
     assert_eq!(keys(&b, "inbox").await, ["sync-seen-1", "sync-seen-2"]);

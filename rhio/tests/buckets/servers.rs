@@ -143,7 +143,7 @@ async fn a_bucket_with_retention_that_wants_checksums_gets_objects_of_every_size
 #[tokio::test]
 async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
     let (mut a, mut b, inbox) = into(ObjectServer::versity(&[]).await).await;
-    b.rhio.allow_log("must not be changed: it is kept until");
+    b.rhio.allow_event("object-retained");
     inbox.create_locked().await;
     for key in ["over", "gone", "stays"] {
         put(&a, "out", key, "first").await;
@@ -159,8 +159,8 @@ async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
     }
     put(&a, "out", "over", "second").await;
     delete(&a, "out", "gone").await;
-    is_named(&b, "over", "object-retained", "wait until").await;
-    is_named(&b, "gone", "object-retained", "wait until").await;
+    is_named(&b, "over", "object-retained", "wait for the retention period").await;
+    is_named(&b, "gone", "object-retained", "wait for the retention period").await;
     put(&a, "out", "other", "other").await;
     wait_for_object(&b, "inbox", "other", b"other").await;
     assert_eq!(get(&b, "inbox", "over").await.as_deref(), Some(&b"first"[..]));
@@ -198,7 +198,7 @@ async fn objects_arrive_in_a_bucket_that_encrypts_them() {
 #[tokio::test]
 async fn only_what_a_policy_forbids_waits_for_it() {
     let (mut a, mut b, inbox) = into_s3().await;
-    b.rhio.allow_log("refuses access, permission is missing");
+    b.rhio.allow_event("s3-permission");
     let statement = |effect: &str, actions: &str, resources: &str| {
         format!(r#"{{"Effect":"{effect}","Principal":"*","Action":{actions},"Resource":{resources}}}"#)
     };
@@ -228,15 +228,15 @@ async fn only_what_a_policy_forbids_waits_for_it() {
 async fn what_has_no_room_is_named_and_arrives_when_there_is_some() {
     let disk = Mount::new("48m");
     let (mut a, mut b, inbox) = into(ObjectServer::versity_at(disk.path()).await).await;
-    b.rhio.allow_log("is full");
+    b.rhio.allow_event("bucket-full");
     inbox.create().await;
     inbox.put("ballast", vec![0; 44 << 20]).await;
     let (medium, large) = (content(1, 7 << 20), content(2, LARGE));
     put(&a, "out", "medium", medium.clone()).await;
     put(&a, "out", "large", large.clone()).await;
     start(&mut a, &mut b).await;
-    is_named(&b, "medium", "bucket-full", "make room").await;
-    is_named(&b, "large", "bucket-full", "make room").await;
+    is_named(&b, "medium", "bucket-full", "free space").await;
+    is_named(&b, "large", "bucket-full", "free space").await;
     put(&a, "out", "small", "fits").await;
     wait_for_object(&b, "inbox", "small", b"fits").await;
     inbox.delete("ballast").await;
@@ -263,7 +263,7 @@ async fn an_object_and_one_below_its_key_both_arrive_where_both_are_listed() {
 #[ignore = "needs MinIO: make test-all"]
 async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_is_gone() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Minio, Some("follow")).await;
-    b.rhio.allow_log("can't be stored here");
+    b.rhio.allow_event("object-unsuitable");
     start(&mut a, &mut b).await;
     for (first, second) in [("c/d/e", "c"), ("d", "d/e")] {
         put(&a, "out", first, first).await;

@@ -12,10 +12,10 @@ use common::buckets::{
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, finish, start, waits_with};
 use tempfile::TempDir;
-use testkit::{Cluster, S3Section, eventually};
+use testkit::{Cluster, LogEvent, S3Section, eventually};
 
 /// What is said of an object that can't be written now.
-const NOT_YET: &str = "is not here yet";
+const NOT_YET: &str = "failed to replicate '";
 
 /// An author with folders, and a subscriber whose S3 server can fail.
 async fn failing_destination() -> (Cluster, Cluster, S3Proxy) {
@@ -27,7 +27,7 @@ async fn failing_destination() -> (Cluster, Cluster, S3Proxy) {
 /// Writes of "stuck" objects are refused so, everything else is passed on.
 async fn refused_writes(status: u16, code: &'static str) {
     let (mut a, mut b, proxy) = failing_destination().await;
-    b.rhio.allow_log(NOT_YET);
+    b.rhio.allow_text(NOT_YET);
     proxy.set(move |asked| match asked.is_write() && asked.path.contains("stuck") {
         true => Fate::refusal(status, code),
         false => Fate::Pass,
@@ -37,15 +37,15 @@ async fn refused_writes(status: u16, code: &'static str) {
     put(&a, "out", "stuck-small", small.clone()).await;
     put(&a, "out", "stuck-large", large.clone()).await;
     for key in ["stuck-small", "stuck-large"] {
-        let said = format!("'{key}' {NOT_YET}");
-        let line = b.rhio.wait_for_log(&said, SOON).await;
+        let said = format!("{NOT_YET}{key}'");
+        let line = b.rhio.wait_for_text(&said, SOON).await;
         assert!(line.message.contains(code) && line.message.contains(&status.to_string()), "{}", line.message);
     }
     // Others go on, also those that were put later.
     put(&a, "out", "free", "fine").await;
     wait_for_object(&b, "inbox", "free", b"fine").await;
     assert_eq!(keys(&b, "inbox").await, ["free"]);
-    assert!(lines_with(&b, NOT_YET) <= 10, "the same trouble is not said again and again");
+    assert!(lines_with(&b, LogEvent::containing(NOT_YET)) <= 10, "the same trouble is not said again and again");
 
     proxy.heal();
     wait_for_object(&b, "inbox", "stuck-small", &small).await;
@@ -97,8 +97,8 @@ async fn an_s3_server_that_can_only_be_read() {
 /// What is said of a server that refuses everything so.
 async fn refused_listings(status: u16, code: &'static str, cause: &str, remedy: &str) {
     let (mut a, mut b, proxy) = failing_destination().await;
-    b.rhio.allow_log("refuses access");
-    b.rhio.allow_log("does not exist");
+    b.rhio.allow_text("access to bucket '");
+    b.rhio.allow_event("bucket-missing");
     proxy.set(move |_| Fate::refusal(status, code));
     start(&mut a, &mut b).await;
     let entry = waits_with(&b, cause, remedy).await;
@@ -120,7 +120,7 @@ async fn wrong_keys_no_permission_a_wrong_clock_and_no_bucket_are_told_apart() {
 /// Uploads can't be begun for this reason, and then they can't be completed.
 async fn refused_uploads(status: u16, code: &'static str) {
     let (mut a, mut b, proxy) = failing_destination().await;
-    b.rhio.allow_log(NOT_YET);
+    b.rhio.allow_text(NOT_YET);
     proxy.set(move |asked| match asked.method == "POST" {
         true => Fate::refusal(status, code),
         false => Fate::Pass,
@@ -128,7 +128,7 @@ async fn refused_uploads(status: u16, code: &'static str) {
     let large = content(1, (9 << 20) + 3);
     put(&a, "out", "large", large.clone()).await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log(NOT_YET, SOON).await;
+    b.rhio.wait_for_text(NOT_YET, SOON).await;
     // It can be begun, but not completed.
     proxy.set(move |asked| match asked.is_completion() {
         true => Fate::refusal(status, code),
@@ -181,14 +181,14 @@ async fn what_is_put_again_while_its_delete_is_under_way_is_written_behind_it() 
 #[tokio::test]
 async fn connections_that_break_in_the_middle_of_a_write() {
     let (mut a, mut b, proxy) = failing_destination().await;
-    b.rhio.allow_log(NOT_YET);
+    b.rhio.allow_text(NOT_YET);
     proxy.set(|asked| if asked.is_write() { Fate::Cut } else { Fate::Pass });
     let (small, large) = (content(1, 500_000), content(2, (17 << 20) + 3));
     put(&a, "out", "small", small.clone()).await;
     put(&a, "out", "large", large.clone()).await;
     start(&mut a, &mut b).await;
     for key in ["small", "large"] {
-        b.rhio.wait_for_log(&format!("'{key}' {NOT_YET}"), SOON).await;
+        b.rhio.wait_for_text(&format!("{NOT_YET}{key}'"), SOON).await;
     }
     assert_eq!(keys(&b, "inbox").await, Vec::<String>::new());
     proxy.heal();
@@ -264,7 +264,7 @@ async fn the_subscribers_s3_server_stands_still_for_a_while() {
 #[tokio::test]
 async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_log("InternalError");
+    a.rhio.allow_text("InternalError");
     let proxy = S3Proxy::of(&mut a).await;
     // More than one page.
     let all: Vec<String> = (0..1020).map(|number| format!("k{number:04}")).collect();
@@ -282,7 +282,7 @@ async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
     for key in ["k0005", "k1015"] {
         delete(&a, "out", key).await;
     }
-    a.rhio.wait_for_log("InternalError", SOON).await;
+    a.rhio.wait_for_text("InternalError", SOON).await;
     let pages = proxy.count(|asked| asked.is_listing());
     eventually!(SOON, "more listings", proxy.count(|asked| asked.is_listing()) > pages + 6);
     assert_eq!(keys(&b, "inbox").await, all, "something is concluded from half a listing");
@@ -302,9 +302,9 @@ fn no_listings() -> [(&'static str, String); 6] {
     let listing = |inside: &str| format!("<?xml version=\"1.0\"?><ListBucketResult>{inside}</ListBucketResult>");
     [
         // The server holds back the rest and does not say how to get it.
-        ("ends a listing in the middle", listing("<IsTruncated>true</IsTruncated>")),
+        ("listing is truncated but has no continuation token", listing("<IsTruncated>true</IsTruncated>")),
         (
-            "ends a listing in the middle",
+            "listing is truncated but has no continuation token",
             listing("<IsTruncated>true</IsTruncated><NextContinuationToken></NextContinuationToken>"),
         ),
         // It is not said whether that is all.
@@ -313,14 +313,14 @@ fn no_listings() -> [(&'static str, String); 6] {
         ("waiting: ", "<html><body>Welcome to nginx!</body></html>".to_owned()),
         ("waiting: ", String::new()),
         // A whole one, as of a disk that was not mounted.
-        ("lists as empty", listing("<IsTruncated>false</IsTruncated>")),
+        ("bucket-lists-empty", listing("<IsTruncated>false</IsTruncated>")),
     ]
 }
 
 #[tokio::test]
 async fn an_answer_that_is_no_whole_listing_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_log("waiting: ");
+    a.rhio.allow_event(LogEvent::waiting());
     let proxy = S3Proxy::of(&mut a).await;
     for key in ["one", "two", "three"] {
         put(&a, "out", key, key).await;
@@ -340,7 +340,7 @@ async fn an_answer_that_is_no_whole_listing_deletes_nothing() {
             if state.starts_with("waiting: ") && state.contains(words) { Ok(()) } else { Err(entry) }
         });
         if number < 5 {
-            a.rhio.wait_for_log_after(mark, words, SOON).await;
+            a.rhio.wait_for_text_after(mark, words, SOON).await;
         }
         eventually!(SOON, "more listings", proxy.count(|asked| asked.is_listing()) > seen + 3);
         // Another object's way through shows that the author had its chance to say deletes.
@@ -384,7 +384,7 @@ impl Drop for Mount {
 async fn a_folder_on_a_full_disk() {
     let disk = Mount::new("24m");
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    b.rhio.allow_log(NOT_YET);
+    b.rhio.allow_text(NOT_YET);
     let (inbox, ballast) = (disk.path().join("inbox"), disk.path().join("ballast"));
     std::fs::create_dir(&inbox).expect("a folder");
     std::fs::write(&ballast, vec![0; 20 << 20]).expect("there is room");
@@ -396,7 +396,7 @@ async fn a_folder_on_a_full_disk() {
         eventually!(SOON, format!("'{key}'"), std::fs::read(&path).is_ok_and(|found| found == bytes));
     };
     let full = async |key: &str| {
-        let line = b.rhio.wait_for_log(&format!("'{key}' {NOT_YET}"), SOON).await;
+        let line = b.rhio.wait_for_text(&format!("{NOT_YET}{key}'"), SOON).await;
         assert!(line.message.contains("No space left on device"), "{}", line.message);
         assert!(!inbox.join(key).exists());
     };

@@ -11,8 +11,8 @@ use common::{SOON, expect_outages, finish, start};
 use serde_json::json;
 use testkit::{Cluster, ObjectServer, eventually};
 
-const EMPTY: &str = "lists as empty";
-const HELD: &str = "none is deleted here until that is confirmed";
+const EMPTY: &str = "bucket-lists-empty";
+const HELD: &str = "deletes-held";
 
 async fn fill(a: &Cluster, count: usize) -> Vec<String> {
     let keys: Vec<String> = (0..count).map(|number| format!("object-{number:03}")).collect();
@@ -31,7 +31,7 @@ async fn wait_for_count(b: &Cluster, count: usize) {
 
 async fn an_empty_listing_deletes_nothing_until_another_object_is_there(kind: Kind) {
     let (mut a, mut b) = pair_of(kind, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_log(EMPTY);
+    a.rhio.allow_event(EMPTY);
     let objects = fill(&a, 8).await;
     start(&mut a, &mut b).await;
     wait_for_count(&b, 8).await;
@@ -43,10 +43,10 @@ async fn an_empty_listing_deletes_nothing_until_another_object_is_there(kind: Ki
     }
     a.rhio.resume();
     let mark = a.rhio.log_mark();
-    a.rhio.wait_for_log(EMPTY, SOON).await;
+    a.rhio.wait_for_event(EMPTY, SOON).await;
     // A node that finds it empty at its start concludes nothing either.
     a.rhio.restart().await;
-    a.rhio.wait_for_log_after(mark, EMPTY, SOON).await;
+    a.rhio.wait_for_event_after(mark, EMPTY, SOON).await;
     b.rhio.restart().await;
     // Longer than a delete waits for more of its kind.
     tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -69,7 +69,7 @@ async fn an_empty_listing_deletes_nothing_until_another_object_is_there_in_a_fol
 #[tokio::test]
 async fn a_mass_delete_waits_for_a_word() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
-    b.rhio.allow_log(HELD);
+    b.rhio.allow_event(HELD);
     let objects = fill(&a, 40).await;
     start(&mut a, &mut b).await;
     wait_for_count(&b, 40).await;
@@ -85,7 +85,7 @@ async fn a_mass_delete_waits_for_a_word() {
     for key in &objects[3..33] {
         delete(&a, "out", key).await;
     }
-    let line = b.rhio.wait_for_log(HELD, SOON).await;
+    let line = b.rhio.wait_for_event(HELD, SOON).await;
     for words in ["30 of 37", "nats request rhio.deletes 'inbox'"] {
         assert!(line.message.contains(words), "{words} in {}", line.message);
     }
@@ -93,7 +93,7 @@ async fn a_mass_delete_waits_for_a_word() {
     put(&a, "out", "new", "new").await;
     wait_for_object(&b, "inbox", "new", b"new").await;
     b.rhio.restart().await;
-    b.rhio.wait_for_log(HELD, SOON).await;
+    b.rhio.wait_for_event(HELD, SOON).await;
     sync(&a, &b, "held").await;
     wait_for_count(&b, 40).await;
     let refused = ask(&b, "rhio.deletes", "out").await.expect_err("no such subscription");
@@ -115,20 +115,20 @@ async fn a_mass_delete_waits_for_a_word() {
 #[tokio::test]
 async fn a_mass_delete_that_is_taken_back_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
-    b.rhio.allow_log(HELD);
+    b.rhio.allow_event(HELD);
     let objects = fill(&a, 30).await;
     start(&mut a, &mut b).await;
     wait_for_count(&b, 30).await;
     for key in &objects[..25] {
         delete(&a, "out", key).await;
     }
-    b.rhio.wait_for_log(HELD, SOON).await;
+    b.rhio.wait_for_event(HELD, SOON).await;
     let mark = b.rhio.log_mark();
     for key in &objects[..25] {
         put(&a, "out", key, key.clone()).await;
     }
     sync(&a, &b, "back").await;
-    b.rhio.wait_for_log_after(mark, "active", SOON).await;
+    b.rhio.wait_for_event_after(mark, "replication_active", SOON).await;
     wait_for_count(&b, 32).await;
     let mut wanted: Vec<&str> = objects.iter().map(String::as_str).collect();
     wanted.extend(["sync-back-1", "sync-back-2"]);
@@ -152,7 +152,7 @@ async fn two_way(kind: Kind) -> (Cluster, Cluster) {
 async fn two_buckets_that_feed_each_other_do_not_echo(kind: Kind) {
     let (mut a, mut b) = two_way(kind).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("is left alone: somebody else's object has this key");
+        cluster.rhio.allow_event("object-key-taken");
     }
     // Both have something of their own under one key.
     put(&a, "both", "same", "of a").await;
@@ -267,7 +267,7 @@ async fn restarts_read_and_bring_nothing_again(kind: Kind) {
         assert_eq!(outboards(&a), Vec::<String>::new(), "after both were {round}");
         assert_eq!(heard.keys(), expected, "after both were {round}");
     }
-    assert_eq!(lines_with(&a, "begins catalog"), 1);
+    assert_eq!(lines_with(&a, "catalog_started"), 1);
     finish(a, b).await;
 }
 
@@ -305,7 +305,7 @@ async fn a_restart_of_nats_reads_and_brings_nothing_again() {
     let heard = Heard::at(&b).await;
     sync(&a, &b, "destination").await;
     heard.wait_for("sync-destination-2").await;
-    assert_eq!(lines_with(&a, "begins catalog"), 2);
+    assert_eq!(lines_with(&a, "catalog_started"), 2);
     assert_eq!(heard.keys(), ["sync-destination-1", "sync-destination-2"]);
     let dir = PathBuf::from(a.rhio.config.blobs_dir.as_ref().expect("a folder"));
     assert!(!dir.exists(), "nothing was read again");
@@ -380,7 +380,7 @@ async fn a_file_that_grows_arrives_as_it_is_at_last() {
 
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     // Said only when it lasts.
-    b.rhio.allow_log("'growing' is not here yet");
+    b.rhio.allow_text("failed to replicate 'growing'");
     start(&mut a, &mut b).await;
     let mut file = std::fs::File::create(a.folder().join("out").join("growing")).expect("a file");
     let mut whole = Vec::new();

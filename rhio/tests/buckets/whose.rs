@@ -117,7 +117,7 @@ async fn what_was_signed_as_the_bucket_gave_it_once_is_signed_again_as_it_is() {
         true if read.fetch_add(1, Ordering::Relaxed) == 0 => Fate::Damaged,
         _ => Fate::Pass,
     });
-    a.rhio.allow_log("is not what it was");
+    a.rhio.allow_event("object_hash_mismatch");
     let content: Vec<u8> = (0..30 << 20).map(|at: u32| (at / 1000) as u8).collect();
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs::write(file.path(), &content).expect("it is written");
@@ -130,8 +130,8 @@ async fn what_was_signed_as_the_bucket_gave_it_once_is_signed_again_as_it_is() {
 #[tokio::test]
 async fn files_that_were_moved_behind_a_link_stay_elsewhere() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_log("is a symbolic link");
-    b.rhio.allow_log("is a symbolic link");
+    a.rhio.allow_text("is a symbolic link");
+    b.rhio.allow_text("is a symbolic link");
     put(&a, "out", "big/x", "x").await;
     put(&a, "out", "stays", "stays").await;
     put(&a, "out", "y", "y").await;
@@ -158,7 +158,7 @@ async fn an_author_that_has_lost_its_state_has_nothing_deleted_that_it_cant_see(
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
         common::expect_outages(cluster);
-        cluster.rhio.allow_log("is a symbolic link");
+        cluster.rhio.allow_text("is a symbolic link");
     }
     for key in ["dir/x", "current", "deleted", "stays"] {
         put(&a, "out", key, key).await;

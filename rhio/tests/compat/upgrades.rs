@@ -14,7 +14,7 @@ const RATE: u32 = 100;
 /// Messages that each route must carry between two changes of version.
 const PER_STEP: usize = 50;
 /// What a node logs about a frame from the other side of the format change.
-const INCOMPATIBLE: &str = "frame has format version";
+const INCOMPATIBLE: &str = "format version";
 
 /// An author and a subscriber under load.
 struct Load {
@@ -161,13 +161,13 @@ async fn upgrade_and_rollback_of_1b73891_with_the_subscriber_first() {
 async fn upgrade_the_first_release(source: Kind, [first, second]: [End; 2]) {
     let mut load = Load::start([source, Kind::Folder], First).await;
     for cluster in [&mut load.a, &mut load.b] {
-        cluster.rhio.allow_log(INCOMPATIBLE);
+        cluster.rhio.allow_text(INCOMPATIBLE);
     }
     // f4e52a8 stops without committing what is in flight. The successor finds that in the queue.
     load.workers.iter().for_each(|worker| worker.set_paused(true));
     load.wait_for_storage().await;
     load.switch(first, Current).await;
-    load.a.rhio.wait_for_log(INCOMPATIBLE, SOON).await;
+    load.a.rhio.wait_for_text(INCOMPATIBLE, SOON).await;
     load.switch(second, Current).await;
     load.wait_for_storage().await;
     load.workers.iter().for_each(|worker| worker.set_paused(false));

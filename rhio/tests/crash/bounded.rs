@@ -16,7 +16,7 @@ async fn pruning_pair(settings: [Value; 2]) -> (Cluster, Cluster) {
         cluster.create_stream_with("S", &["s.>"], settings).await;
         cluster.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "1");
         // A stream that keeps few messages drops some while a node is down or busy.
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
     }
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use testkit::Cluster;
 
-use crate::support::{expect_crashes, expect_words, goes_on, settle};
+use crate::support::{expect_crashes, goes_on, settle};
 use common::replicating_pair;
 
 /// Which process dies.
@@ -78,7 +78,7 @@ points! {
 async fn subscriber_dies_while_it_takes_out_what_is_out_of_place() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
-    expect_words(&mut b, &["takes out a record that is out of place"]);
+    b.rhio.allow_event("messages_reordering");
     let mut publisher = a.publisher(&["s.a"]).await;
     publisher.publish(30).await;
     b.rhio.set_env("RHIO_FAILPOINTS", "records-acknowledged:1");

@@ -9,7 +9,7 @@ use common::{SOON, publish, start, stream, texts, wait_for_records};
 use futures_util::{StreamExt, TryStreamExt};
 use serde_json::json;
 use testkit::checker::Publisher;
-use testkit::{Cluster, Gate, NatsOptions, NatsServer, eventually, link};
+use testkit::{Cluster, Gate, LogEvent, NatsOptions, NatsServer, eventually, link};
 
 use crate::support::{SETTLED, assert_no_fork, expect_crashes};
 
@@ -134,7 +134,9 @@ async fn the_last_messages_arrive_although_their_deliveries_went_to_a_dead_proce
     client.flush().await.expect("the server has it");
     let mark = a.rhio.log_mark();
     start(&mut a, &mut b).await;
-    a.rhio.wait_for_log_after(mark, "from stream 'S': active", SOON).await;
+    a.rhio
+        .wait_for_event_after(mark, LogEvent::code("replication_active").has("publication").field("stream", "S"), SOON)
+        .await;
     let mut publisher = a.publisher(&["s.a"]).await;
     publisher.publish(1).await;
     assert_drained(&a, &b, &publisher).await;
@@ -147,7 +149,10 @@ async fn a_message_that_the_log_passed_over_stays_in_the_queue_and_is_reported()
     let (mut a, mut b, _leaf) = queue_with_leaf("workqueue").await;
     expect_crashes([&mut a, &mut b]);
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("can't be replicated");
+        cluster.rhio.allow_events([
+            LogEvent::code("message-not-replicable"),
+            LogEvent::code("messages-lost").text("not replicable"),
+        ]);
     }
     a.rhio.set_env("RHIO_PUBLISH__NATS_SUBJECTS", r#"[{"subject": "s.>", "stream": "S", "signatures": "require"}]"#);
     publish(&a, "s.x", &[], "unsigned").await;
@@ -162,7 +167,13 @@ async fn a_message_that_the_log_passed_over_stays_in_the_queue_and_is_reported()
 
     a.rhio.remove_env("RHIO_PUBLISH__NATS_SUBJECTS");
     a.rhio.restart().await;
-    a.rhio.wait_for_log("message 1 can't be replicated: the log has passed it", SOON).await;
+    a.rhio
+        .wait_for_event(
+            LogEvent::code("message-not-replicable")
+                .text("message 1: it was delivered after later messages were signed"),
+            SOON,
+        )
+        .await;
     publish(&a, "s.x", &[], "later").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 2).await), ["signed", "later"]);
     eventually!(SOON, "the later message to leave the queue", a.stream_len("S").await <= 1);

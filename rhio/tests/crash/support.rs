@@ -5,37 +5,34 @@ use std::time::Duration;
 
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
-use testkit::Cluster;
 use testkit::checker::{Publisher, read_stream};
+use testkit::{Cluster, LogEvent};
 
 /// How long everything may take to arrive after the last crash.
 pub const SETTLED: Duration = Duration::from_secs(40);
 
 /// What a node may say when others crash around it. Everything else that is loud fails a test.
-const EXPECTED: &[&str] = &[
-    "can't reach node",
-    "not connected to",
-    ": waiting: ",
-    "the author publishes nothing",
-    "connection to the local NATS was lost",
-    "lost the connection to NATS",
+const EXPECTED: &[LogEvent<'static>] = &[
+    LogEvent::code("peer_connect_failed"),
+    LogEvent::code("peer-not-connected"),
+    LogEvent::code("peer-no-address"),
+    LogEvent::waiting(),
+    LogEvent::code("author-publishes-nothing"),
+    LogEvent::containing("lost the connection to the destination NATS server"),
+    LogEvent::code("nats_disconnected"),
     // A reader was down for as long as the publisher waits for it.
-    "not every reader could be asked",
-    "no connection to NATS",
-    "; trying on",
-    "Trying on",
+    LogEvent::code("log_restarted_unconfirmed"),
+    LogEvent::code("nats_connect_failed"),
+    LogEvent::code("background_task_failed"),
+    LogEvent::code("nats_service_failed"),
+    LogEvent::startup_retry(),
 ];
 
 /// Lets both nodes say what crashes make them say.
 pub fn expect_crashes(clusters: [&mut Cluster; 2]) {
     for cluster in clusters {
-        EXPECTED.iter().for_each(|words| cluster.rhio.allow_log(words));
+        cluster.rhio.allow_events(EXPECTED.iter().copied());
     }
-}
-
-/// Lets a node say these words, too.
-pub fn expect_words(cluster: &mut Cluster, words: &[&str]) {
-    words.iter().for_each(|words| cluster.rhio.allow_log(words));
 }
 
 /// Every operation that a node's state stream holds.

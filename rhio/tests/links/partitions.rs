@@ -4,21 +4,21 @@ use std::time::{Duration, Instant};
 
 use common::expect_departures;
 use testkit::wan::{Line, Wan};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 use super::{SOON, pair};
 
 /// A link may be silent for so long. A test's machine may be late by another second.
 const SILENT: Duration = Duration::from_secs(11);
 /// What a node says when a connection is given up.
-const GONE: &str = "\"message\":\"disconnected\"";
+const GONE: &str = "peer_disconnected";
 
 /// Cuts the only way and returns how long it took until both sides had given up their connection.
 async fn give_up(wan: &Wan, a: &Cluster, b: &Cluster) -> Duration {
     let (of_a, of_b) = (a.rhio.log_mark(), b.rhio.log_mark());
     wan.cut(0, 1, true);
     let begun = Instant::now();
-    tokio::join!(a.rhio.wait_for_log_after(of_a, GONE, SOON), b.rhio.wait_for_log_after(of_b, GONE, SOON));
+    tokio::join!(a.rhio.wait_for_event_after(of_a, GONE, SOON), b.rhio.wait_for_event_after(of_b, GONE, SOON));
     begun.elapsed()
 }
 
@@ -28,7 +28,11 @@ async fn a_silent_link_without_another_way_is_given_up_and_made_anew() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     wan.set_all(Line::new(20, 50_000_000));
-    b.rhio.allow_log("no progress for");
+    b.rhio.allow_events([
+        LogEvent::code("replication_stalled"),
+        LogEvent::subscription().text("replication stalled for"),
+        LogEvent::containing("timed out without progress"),
+    ]);
     common::start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(200);
     let check = a.check("S", "s.>", &b, "S").await;
@@ -94,7 +98,11 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
     for cluster in [&mut a, &mut b, &mut c] {
         cluster.create_stream("OUT", &[&format!("{}.>", cluster.rhio.name())]).await;
         expect_departures(cluster);
-        cluster.rhio.allow_log("no progress for");
+        cluster.rhio.allow_events([
+            LogEvent::code("replication_stalled"),
+            LogEvent::subscription().text("replication stalled for"),
+            LogEvent::containing("timed out without progress"),
+        ]);
     }
     replicate(&mut a, &mut b).await;
     replicate(&mut b, &mut c).await;
@@ -114,7 +122,7 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
         }
         if pattern == 1 << 2 {
             // The connection between `c` and `a` is given up, and made anew when the patterns are over.
-            a.rhio.wait_for_log_after(mark, GONE, SOON).await;
+            a.rhio.wait_for_event_after(mark, GONE, SOON).await;
         } else {
             // This is what it is about: the others outlast it.
             tokio::time::sleep(Duration::from_millis(1200)).await;
@@ -146,7 +154,11 @@ async fn a_reader_that_is_split_from_its_author_is_fed_by_a_holder_until_they_ar
     for cluster in [&mut a, &mut b, &mut c] {
         cluster.create_stream("S", &["s.>"]).await;
         expect_departures(cluster);
-        cluster.rhio.allow_log("no progress for");
+        cluster.rhio.allow_events([
+            LogEvent::code("replication_stalled"),
+            LogEvent::subscription().text("replication stalled for"),
+            LogEvent::containing("timed out without progress"),
+        ]);
     }
     a.publish("s.>", "S");
     testkit::link(&mut b, &mut c);

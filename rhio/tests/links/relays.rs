@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testkit::login::Certificates;
 use testkit::wan::{Line, Nat, Site, Wan};
-use testkit::{Cluster, NatsOptions, Rhio, S3Section, eventually};
+use testkit::{Cluster, LogEvent, NatsOptions, Rhio, S3Section, eventually};
 
 use super::SOON;
 
@@ -30,7 +30,7 @@ impl Relay {
     fn new(site: &Site, nodes: &[&Cluster]) -> Self {
         let address = site.address().to_string();
         let certificates = Certificates::of(&[&address]);
-        let rhio = Rhio::builder("relay").at(site).argument("relay").ready_log("the relay is running").build();
+        let rhio = Rhio::builder("relay").at(site).argument("relay").ready_log("relay_running").build();
         let mut relay = Self { rhio, certificates, url: format!("https://{address}:{PORT}"), max_rate: None };
         relay.list(nodes);
         relay
@@ -71,8 +71,12 @@ async fn apart(wan: &Wan, folders: &Path) -> (Cluster, Cluster) {
     for cluster in [&mut a, &mut b] {
         cluster.create_stream("S", &["s.>"]).await;
         expect_departures(cluster);
-        cluster.rhio.allow_log("no progress for");
-        cluster.rhio.allow_log("no relay takes this node");
+        cluster.rhio.allow_events([
+            LogEvent::code("replication_stalled"),
+            LogEvent::subscription().text("replication stalled for"),
+            LogEvent::containing("timed out without progress"),
+        ]);
+        cluster.rhio.allow_event("relay_connect_failed");
     }
     testkit::link(&mut a, &mut b);
     a.publish("s.>", "S");
@@ -133,7 +137,7 @@ async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_rhio"));
     let shown = command.args(["status", "--url", &b.rhio.http_url()]).output().await.expect("rhio runs").stdout;
     let shown = String::from_utf8_lossy(&shown);
-    assert!(shown.contains(&format!("by {}:{PORT}", wan.site(2).address())), "{shown}");
+    assert!(shown.contains(&format!("via {}:{PORT}", wan.site(2).address())), "{shown}");
     assert_eq!(relay.metric("rhio_relay_nodes").await, 2.0);
     assert!(relay.metric("rhio_relay_bytes_total").await > 3_000_000.0);
     common::finish(a, b).await;
@@ -162,7 +166,7 @@ async fn a_node_without_udp_uses_a_relay_and_takes_the_direct_way_once_there_is_
     assert!(by_relay < 50_000.0, "{by_relay} bytes still went by the relay");
     running.stop().await;
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
-    let connected = b.rhio.logs().iter().filter(|line| line.message == "connected").count();
+    let connected = b.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1, "the connection went on");
     common::finish(a, b).await;
     relay.rhio.finish().await;
@@ -237,7 +241,7 @@ async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_come
     eventually!(DIRECT, "the other relay to be named", way(&b).await.1.starts_with(&relays[other].url));
     // Now there is none, and then the first one again.
     relays[other].rhio.kill();
-    b.rhio.wait_for_log("\"message\":\"disconnected\"", DIRECT).await;
+    b.rhio.wait_for_event("peer_disconnected", DIRECT).await;
     relays[used].rhio.start().await;
     let before = b.stream_len("S").await;
     eventually!(DIRECT, "messages over the relay that is back", b.stream_len("S").await > before + 100);

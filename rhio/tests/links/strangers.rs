@@ -75,7 +75,7 @@ async fn a_flood_of_handshakes_from_hundreds_of_addresses_disturbs_no_link() {
     assert!(wan.carried(0, 2).packets > 100, "they were answered");
     running.stop().await;
     check.until_clean(SOON).await.assert_clean();
-    let connected = b.rhio.logs().iter().filter(|line| line.message == "connected").count();
+    let connected = b.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1, "the link went on");
     // Who is known gets in again.
     b.rhio.restart().await;

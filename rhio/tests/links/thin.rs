@@ -24,7 +24,7 @@ async fn add(a: &mut Cluster, b: &mut Cluster, name: &str) {
 }
 
 fn assert_connected_once(cluster: &Cluster) {
-    let connected = cluster.rhio.logs().iter().filter(|line| line.message == "connected").count();
+    let connected = cluster.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1, "nothing takes the link for dead");
 }
 
@@ -184,7 +184,7 @@ async fn what_is_sent_is_kept_below_the_configured_rates_and_a_reload_changes_th
     assert!((600_000.0..1_150_000.0).contains(&capped), "{capped} bytes a second instead of a million");
     a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: \"24Mbit/s\" }".to_owned());
     a.rhio.reload();
-    a.rhio.wait_for_log("configuration reloaded", SOON).await;
+    a.rhio.wait_for_event("config_reloaded", SOON).await;
     let raised = rate(&wan).await;
     assert!((2_000_000.0..3_400_000.0).contains(&raised), "{raised} bytes a second instead of three million");
     a.rhio.rewrite_config(|config| config.extra.clear());

@@ -7,7 +7,7 @@ use common::login::{creds, operator_mode_with};
 use common::{SOON, expect_outages, finish, publish, start, wait_for_records, waits_with};
 use nkeys::KeyPair;
 use serde_json::{Value, json};
-use testkit::{Cluster, NatsOptions, eventually, link};
+use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
 
 /// A server whose clients are users of account A, which is like this. `rhio` is a user of its own.
 fn server(account: &str, permissions: &str) -> NatsOptions {
@@ -47,7 +47,7 @@ const REFUSALS: [[&str; 5]; 7] = [
         "nats.state.max_bytes",
     ],
     ["jetstream: { max_file: 1000000 }", "", "max_bytes: 64MiB", "nats-storage-full", "storage"],
-    ["jetstream: { max_file: -1, max_streams: 1 }", "", "", "account-full-streams", "one more stream"],
+    ["jetstream: { max_file: -1, max_streams: 1 }", "", "", "account-full-streams", "max_streams"],
     ["jetstream: enabled", "", "replicas: 3", "state-replicas", "nats.state.replicas"],
     ["jetstream: enabled", r#"publish: { deny: ["$JS.API.STREAM.CREATE.>"] }"#, "", "nats-permission", "permission"],
     ["jetstream: enabled", r#"publish: { deny: ["$JS.API.STREAM.INFO.>"] }"#, "", "nats-permission", "permission"],
@@ -62,10 +62,10 @@ async fn a_state_stream_that_the_account_refuses_names_what_to_change() {
             cluster.create_stream("S", &["s.>"]).await;
         }
         cluster.rhio.rewrite_config(|config| config.nats_lines.push_str(&format!("  state: {{ {settings} }}\n")));
-        cluster.rhio.allow_log("state stream RHIO");
-        cluster.rhio.allow_log("nothing is published and nothing subscribed");
+        cluster.rhio.allow_text("state stream RHIO");
+        cluster.rhio.allow_event("config_empty");
         cluster.rhio.spawn().expect("it starts");
-        let said = cluster.rhio.wait_for_log("trying on", SOON).await.message;
+        let said = cluster.rhio.wait_for_event(LogEvent::startup_retry(), SOON).await.message;
         assert!(said.starts_with("state stream RHIO: ") && said.contains(remedy), "{account}: {said}");
         let state = eventually!(SOON, format!("the state to have '{code}'"), {
             let health = match cluster.rhio.try_get("/health").await {
@@ -164,7 +164,7 @@ async fn a_limit_of_connections_is_named_and_rhio_goes_on_when_it_is_raised() {
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
     publish(&a, "s.x", &[], "first").await;
-    b.rhio.allow_log("takes no further connection");
+    b.rhio.allow_text("is at its connection or subscription limit");
     a.rhio.start().await;
     b.nats.configure(|_| server(2));
     b.nats.restart().await;
@@ -188,10 +188,10 @@ async fn an_interest_stream_that_forgets_rhio_is_warned_about() {
     b.subscribe("s.>", "S", &a);
     let found = finding(&a, "publish_stream").await;
     assert_eq!(found["result"], "warn", "{found}");
-    assert!(found["detail"].as_str().is_some_and(|said| said.contains("away for 30s")), "{found}");
-    a.rhio.allow_log("removes rhio's consumer");
+    assert!(found["detail"].as_str().is_some_and(|said| said.contains("after 30s of inactivity")), "{found}");
+    a.rhio.allow_event("stream-forgets-consumers");
     start(&mut a, &mut b).await;
-    a.rhio.wait_for_log("removes rhio's consumer", SOON).await;
+    a.rhio.wait_for_event("stream-forgets-consumers", SOON).await;
     let status = a.rhio.get("/api/v1/status").await.json();
     assert_eq!(status["publications"][0]["last_error_code"], "stream-forgets-consumers", "{status}");
     publish(&a, "s.x", &[], "first").await;
@@ -243,15 +243,15 @@ async fn an_account_that_maps_subjects_gets_one_message_and_is_named() {
         a.publish("s.>", "S");
         b.subscribe("s.>", "S", &a);
         expect_outages(&mut a);
-        b.rhio.allow_log("the account's 'mappings'");
+        b.rhio.allow_event("stream-changes-subjects");
         for number in 0..100 {
             publish(&a, "s.x", &[], number.to_string()).await;
         }
         start(&mut a, &mut b).await;
-        let entry = waits_with(&b, "stream-changes-subjects", "mappings").await;
+        let entry = waits_with(&b, "stream-changes-subjects", "account mapping").await;
         assert!(entry.to_string().contains("s.x"), "{entry}");
         b.rhio.restart().await;
-        waits_with(&b, "stream-changes-subjects", "mappings").await;
+        waits_with(&b, "stream-changes-subjects", "account mapping").await;
         let written = b.stream_len(if others.len() == 1 { "T" } else { "S" }).await;
         assert!((1..=2).contains(&written), "one for each start: {written}");
         finish(a, b).await;

@@ -36,7 +36,7 @@ async fn replicates(server: NatsOptions, extra: &str, login: impl Fn() -> Option
         expect_departures(cluster);
         // At this level, libraries say what only they understand.
         for target in ["\"target\":\"iroh", "\"target\":\"noq", "\"target\":\"netwatch", "\"target\":\"async_nats"] {
-            cluster.rhio.allow_log(target);
+            cluster.rhio.allow_text(target);
         }
     }
     tokio::join!(a.start(), b.start());
@@ -48,7 +48,7 @@ async fn replicates(server: NatsOptions, extra: &str, login: impl Fn() -> Option
     });
     for cluster in [&mut a, &mut b] {
         // At this level the network library warns of a dial that the shutdown of the other side cuts short.
-        cluster.rhio.allow_log("connection establishment failed");
+        cluster.rhio.allow_text("connection establishment failed");
         cluster.rhio.terminate().await;
         let log = std::fs::read_to_string(cluster.rhio.log_path()).expect("there is a log");
         assert!(log.contains("\"level\":\"TRACE\""), "it says everything");

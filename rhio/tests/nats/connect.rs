@@ -45,7 +45,7 @@ async fn refusal(config: &Nats) -> ConnectError {
 fn assert_refused(error: &ConnectError, address: &str) {
     let text = error.to_string();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
-    assert!(text.starts_with(&format!("NATS at {address} refused our credentials: ")), "{text}");
+    assert!(text.starts_with(&format!("failed to authenticate to NATS at {address}: ")), "{text}");
 }
 
 fn secret(text: &str) -> Secret {
@@ -109,7 +109,9 @@ async fn with_a_creds_file_which_is_read_again_on_every_connect() {
     std::fs::write(&path, creds(&KeyPair::new_account(), &KeyPair::new_user())).unwrap();
     assert_refused(&refusal(&config).await, &server.address());
 
-    for (content, reason) in [("", "holds no user JWT"), ("-----BEGIN NATS USER JWT-----\nx\n", "holds no user nkey")] {
+    for (content, reason) in
+        [("", "contains no user JWT"), ("-----BEGIN NATS USER JWT-----\nx\n", "contains no user nkey")]
+    {
         std::fs::write(&path, content).unwrap();
         let error = refusal(&config).await.to_string();
         assert!(error.starts_with("nats.credentials.creds_file: ") && error.contains(reason), "{error}");
@@ -293,7 +295,7 @@ async fn files_that_are_of_no_use_are_named() {
     let swapped =
         config::ClientCert { cert: certificates.file("client-key.pem"), key: certificates.file("client.pem") };
     let error = refusal(&config(Tls { ca: None, client: Some(swapped) })).await.to_string();
-    assert!(error.starts_with("nats.tls.cert: ") && error.contains("holds no certificate"), "{error}");
+    assert!(error.starts_with("nats.tls.cert: ") && error.contains("contains no certificate"), "{error}");
 }
 
 #[tokio::test]
@@ -312,7 +314,7 @@ async fn nobody_there_is_said_clearly() {
     assert!(matches!(error, ConnectError::Unreachable { .. }), "{error:?}");
     assert!(error.to_string().contains("refused"), "{error}");
     let error = refusal(&nats_at("no-such-host.invalid:4222", None)).await;
-    assert!(error.to_string().starts_with("NATS at no-such-host.invalid:4222 cannot be reached: "), "{error}");
+    assert!(error.to_string().starts_with("cannot connect to NATS at no-such-host.invalid:4222: "), "{error}");
 }
 
 #[tokio::test]
@@ -433,23 +435,23 @@ async fn what_happens_to_a_connection_is_logged_once_and_without_secrets() {
     lines.wait_for("Connection refused").await;
     server.configure(|options| options.password("me", "another"));
     server.restart().await;
-    lines.wait_for("refuses our credentials").await;
+    lines.wait_for("nats_login_failed").await;
     server.configure(|options| options.password("me", "geheim"));
     server.restart().await;
     assert_echo_soon(&client).await;
     // Said by a task of its own, a moment after the connection works.
-    lines.wait_for("connected to NATS again after ").await;
+    lines.wait_for("nats_reconnected").await;
 
     let text = lines.text();
     let address = server.address();
-    for part in [
-        "connected to NATS servers",
-        "lost the connection to NATS, reconnecting",
-        &format!("trying again and again: {address}: IO error: Connection refused"),
-        &format!("NATS refuses our credentials, trying again and again: {address}: "),
-        "connected to NATS again after ",
+    for (code, detail) in [
+        ("nats_connected", "servers"),
+        ("nats_disconnected", ""),
+        ("nats_connect_failed", format!("{address}: IO error: Connection refused").as_str()),
+        ("nats_login_failed", format!("{address}: ").as_str()),
+        ("nats_reconnected", "reconnected to NATS after "),
     ] {
-        assert!(lines.count(part) >= 1, "{part}\n{text}");
+        assert!(text.lines().any(|line| line.contains(code) && line.contains(detail)), "{code} {detail}\n{text}");
     }
     // It was down twice. Nothing is repeated with every attempt, of which there were many.
     assert!(lines.count("WARN") + lines.count("ERROR") <= 5, "{text}");

@@ -15,7 +15,7 @@ use rhio_nats::reader::single::get_over;
 use rhio_nats::settings::{Endpoint, Nats};
 use rhio_nats::source::{SourceError, SourceStream};
 use serde_json::json;
-use testkit::{Cluster, eventually, link};
+use testkit::{Cluster, LogEvent, eventually, link};
 
 /// What an app sends: subject, block of headers, payload.
 type Sent = (&'static [u8], &'static [u8], &'static [u8]);
@@ -179,7 +179,12 @@ async fn a_last_message_whose_subject_is_not_told_keeps_nobody_from_going_on() {
         let (mut a, mut b) = odd_pair(json!({"retention": retention, "allow_direct": false})).await;
         a.rhio.start().await;
         // An interest stream keeps what comes when there is a consumer.
-        a.rhio.wait_for_log("publication of 's.>' from stream 'S': active", SOON).await;
+        a.rhio
+            .wait_for_event(
+                LogEvent::code("replication_active").has("publication").field("subject", "s.>").field("stream", "S"),
+                SOON,
+            )
+            .await;
         send(&a, &UNTOLD).await;
         eventually!(SOON, "all of it to be sealed", {
             common::counted(&a, "rhio_sealed_messages_total").await >= UNTOLD.len() as f64

@@ -30,7 +30,7 @@ async fn a_subject_that_may_not_be_published_is_named_with_the_servers_words() {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    b.rhio.allow_log("forbids it");
+    b.rhio.allow_text("NATS permission denied");
     start(&mut a, &mut b).await;
     publish(&a, "s.open", &[], "first").await;
     wait_for_records(&b, "S", 1).await;
@@ -59,11 +59,11 @@ async fn what_was_forbidden_for_a_while_and_is_allowed_again_needs_no_restart() 
     publish(&a, "s.x", &[], "first").await;
     wait_for_records(&b, "S", 1).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("ermissions Violation");
+        cluster.rhio.allow_text("ermissions Violation");
         cluster.nats.reload(|_| server(r#"subscribe: { deny: ["_INBOX.>"] }"#));
     }
     for cluster in [&a, &b] {
-        cluster.rhio.wait_for_log("ermissions Violation", SOON).await;
+        cluster.rhio.wait_for_text("ermissions Violation", SOON).await;
     }
     publish(&a, "s.x", &[], "second").await;
     for cluster in [&mut a, &mut b] {
@@ -84,7 +84,7 @@ async fn what_comes_behind_a_forbidden_message_is_seen_once() {
         link(&mut a, &mut b);
         a.publish("s.>", "S");
         b.subscribe("s.>", "S", &a);
-        b.rhio.allow_log("forbids it");
+        b.rhio.allow_text("NATS permission denied");
         for text in &numbers {
             publish(&a, if text == "1" { "s.secret.x" } else { "s.open" }, &[], text.clone()).await;
         }
@@ -115,7 +115,7 @@ async fn a_consumer_that_may_not_be_asked_is_named_with_the_servers_words() {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    a.rhio.allow_log("forbids it");
+    a.rhio.allow_text("NATS permission denied");
     start(&mut a, &mut b).await;
     publish(&a, "s.open", &[], "first").await;
     let entry = waits_with(&a, "nats-permission", "permission").await;
@@ -132,7 +132,7 @@ async fn what_ends_a_reader_and_what_keeps_nobody_waiting_is_told_with_the_serve
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
     start(&mut a, &mut b).await;
-    a.rhio.wait_for_log("CONSUMER.DELETE", SOON).await;
+    a.rhio.wait_for_text("CONSUMER.DELETE", SOON).await;
     publish(&a, "s.x", &[], "first").await;
     wait_for_records(&b, "S", 1).await;
 
@@ -140,8 +140,8 @@ async fn what_ends_a_reader_and_what_keeps_nobody_waiting_is_told_with_the_serve
     // So long it takes until the server has given up each of its connections.
     tokio::time::sleep(Duration::from_secs(5)).await;
     a.rhio.resume();
-    let words = "waiting: reading the stream failed: connection to NATS: the server ended the connection: Stale";
-    a.rhio.wait_for_log(words, SOON).await;
+    let words = "waiting: failed to read the stream: lost the connection to NATS: the server closed the connection with an error: Stale";
+    a.rhio.wait_for_text(words, SOON).await;
     let entry = a.rhio.get("/api/v1/publications").await.json()[0].clone();
     assert!(entry["last_error"].is_string() && entry["troubles"]["nats-lost"].is_u64(), "{entry}");
     publish(&a, "s.x", &[], "second").await;
@@ -178,7 +178,7 @@ async fn what_the_library_only_knows_to_have_no_answer_is_told_with_the_servers_
     let entry = waits_with(&b, "nats-permission", "permission").await;
     assert!(entry.to_string().contains("$RHIO."), "{entry}");
 
-    b.rhio.allow_log("refuses our credentials");
+    b.rhio.allow_text("NATS authentication failed");
     // Whoever removes rhio's user is told so, and not that the server is away.
     b.nats.configure(|_| NatsOptions::new().config("authorization { users: [{ user: app, password: app }] }"));
     b.nats.restart().await;
@@ -219,7 +219,7 @@ async fn the_permissions_of_the_readme_are_enough_also_with_a_prefix_for_answers
         publish(&a, "s.x", &[], "second").await;
         wait_for_records(&b, "S", 2).await;
         for cluster in [&a, &b] {
-            assert!(!cluster.rhio.has_logged("ermissions Violation"), "{prefix}: something is forbidden");
+            assert!(!cluster.rhio.has_text("ermissions Violation"), "{prefix}: something is forbidden");
         }
         finish(a, b).await;
     }

@@ -142,7 +142,7 @@ async fn a_purge_in_the_middle_of_reading_takes_nothing_else_away() {
     const COUNT: usize = 20_000;
     let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
     }
     a.create_stream("S", &["s.>"]).await;
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;

@@ -106,7 +106,7 @@ async fn looping(hub: Option<&str>, leaf: Option<&str>, destination: &str, named
     retries(&b, 2).await;
     let copies = copies(&b).await;
     assert_eq!((a.stream_len("S").await, b.stream_len(destination).await), (HISTORY + copies, copies));
-    assert!(!b.rhio.has_logged("created again"));
+    assert!(!b.rhio.has_text("deleted and recreated") && !b.rhio.has_event("state_stream_recreated"));
 
     let denying = leaf_of(&a.nats, leaf, r#"deny_exports: ["s.>"]"#);
     b.nats.configure(|_| denying);

@@ -7,7 +7,7 @@ use async_nats::jetstream;
 use common::{SOON, expect_outages, finish, publish, start, texts, wait_for_records};
 use serde_json::{Value, json};
 use testkit::checker::Witness;
-use testkit::{Cluster, NatsOptions, eventually, link};
+use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
 
 /// Enough to need several requests and a catch-up.
 const MESSAGES: usize = 300;
@@ -87,13 +87,13 @@ async fn a_state_stream_that_is_full_makes_room_and_replication_goes_on() {
     for cluster in [&mut a, &mut b] {
         cluster.rhio.rewrite_config(|config| config.nats_lines.push_str("  state: { max_bytes: 1MiB }\n"));
         cluster.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "3600");
-        cluster.rhio.allow_log("messages are lost");
-        cluster.rhio.allow_log("maximum bytes exceeded");
+        cluster.rhio.allow_event("messages-lost");
+        cluster.rhio.allow_text("maximum bytes exceeded");
         common::expect_departures(cluster);
-        cluster.rhio.allow_log("the author publishes nothing");
+        cluster.rhio.allow_event("author-publishes-nothing");
     }
     start(&mut a, &mut b).await;
-    let full = async |cluster: &Cluster| cluster.rhio.has_logged("maximum bytes exceeded");
+    let full = async |cluster: &Cluster| cluster.rhio.has_text("maximum bytes exceeded");
     let mut sent = 0;
     while !full(&a).await || !full(&b).await {
         publish_numbers(&a, sent..sent + 100).await;
@@ -147,7 +147,7 @@ async fn overrun(server: NatsOptions, destination: Value, count: u64) {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    b.rhio.allow_log("waiting: ");
+    b.rhio.allow_event(LogEvent::waiting());
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     publisher.publish(count).await;
     let witness = Witness::of(&b.client().await, "S");
@@ -187,7 +187,7 @@ async fn share_a_stream(server: NatsOptions, subscriptions: usize) -> usize {
         b.subscribe(subject, "S", &a);
     }
     // The trial of the queue may cost another subscription a write to the state stream.
-    b.rhio.allow_log("waiting: ");
+    b.rhio.allow_event(LogEvent::waiting());
     a.publisher(&subjects.iter().map(String::as_str).collect::<Vec<_>>()).await.publish(COUNT).await;
     start(&mut a, &mut b).await;
     eventually!(3 * SOON, "all of them to arrive", b.stream_len("S").await >= COUNT);
@@ -196,7 +196,7 @@ async fn share_a_stream(server: NatsOptions, subscriptions: usize) -> usize {
     }
     let last = common::stream(&b, "S").await.cached_info().state.last_sequence;
     assert_eq!(last, COUNT, "nothing was taken out and written again");
-    let interrupted = common::buckets::lines_with(&b, "written and not committed");
+    let interrupted = common::buckets::lines_with(&b, "uncommitted_messages_found");
     finish(a, b).await;
     interrupted
 }

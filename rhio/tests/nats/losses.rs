@@ -3,7 +3,7 @@
 use async_nats::jetstream;
 use common::{SOON, finish, publish, start, stream, texts, wait_for_records};
 use serde_json::{Value, json};
-use testkit::{Cluster, eventually, link};
+use testkit::{Cluster, LogEvent, eventually, link};
 
 /// A stream S at both ends, published under `filter`.
 async fn pair(subjects: &[&str], filter: &str, settings: Value) -> (Cluster, Cluster) {
@@ -76,7 +76,7 @@ async fn what_a_stream_dropped_before_rhio_ever_ran_is_counted_as_gone() {
     assert!(counted.is_some_and(|line| line.ends_with(" 900")), "{counted:?}");
     for cluster in [&a, &b] {
         // History from before replication began is no loss: no warning, and health is unaffected.
-        cluster.rhio.wait_for_log("messages are skipped", SOON).await;
+        cluster.rhio.wait_for_event("messages_skipped", SOON).await;
         eventually!(SOON, "it to be healthy", cluster.rhio.get("/health").await.json()["status"] == "Running");
     }
     // What is known of it survives a restart, and is not counted a second time.
@@ -105,7 +105,7 @@ async fn what_went_before_rhio_came_is_counted_while_nothing_new_comes() {
 async fn what_was_purged_and_deleted_while_rhio_was_down_is_counted_as_gone() {
     let (mut a, mut b) = pair(&["s.>", "other"], ">", json!({})).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
     }
     publish_numbers(&a, 10).await;
     start(&mut a, &mut b).await;
@@ -127,10 +127,10 @@ async fn what_a_queue_lost_while_rhio_was_down_is_counted_as_gone() {
     for retention in ["workqueue", "interest"] {
         let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"retention": retention})).await;
         for cluster in [&mut a, &mut b] {
-            cluster.rhio.allow_log("messages are lost");
+            cluster.rhio.allow_event("messages-lost");
         }
         start(&mut a, &mut b).await;
-        a.rhio.wait_for_log("begins log", SOON).await;
+        a.rhio.wait_for_event("log_started", SOON).await;
         eventually!(SOON, "rhio to work on the queue", {
             let info = stream(&a, "S").await.cached_info().state.consumer_count;
             info > 0
@@ -179,7 +179,7 @@ async fn where_nobody_can_tell_whose_they_were_losses_are_unknown_and_bounded() 
         let bound = metrics.lines().find(|line| line.starts_with(&bound));
         assert!(bound.is_some_and(|line| line.ends_with(" 20")), "{bound:?}");
         assert!(!metrics.contains("gone-before-signing"), "what is unknown is absent");
-        cluster.rhio.wait_for_log("messages may be lost", SOON).await;
+        cluster.rhio.wait_for_event("messages_possibly_lost", SOON).await;
     }
     finish(a, b).await;
 }
@@ -349,7 +349,7 @@ async fn what_a_subscriber_had_from_an_earlier_log_is_not_lost() {
     publish_numbers(&a, 20).await;
     let context = jetstream::new(a.client().await);
     context.delete_stream("RHIO").await.expect("it is deleted");
-    a.rhio.allow_log("");
+    a.rhio.allow_text("");
     a.rhio.start().await;
     wait_for_records(&b, "S", 60).await;
     assert_eq!(losses(&a, &b).await[1], [0; 3]);
@@ -359,8 +359,14 @@ async fn what_a_subscriber_had_from_an_earlier_log_is_not_lost() {
 #[tokio::test]
 async fn headers_without_room_for_those_of_rhio_keep_nothing_else_away_and_stay_in_a_queue() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"retention": "workqueue"})).await;
-    b.rhio.allow_log("can't be replicated");
-    a.rhio.allow_log("can't be replicated");
+    b.rhio.allow_events([
+        LogEvent::code("message-not-replicable"),
+        LogEvent::code("messages-lost").text("not replicable"),
+    ]);
+    a.rhio.allow_events([
+        LogEvent::code("message-not-replicable"),
+        LogEvent::code("messages-lost").text("not replicable"),
+    ]);
     let (most, too_many) = ("v".repeat(65_000), "v".repeat(65_400));
     publish(&a, "s.x", &[("X-Long", most.as_str())], "before").await;
     publish(&a, "s.x", &[("X-Long", too_many.as_str())], "too much").await;

@@ -81,7 +81,7 @@ async fn crash(b: &mut Cluster) {
     b.rhio.wait_exit(SOON).await.expect("it dies");
     b.rhio.remove_env("RHIO_FAILPOINTS");
     b.start().await;
-    b.rhio.wait_for_log("records were written and not committed", SOON).await;
+    b.rhio.wait_for_event("uncommitted_messages_found", SOON).await;
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn replies_of_a_core_subscriber_are_not_taken_for_acks() {
         });
         a.publisher(&["s.a", "s.b"]).await.publish(1000).await;
         // Its ack needs a brief reply subject.
-        b.rhio.allow_log("maximum control line exceeded");
+        b.rhio.allow_text("maximum control line exceeded");
         publish(&a, &format!("s.{}", "x".repeat(4030)), &[], "long").await;
         start(&mut a, &mut b).await;
         each_arrives_once(&a, &b).await;

@@ -2,7 +2,7 @@
 
 use common::{SOON, finish, publish, start, texts, update_stream, wait_for_records, waits_with};
 use serde_json::{Value, json};
-use testkit::{Cluster, NatsOptions, eventually, link};
+use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
 
 /// A stream S at both ends, with these settings.
 async fn pair(source: Value, server: NatsOptions, destination: Value) -> (Cluster, Cluster) {
@@ -105,8 +105,8 @@ async fn a_local_stream_without_room_for_a_consumer_is_written_to_all_the_same()
 #[tokio::test]
 async fn a_stream_without_room_for_a_consumer_is_named_and_the_rest_goes_on() {
     let (mut a, mut b) = pair(json!({"max_consumers": 1}), NatsOptions::new(), json!({})).await;
-    a.rhio.allow_log("maximum consumers limit reached");
-    b.rhio.allow_log("the author publishes nothing");
+    a.rhio.allow_text("maximum consumers limit reached");
+    b.rhio.allow_event("author-publishes-nothing");
     let source = common::stream(&a, "S").await;
     let config =
         async_nats::jetstream::consumer::pull::Config { durable_name: Some("app".into()), ..Default::default() };
@@ -133,12 +133,12 @@ async fn a_message_of_a_queue_above_the_size_of_the_local_stream_waits_for_as_lo
     let queue = json!({"retention": "workqueue"});
     let (mut a, mut b) = pair(queue, NatsOptions::new(), json!({"max_msg_size": 1000})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
-    b.rhio.allow_log("max_msg_size");
+    b.rhio.allow_text("max_msg_size");
     publish(&a, "s.0", &[], "0").await;
     publish(&a, "s.0", &[], "x".repeat(2000)).await;
     publish(&a, "s.0", &[], "2").await;
     start(&mut a, &mut b).await;
-    waits_with(&b, "message-too-large", "largest message").await;
+    waits_with(&b, "message-too-large", "max_msg_size").await;
     assert_eq!(texts(&common::records(&b, "S").await), ["0"]);
     update_stream(&b, "S", json!({"max_msg_size": 5000})).await;
     let found = wait_for_records(&b, "S", 3).await;
@@ -150,12 +150,12 @@ async fn a_message_of_a_queue_above_the_size_of_the_local_stream_waits_for_as_lo
 async fn a_subject_that_is_full_at_the_local_stream_waits_and_nothing_overtakes_it() {
     let full = json!({"max_msgs_per_subject": 2, "discard": "new", "discard_new_per_subject": true});
     let (mut a, mut b) = pair(json!({}), NatsOptions::new(), full).await;
-    b.rhio.allow_log("maximum messages per subject exceeded");
+    b.rhio.allow_text("maximum messages per subject exceeded");
     for (subject, text) in [("s.0", "0"), ("s.0", "1"), ("s.0", "2"), ("s.1", "3")] {
         publish(&a, subject, &[], text).await;
     }
     start(&mut a, &mut b).await;
-    waits_with(&b, "stream-full-per-subject", "per subject").await;
+    waits_with(&b, "stream-full-per-subject", "max_msgs_per_subject").await;
     assert_eq!(texts(&common::records(&b, "S").await), ["0", "1"]);
     common::stream(&b, "S").await.delete_message(1).await.expect("it is deleted");
     assert_eq!(texts(&wait_for_records(&b, "S", 3).await), ["1", "2", "3"]);
@@ -166,16 +166,16 @@ async fn a_subject_that_is_full_at_the_local_stream_waits_and_nothing_overtakes_
 async fn an_account_that_is_full_is_named_and_goes_on_when_there_is_room() {
     let server = NatsOptions::new().jetstream("  max_file_store: 3000000");
     let (mut a, mut b) = pair(json!({}), server, json!({})).await;
-    b.rhio.allow_log("");
+    b.rhio.allow_text("");
     b.rhio.rewrite_config(|config| config.log_level = Some("DEBUG".into()));
     let mut publisher = a.publisher(&["s.a"]).await.size(100_000);
     publisher.publish(40).await;
     start(&mut a, &mut b).await;
-    waits_with(&b, "nats-storage-full", "make room").await;
+    waits_with(&b, "nats-storage-full", "free space").await;
     // From the second refusal on it is known how far the stream had come, whatever is taken out of it.
     for _ in 0..2 {
         let mark = b.rhio.log_mark();
-        b.rhio.wait_for_log_after(mark, "sends fewer messages at a time", SOON).await;
+        b.rhio.wait_for_text_after(mark, "reducing the number of messages in flight", SOON).await;
     }
     let first = common::records(&b, "S").await;
     common::stream(&b, "S").await.purge().await.expect("it is purged");
@@ -199,7 +199,7 @@ async fn a_subject_that_is_longer_than_the_local_server_takes_is_named() {
     let server = |longest: u32| NatsOptions::new().config(&format!("max_control_line: {longest}"));
     let (mut a, mut b) = pair(json!({}), server(400), json!({})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "600");
-    b.rhio.allow_log("control line");
+    b.rhio.allow_text("control line");
     publish(&a, "s.0", &[], "0").await;
     publish(&a, &format!("s.{}", "x".repeat(600)), &[], "1").await;
     publish(&a, "s.2", &[], "2").await;
@@ -217,9 +217,9 @@ async fn a_subject_that_nearly_fills_a_line_arrives_and_one_that_fills_it_holds_
     // Written one behind the other, and in bursts.
     for destination in [json!({}), json!({"deny_delete": true})] {
         let (mut a, mut b) = pair(json!({}), NatsOptions::new(), destination).await;
-        b.rhio.allow_log("messages are lost");
+        b.rhio.allow_event("messages-lost");
         b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
-        b.rhio.allow_log("control line");
+        b.rhio.allow_text("control line");
         let client = a.client().await;
         for (len, text) in [(3, "0"), (4072, "1"), (4090, "lost"), (3, "2")] {
             // Without a subject for the answer, for which there is no room.
@@ -229,7 +229,7 @@ async fn a_subject_that_nearly_fills_a_line_arrives_and_one_that_fills_it_holds_
         assert_eq!(texts(&wait_for_records(&b, "S", 3).await), numbers(3));
         let status = b.rhio.get("/api/v1/status").await.json();
         assert_eq!(status["subscriptions"][0]["losses"]["not_replicable"], 1, "{status}");
-        b.rhio.wait_for_log("raise max_control_line", SOON).await;
+        b.rhio.wait_for_event(LogEvent::code("message-not-replicable").text("raise max_control_line"), SOON).await;
         finish(a, b).await;
     }
 }

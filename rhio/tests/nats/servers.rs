@@ -2,7 +2,7 @@
 
 use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
 use serde_json::Value;
-use testkit::{Cluster, Gate, PortLease, eventually};
+use testkit::{Cluster, Gate, LogEvent, PortLease, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -88,7 +88,7 @@ async fn with_version(server: String, version: &'static str) -> u16 {
 #[tokio::test]
 async fn a_server_that_is_too_old_or_has_known_bugs_is_named() {
     let mut a = Cluster::new("a").await;
-    a.rhio.allow_log("nothing is published and nothing subscribed");
+    a.rhio.allow_event("config_empty");
     let found = finding(&a, "nats").await;
     assert!(found["result"] == "ok" && found["detail"].to_string().contains("(minimum 2.10)"), "{found}");
     for (version, result, problem) in [
@@ -100,9 +100,12 @@ async fn a_server_that_is_too_old_or_has_known_bugs_is_named() {
         let found = finding(&a, "nats").await;
         assert!(found["result"] == result && found["detail"].to_string().contains(problem), "{found}");
         assert_eq!(found["remedy"], "upgrade nats-server to 2.10.26 or later");
-        a.rhio.allow_log(problem);
+        a.rhio.allow_event(LogEvent::code("nats_server_outdated").text(problem));
         a.rhio.spawn().expect("it starts");
-        assert_eq!(a.rhio.wait_for_log(problem, SOON).await.level, "WARN");
+        assert_eq!(
+            a.rhio.wait_for_event(LogEvent::code("nats_server_outdated").text(problem), SOON).await.level,
+            "WARN"
+        );
         a.rhio.terminate().await;
     }
 }
@@ -110,7 +113,7 @@ async fn a_server_that_is_too_old_or_has_known_bugs_is_named() {
 #[tokio::test]
 async fn requests_with_malformed_headers_are_answered_and_counted() {
     let mut a = Cluster::new("a").await;
-    a.rhio.allow_log("nothing is published and nothing subscribed");
+    a.rhio.allow_event("config_empty");
     a.start().await;
     let client = a.client().await;
     eventually!(SOON, "the service", client.request("rhio.resync", "".into()).await);

@@ -34,7 +34,7 @@ async fn subjects_that_a_source_changes_away_are_refused_with_what_it_makes_of_t
     let transform = json!({"subject_transform": {"src": "raw.>", "dest": "s.>"}});
     a.create_stream_with("S", &["raw.>"], transform).await;
     a.publish("raw.>", "S");
-    a.rhio.allow_log("stores 'raw.>' as 's.>'");
+    a.rhio.allow_text("rewrites 'raw.>' to 's.>'");
     a.start().await;
     let entry = waits_with(&a, "stream-does-not-capture", "correct 'subject'").await;
     assert!(entry.to_string().contains("'s.>'"), "{entry}");
@@ -45,7 +45,7 @@ async fn subjects_that_a_source_changes_away_are_refused_with_what_it_makes_of_t
 async fn a_destination_that_changes_subjects_is_refused_by_name_and_nothing_is_written() {
     let transform = json!({"subject_transform": {"src": "s.>", "dest": "site1.>"}});
     let (mut a, mut b) = pair((&["s.>"], json!({})), (&["s.>"], transform), "s.>").await;
-    b.rhio.allow_log("subject_transform");
+    b.rhio.allow_event("stream-changes-subjects");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "first").await;
     let entry = waits_with(&b, "stream-changes-subjects", "without subject_transform").await;
@@ -58,7 +58,7 @@ async fn a_destination_that_changes_subjects_is_refused_by_name_and_nothing_is_w
 async fn what_a_destination_renamed_before_that_was_noticed_does_not_come_again() {
     let (mut a, mut b) = pair((&["s.>"], json!({})), (&["s.>"], json!({})), "s.>").await;
     common::expect_outages(&mut b);
-    b.rhio.allow_log("subject_transform");
+    b.rhio.allow_event("stream-changes-subjects");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "0").await;
     common::wait_for_commits(&b, 1).await;
@@ -174,8 +174,8 @@ async fn a_queue_is_read_whole_although_somebody_changes_its_consumer() {
     for cluster in [&mut a, &mut b] {
         common::expect_outages(cluster);
     }
-    a.rhio.allow_log("was changed, or is paused");
-    b.rhio.allow_log("was changed, or is paused");
+    a.rhio.allow_text("was modified or paused");
+    b.rhio.allow_text("was modified or paused");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "0").await;
     wait_for_records(&b, "S", 1).await;

@@ -116,7 +116,7 @@ async fn all_is_well_and_nothing_is_left_behind() {
     expect(&found, "private_key", "ok", &[&b.rhio.public_key()]);
     expect(&found, "udp_port", "ok", &["is free"]);
     expect(&found, "state_stream", "ok", &["will be created"]);
-    expect(&found, "node", "ok", &[&a.rhio.endpoint(), "takes us"]);
+    expect(&found, "node", "ok", &[&a.rhio.endpoint(), "accepts this node"]);
     let text = String::from_utf8(check(&b, &[]).await.stdout).expect("UTF-8");
     assert_eq!(text.lines().count(), found.len() + 2, "a line each, and the number:\n{text}");
     assert!(text.contains("\nok   stream 'S' ") && text.ends_with("15 checks, none failed\n"), "{text}");
@@ -151,8 +151,8 @@ async fn nats_away_or_refusing() {
     });
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
-    expect(&found, "nats", "fail", &["refused our credentials", "nats.credentials"]);
-    expect(&found, "publish_stream", "warn", &["no connection to NATS"]);
+    expect(&found, "nats", "fail", &["failed to authenticate to NATS", "nats.credentials"]);
+    expect(&found, "publish_stream", "warn", &["not connected to NATS"]);
     let text = found.iter().map(Value::to_string).collect::<String>();
     assert!(!text.contains("fal-sch"), "{text}");
 
@@ -160,18 +160,18 @@ async fn nats_away_or_refusing() {
     let public_key = "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c".to_owned();
     let node = Node { public_key, endpoints: Vec::new() };
     cluster.rhio.rewrite_config(|config| config.nodes.push(node));
-    cluster.rhio.allow_log("");
+    cluster.rhio.allow_text("");
     cluster.rhio.spawn().expect("it starts");
-    cluster.rhio.wait_for_log("refused our credentials", SOON).await;
-    expect(&findings(&cluster).await.0, "node", "warn", &["not looked at: there is no connection to NATS"]);
+    cluster.rhio.wait_for_event("nats-credentials", SOON).await;
+    expect(&findings(&cluster).await.0, "node", "warn", &["skipped: not connected to NATS"]);
     cluster.rhio.terminate().await;
 
     cluster.nats.stop().await;
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
-    expect(&found, "nats", "fail", &["cannot be reached", "is the server running"]);
+    expect(&found, "nats", "fail", &["cannot connect to NATS", "check that the NATS server is running"]);
     for kind in ["jetstream", "state_stream", "publish_stream"] {
-        expect(&found, kind, "warn", &["no connection to NATS"]);
+        expect(&found, kind, "warn", &["not connected to NATS"]);
     }
 }
 
@@ -205,7 +205,7 @@ async fn streams_that_are_not_as_they_should_be() {
         ["\"fail\"", "does not exist", "nats stream add 'MISSING'"],
         ["\"fail\"", "(it has other.>)", "nats stream edit 'OTHER' --subjects 'other.>,t.>'"],
         ["\"warn\"", "only a part", "nats stream edit 'PART' --subjects 'part.*'"],
-        ["\"fail\"", "it is a counter (allow_msg_counter)", "name another stream"],
+        ["\"fail\"", "is a counter (allow_msg_counter)", "use another destination stream"],
     ];
     assert_eq!(said.len(), wanted.len(), "{said:#?}");
     for (said, wanted) in said.iter().zip(wanted) {
@@ -214,7 +214,7 @@ async fn streams_that_are_not_as_they_should_be() {
     // The two publications of one subject from two streams, too.
     expect(&found, "overlap", "warn", &["'MISSING'", "'OTHER'"]);
     // The author is not in 'nodes'.
-    expect(&found, "node", "warn", &["no address of it is configured"]);
+    expect(&found, "node", "warn", &["without a configured address"]);
     assert_eq!(streams(&cluster).await, before, "nothing was created");
 }
 
@@ -234,23 +234,18 @@ async fn buckets_missing_and_servers_away() {
     });
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
-    expect(
-        &found,
-        "publish_bucket",
-        "fail",
-        &["the S3 credentials are wrong", "SignatureDoesNotMatch", "s3.credentials"],
-    );
+    expect(&found, "publish_bucket", "fail", &["invalid S3 credentials", "SignatureDoesNotMatch", "s3.credentials"]);
     cluster.rhio.rewrite_config(|config| {
         config.s3.as_mut().expect("a section").credentials = Some(("nobody".into(), "wrong-secret".into()));
     });
     let (found, _) = findings(&cluster).await;
-    expect(&found, "publish_bucket", "fail", &["the S3 credentials are wrong", "InvalidAccessKeyId", "s3.credentials"]);
+    expect(&found, "publish_bucket", "fail", &["invalid S3 credentials", "InvalidAccessKeyId", "s3.credentials"]);
     assert!(!format!("{found:?}").contains("wrong-secret"));
 
     cluster.s3_mut().stop().await;
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
-    expect(&found, "publish_bucket", "fail", &["is the S3 server running"]);
+    expect(&found, "publish_bucket", "fail", &["check that the S3 server is running"]);
 }
 
 #[tokio::test]
@@ -264,20 +259,20 @@ async fn a_node_that_does_not_answer() {
     let (found, code) = findings(&b).await;
     assert_eq!(code, Some(1));
     expect_only(&found, &["node"]);
-    expect(&found, "node", "fail", &["no answer", &a.rhio.endpoint(), "firewall"]);
+    expect(&found, "node", "fail", &["timed out", &a.rhio.endpoint(), "firewall"]);
 }
 
 #[tokio::test]
 async fn a_node_that_does_not_know_us() {
     let (mut a, b) = author_running().await;
-    a.rhio.allow_log("refused a connection");
+    a.rhio.allow_event("peer_unknown");
     a.rhio.rewrite_config(|config| config.nodes.clear());
     a.rhio.reload();
-    a.rhio.wait_for_log("reloaded", SOON).await;
+    a.rhio.wait_for_event("config_reloaded", SOON).await;
     let (found, code) = findings(&b).await;
     assert_eq!(code, Some(1));
     expect_only(&found, &["node"]);
-    expect(&found, "node", "fail", &["refuses us", "add our public key", &b.rhio.public_key()]);
+    expect(&found, "node", "fail", &["refuses this node", "add this node's public key", &b.rhio.public_key()]);
     a.rhio.finish().await;
 }
 
@@ -306,7 +301,7 @@ async fn another_key_or_another_network_at_a_nodes_address() {
         config.nodes[0].endpoints = vec!["no-such-host.invalid".into()];
     });
     let (found, _) = findings(&b).await;
-    expect(&found, "node", "fail", &["none of its names can be resolved", "no-such-host.invalid:9102"]);
+    expect(&found, "node", "fail", &["cannot resolve any of its endpoints", "no-such-host.invalid:9102"]);
     a.rhio.finish().await;
 }
 
@@ -319,8 +314,8 @@ async fn ports_that_strangers_have() {
     cluster.rhio.rewrite_config(|config| config.http_bind_port = port);
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
-    expect(&found, "udp_port", "fail", &["is taken", "bind_port"]);
-    expect(&found, "http_port", "fail", &["is taken", "http_bind_port"]);
+    expect(&found, "udp_port", "fail", &["is in use", "bind_port"]);
+    expect(&found, "http_port", "fail", &["is in use", "http_bind_port"]);
 }
 
 #[tokio::test]
@@ -328,7 +323,7 @@ async fn a_key_that_is_missing_is_not_made() {
     let (a, mut b) = author_running().await;
     std::fs::remove_file(b.rhio.key_path()).expect("it was there");
     let (found, code) = findings(&b).await;
-    expect(&found, "private_key", "ok", &["the first start makes one", "rhio keygen"]);
+    expect(&found, "private_key", "ok", &["generated on first start", "rhio keygen"]);
     expect(&found, "node", "warn", &["not dialled"]);
     assert_eq!(code, Some(0));
     assert!(!b.rhio.key_path().exists());
@@ -355,9 +350,10 @@ async fn a_wrong_configuration_is_exit_2() {
 async fn a_relay_that_answers_and_one_that_does_not() {
     let mut cluster = Cluster::new("a").await;
     let relay = Relay::start(&[cluster.rhio.signing_key()], String::new()).await;
-    for (address, result, words) in
-        [(relay.url(), "ok", "answers after"), ("http://localhost:1".to_owned(), "fail", "is it running")]
-    {
+    for (address, result, words) in [
+        (relay.url(), "ok", "responded in"),
+        ("http://localhost:1".to_owned(), "fail", "check that the relay is running"),
+    ] {
         let extra = format!("network: {{ relays: [\"{address}\"] }}");
         cluster.rhio.rewrite_config(|config| config.extra = extra);
         let (found, _) = findings(&cluster).await;

@@ -51,7 +51,7 @@ fn keygen_without_a_path_uses_the_configured_one_and_never_overwrites() {
     for arguments in [&["keygen"][..], &["keygen", "private-key.txt"]] {
         let again = rhio(folder.path(), arguments);
         assert_eq!(again.status.code(), Some(1));
-        assert!(err(&again).contains("private-key.txt exists already"), "{}", err(&again));
+        assert!(err(&again).contains("private-key.txt: the file already exists"), "{}", err(&again));
     }
     assert_eq!(std::fs::read(folder.path().join("private-key.txt")).unwrap(), before);
 }
@@ -80,7 +80,7 @@ fn id_makes_no_key() {
     let folder = tempfile::tempdir().unwrap();
     let missing = rhio(folder.path(), &["id"]);
     assert_eq!(missing.status.code(), Some(1));
-    let words = "no private key at private-key.txt; `rhio keygen private-key.txt` makes one";
+    let words = "no private key file at private-key.txt; generate one with `rhio keygen private-key.txt`";
     assert!(err(&missing).contains(words), "{}", err(&missing));
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }

@@ -41,7 +41,7 @@ async fn importer(log_format: &str) -> Cluster {
     let request = |name: &str| json!({ "path": folder.join(name) }).to_string();
     testkit::eventually!(SOON, "the import", ask(&a, "rhio.import", &request(HOSTILE)).await.is_ok());
     ask(&a, "rhio.import", &request(&format!("missing {HOSTILE}"))).await.unwrap_err();
-    a.rhio.wait_for_log("import refused", SOON).await;
+    a.rhio.wait_for_text("import_failed", SOON).await;
     a
 }
 
@@ -51,7 +51,10 @@ async fn the_text_log_has_one_line_for_each_event() {
     let log = std::fs::read_to_string(a.rhio.log_path()).unwrap();
     assert_escaped(&log);
     assert!(log.lines().all(|line| line.starts_with("20")), "a time begins each line: {log}");
-    assert!(log.lines().any(|line| line.contains("imported") && line.contains(r"key=x\nFORGED\r\u{1b}[2J")), "{log}");
+    assert!(
+        log.lines().any(|line| line.contains("file_imported") && line.contains(r"key=x\nFORGED\r\u{1b}[2J")),
+        "{log}"
+    );
     a.rhio.finish().await;
 }
 
@@ -61,7 +64,7 @@ async fn the_json_log_is_escaped_and_keeps_the_values() {
     assert_escaped(&std::fs::read_to_string(a.rhio.log_path()).unwrap());
     let logs = a.rhio.logs();
     assert!(logs.iter().all(|line| line.json.is_object()));
-    let imported = logs.iter().find(|line| line.message == "imported").expect("the import is logged");
+    let imported = logs.iter().find(|line| line.code() == "file_imported").expect("the import is logged");
     assert_eq!(imported.field("key"), Some(&Value::from(HOSTILE)));
     a.rhio.finish().await;
 }
@@ -69,7 +72,7 @@ async fn the_json_log_is_escaped_and_keeps_the_values() {
 #[tokio::test]
 async fn status_check_resync_and_replies_are_escaped() {
     let mut a = Cluster::new("a").await;
-    a.rhio.allow_log("nothing is published");
+    a.rhio.allow_event("config_empty");
     a.rhio.set_env("RHIO_NETWORK_ID", HOSTILE);
     a.start().await;
 

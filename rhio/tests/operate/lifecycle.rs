@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
-use testkit::{Cluster, NatsOptions, Rhio, eventually};
+use testkit::{Cluster, LogEvent, NatsOptions, Rhio, eventually};
 
 /// Replicates while `disturb` happens, and sees that everything arrived once and in order.
 async fn survives(disturb: impl AsyncFnOnce(&mut Cluster, &mut Cluster)) {
@@ -63,15 +63,13 @@ async fn an_author_stopped_in_the_middle_ends_in_time_and_goes_on_later() {
 #[tokio::test]
 async fn a_port_that_is_taken_is_an_error_with_status_1() {
     let mut b = Cluster::new("b").await;
-    for words in ["UDP port", "nothing is published"] {
-        b.rhio.allow_log(words);
-    }
+    b.rhio.allow_events([LogEvent::code("startup_failed").text("UDP port"), LogEvent::code("config_empty")]);
     let _taken = UdpSocket::bind(("0.0.0.0", b.rhio.port())).expect("the port is free");
     b.rhio.spawn().expect("it can be started");
     let status = b.rhio.wait_exit(SOON).await.expect("it ends");
     assert_eq!(status.code(), Some(1));
-    let words = format!("UDP port {} can't be bound", b.rhio.port());
-    assert!(b.rhio.has_logged(&words) && b.rhio.has_logged("--bind-port"), "{}", b.rhio.log_tail(5));
+    let words = format!("cannot bind UDP port {}", b.rhio.port());
+    assert!(b.rhio.has_text(&words) && b.rhio.has_text("--bind-port"), "{}", b.rhio.log_tail(5));
 }
 
 #[tokio::test]
@@ -85,10 +83,10 @@ async fn a_nats_that_is_down_at_the_start_is_waited_for() {
     b.nats.stop().await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.spawn().expect("it can be started");
-        let line = cluster.rhio.wait_for_log("cannot be reached", SOON).await;
+        let line = cluster.rhio.wait_for_event("nats-unreachable", SOON).await;
         assert!(line.message.contains(&cluster.nats.address()), "{}", line.message);
         cluster.nats.restart().await;
-        cluster.rhio.wait_for_log("rhio is running", SOON).await;
+        cluster.rhio.wait_for_event("running", SOON).await;
     }
     wait_for_records(&b, "S", 1).await;
     finish(a, b).await;
@@ -105,11 +103,11 @@ async fn what_is_configured_while_nats_is_down_counts_from_the_start() {
     publish(&a, "t.x", &[], "one").await;
     a.nats.stop().await;
     a.rhio.spawn().expect("it can be started");
-    a.rhio.wait_for_log("cannot be reached", SOON).await;
+    a.rhio.wait_for_event("nats-unreachable", SOON).await;
     a.publish("t.>", "T");
-    a.rhio.wait_for_log("as soon as the node has started", SOON).await;
+    a.rhio.wait_for_event("config_reload_deferred", SOON).await;
     a.nats.restart().await;
-    a.rhio.wait_for_log("configuration reloaded", SOON).await;
+    a.rhio.wait_for_event("config_reloaded", SOON).await;
     b.start().await;
     wait_for_records(&b, "T", 1).await;
     finish(a, b).await;
@@ -119,10 +117,10 @@ async fn what_is_configured_while_nats_is_down_counts_from_the_start() {
 async fn a_rhio_that_waits_for_nats_can_be_stopped() {
     let mut b = Cluster::new("b").await;
     expect_outages(&mut b);
-    b.rhio.allow_log("nothing is published");
+    b.rhio.allow_event("config_empty");
     b.nats.stop().await;
     b.rhio.spawn().expect("it can be started");
-    b.rhio.wait_for_log("cannot be reached", SOON).await;
+    b.rhio.wait_for_event("nats-unreachable", SOON).await;
     assert_eq!(b.rhio.terminate().await.code(), Some(0));
 }
 
@@ -132,8 +130,8 @@ async fn a_subscriber_that_is_there_first_waits_for_its_author() {
     common::expect_departures(&mut b);
     publish(&a, "s.x", &[], "one").await;
     b.start().await;
-    let line = b.rhio.wait_for_log("not connected to", SOON).await;
-    assert!(line.message.starts_with("subscription to 's.>'"), "{}", line.message);
+    let line = b.rhio.wait_for_event("peer-not-connected", SOON).await;
+    assert!(LogEvent::subscription().field("subject", "s.>").matches(&line), "{}", line.raw);
     a.start().await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["one"]);
     finish(a, b).await;
@@ -184,7 +182,7 @@ async fn the_subscribers_nats_may_freeze_for_a_while() {
         b.nats.pause();
         // Longer than an acknowledgement may take.
         tokio::time::sleep(Duration::from_secs(16)).await;
-        assert!(b.rhio.has_logged("subscription to 's.>'") && b.rhio.has_logged("waiting: "), "it is said");
+        assert!(b.rhio.has_event(LogEvent::waiting().has("subscription").field("subject", "s.>")), "it is said");
         b.nats.resume();
     })
     .await;
@@ -194,20 +192,20 @@ async fn the_subscribers_nats_may_freeze_for_a_while() {
 async fn the_start_is_summed_up_in_the_log() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
-    let me = a.rhio.wait_for_log("this node", SOON).await;
+    let me = a.rhio.wait_for_event("config_loaded", SOON).await;
     assert_eq!(me.field("public_key").and_then(|key| key.as_str()), Some(a.rhio.public_key().as_str()));
     assert!(me.raw.contains("config.yaml") && me.raw.contains(&a.rhio.config.network_id), "{}", me.raw);
-    let socket = a.rhio.wait_for_log("listens for other nodes", SOON).await;
+    let socket = a.rhio.wait_for_event("udp_listening", SOON).await;
     assert!(socket.raw.contains(&format!(":{}", a.rhio.port())), "{}", socket.raw);
-    let publishes = a.rhio.wait_for_log("publishes", SOON).await;
+    let publishes = a.rhio.wait_for_event("config_publish_subject", SOON).await;
     for words in ["\"subject\":\"s.>\"", "\"stream\":\"S\"", "1 known nodes"] {
         assert!(publishes.raw.contains(words), "{words} in {}", publishes.raw);
     }
-    let subscribes = b.rhio.wait_for_log("subscribes", SOON).await;
+    let subscribes = b.rhio.wait_for_event("config_subscribe_subject", SOON).await;
     for words in ["\"subject\":\"s.>\"", "\"stream\":\"S\"", &a.rhio.public_key()] {
         assert!(subscribes.raw.contains(words), "{words} in {}", subscribes.raw);
     }
-    let connected = b.rhio.wait_for_log("\"message\":\"connected\"", SOON).await;
+    let connected = b.rhio.wait_for_event("peer_connected", SOON).await;
     assert_eq!(connected.field("peer").and_then(|peer| peer.as_str()), Some(a.rhio.public_key().as_str()));
     finish(a, b).await;
 }
@@ -221,6 +219,6 @@ async fn the_log_is_text_where_that_is_wanted() {
     let key = rhio.public_key();
     assert!(text.lines().any(|line| line.contains(" INFO ") && line.contains(&format!("public_key={key}"))), "{text}");
     assert!(!text.contains('\u{1b}'), "no colours in a file");
-    assert!(text.contains("nothing is published and nothing subscribed"), "{text}");
+    assert!(text.contains("config_empty"), "{text}");
     rhio.finish().await;
 }

@@ -11,7 +11,8 @@ async fn expect_panic(cluster: &mut Cluster, point: &str) {
     assert!(logs.iter().all(|line| line.json.is_object()), "only JSON in {}", cluster.rhio.log_tail(20));
     let errors: Vec<_> = logs.iter().filter(|line| line.level == "ERROR").collect();
     assert_eq!(errors.len(), 1, "{errors:#?}");
-    assert_eq!(errors[0].message, format!("rhio panicked and exits: fail point {point}"));
+    assert_eq!(errors[0].code(), "panic");
+    assert!(errors[0].message.contains(&format!(": fail point {point};")), "{}", errors[0].raw);
     assert!(errors[0].field("location").unwrap().as_str().unwrap().contains("rhio-failpoint"), "{}", errors[0].raw);
 }
 
@@ -20,7 +21,7 @@ async fn expect_panic(cluster: &mut Cluster, point: &str) {
 async fn a_panic_in_a_subscription_ends_the_process_and_a_restart_recovers() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut a);
-    b.rhio.allow_log("rhio panicked");
+    b.rhio.allow_event("panic");
     b.rhio.set_env("RHIO_FAILPOINTS", "record-published:1:panic");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "one").await;
@@ -40,7 +41,7 @@ async fn a_panic_in_a_publication_is_logged_even_with_the_log_turned_off() {
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
     publish(&a, "s.x", &[], "one").await;
-    a.rhio.allow_log("rhio panicked");
+    a.rhio.allow_event("panic");
     a.rhio.set_env("RHIO_LOG_LEVEL", "=off");
     a.rhio.set_env("RHIO_FAILPOINTS", "operation-stored:1:panic");
     a.rhio.spawn().expect("it can be started");

@@ -22,10 +22,10 @@ pub struct Relay {
 
 impl Relay {
     pub async fn start(nodes: &[&SigningKey], tls: String) -> Self {
-        let rhio = Rhio::builder("relay").argument("relay").ready_log("the relay is running").build();
+        let rhio = Rhio::builder("relay").argument("relay").ready_log("relay_running").build();
         let mut relay = Self { rhio, port: PortLease::take(), tls };
         relay.list(nodes);
-        relay.rhio.allow_log("refused a node that is not listed here");
+        relay.rhio.allow_event("relay_node_unlisted");
         relay.rhio.start().await;
         relay
     }
@@ -90,7 +90,7 @@ async fn only_listed_nodes_meet_at_a_relay_and_a_reload_lists_another() {
     // Who is taken off has to go.
     relay.list(&[&a]);
     relay.rhio.reload();
-    relay.rhio.wait_for_log("a node has left", SOON).await;
+    relay.rhio.wait_for_event("relay_node_disconnected", SOON).await;
     relay.rhio.finish().await;
 }
 
@@ -98,7 +98,7 @@ async fn only_listed_nodes_meet_at_a_relay_and_a_reload_lists_another() {
 async fn a_relay_takes_no_more_connections_than_it_may() {
     let (a, b) = (SigningKey::generate(), SigningKey::generate());
     let mut relay = Relay::start(&[&a, &b], ", max_connections: 1".to_owned()).await;
-    relay.rhio.allow_log("as many connections as relay.max_connections allows");
+    relay.rhio.allow_event("relay_full");
     let (at_a, _) = relay.node(&a, None).await;
     relay.until("rhio_relay_nodes", 1.0).await;
     let _at_b = relay.node(&b, None).await;
@@ -126,12 +126,12 @@ async fn a_new_certificate_is_shown_without_a_restart() {
         file("server-key.pem").display()
     );
     let mut relay = Relay::start(&[&key], files).await;
-    relay.rhio.allow_log("the changed certificate can't be used yet");
+    relay.rhio.allow_event("relay_certificate_reload_failed");
     let (node, _) = relay.node(&key, Some(&old.file("ca.pem"))).await;
     relay.until("rhio_relay_connections_total", 1.0).await;
     node.close(Duration::from_secs(1)).await;
     install(&new);
-    relay.rhio.wait_for_log("read the new certificate", SOON).await;
+    relay.rhio.wait_for_event("relay_certificate_reloaded", SOON).await;
     let (_node, _) = relay.node(&key, Some(&new.file("ca.pem"))).await;
     relay.until("rhio_relay_connections_total", 2.0).await;
     relay.rhio.finish().await;

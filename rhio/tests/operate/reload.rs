@@ -10,15 +10,20 @@ use common::{
 use futures_util::StreamExt;
 use serde_json::json;
 use testkit::checker::{Record, Witness};
-use testkit::{Cluster, PortLease, Rhio, eventually};
+use testkit::{Cluster, LogEvent, PortLease, Rhio, eventually};
 
-const RELOADED: &str = "configuration reloaded";
+const RELOADED: &str = "config_reloaded";
 
 /// Lines that a connection, or an entry, says when it begins or ends.
 fn upheavals(rhio: &Rhio, mark: usize) -> Vec<String> {
     let logs = rhio.logs();
-    let late = logs.iter().skip(mark).map(|line| line.message.clone());
-    late.filter(|text| ["connected", "disconnected"].contains(&text.as_str()) || text.contains("'s.>'")).collect()
+    let entries = [LogEvent::publication(), LogEvent::subscription()].map(|entry| entry.field("subject", "s.>"));
+    let late = logs.into_iter().skip(mark).filter(|line| {
+        matches!(line.code(), "peer_connected" | "peer_disconnected")
+            || entries.iter().any(|entry| entry.matches(line))
+            || line.message.contains("'s.>'")
+    });
+    late.map(|line| line.raw).collect()
 }
 
 async fn add_streams(a: &Cluster, b: &Cluster) {
@@ -37,7 +42,7 @@ async fn entries_that_are_added_begin_while_a_transfer_goes_on_undisturbed() {
     let check = a.check("S", "s.>", &b, "S").await;
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 10));
     // A subscription becomes active at its first commit, which follows the messages that it covers.
-    b.rhio.wait_for_log("into stream 'S': active", SOON).await;
+    b.rhio.wait_for_event(LogEvent::code("replication_active").has("subscription").field("stream", "S"), SOON).await;
 
     let (mark_a, mark_b) = (a.rhio.logs().len(), b.rhio.logs().len());
     // The author is told by a signal, the subscriber by its file alone.
@@ -45,7 +50,7 @@ async fn entries_that_are_added_begin_while_a_transfer_goes_on_undisturbed() {
     a.rhio.reload();
     b.subscribe("other.>", "OTHER", &a);
     assert_eq!(texts(&wait_for_records(&b, "OTHER", 1).await), ["history"]);
-    let reload = b.rhio.wait_for_log(RELOADED, SOON).await;
+    let reload = b.rhio.wait_for_event(RELOADED, SOON).await;
     assert_eq!(reload.field("why").and_then(|why| why.as_str()), Some("the file changed"));
     publish(&a, "other.x", &[], "live").await;
     wait_for_records(&b, "OTHER", 2).await;
@@ -71,7 +76,7 @@ async fn a_subscription_that_is_removed_stops_alone_and_goes_on_when_it_is_back(
     let entry = b.rhio.config.subscribe[0].clone();
     b.rhio.rewrite_config(|config| drop(config.subscribe.remove(0)));
     b.rhio.reload();
-    b.rhio.wait_for_log(RELOADED, SOON).await;
+    b.rhio.wait_for_event(RELOADED, SOON).await;
     publisher.publish(50).await;
     publish(&a, "other.x", &[], "goes on").await;
     wait_for_records(&b, "OTHER", 1).await;
@@ -89,7 +94,7 @@ async fn a_publication_that_is_removed_stops_alone_and_goes_on_when_it_is_back()
     add_streams(&a, &b).await;
     a.publish("other.>", "OTHER");
     b.subscribe("other.>", "OTHER", &a);
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     start(&mut a, &mut b).await;
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(50).await;
@@ -99,11 +104,11 @@ async fn a_publication_that_is_removed_stops_alone_and_goes_on_when_it_is_back()
     let entry = a.rhio.config.publish[0].clone();
     a.rhio.rewrite_config(|config| drop(config.publish.remove(0)));
     a.rhio.reload();
-    a.rhio.wait_for_log(RELOADED, SOON).await;
+    a.rhio.wait_for_event(RELOADED, SOON).await;
     publisher.publish(50).await;
     publish(&a, "other.x", &[], "goes on").await;
     wait_for_records(&b, "OTHER", 1).await;
-    b.rhio.wait_for_log("the author publishes nothing under this filter", SOON).await;
+    b.rhio.wait_for_event("author-publishes-nothing", SOON).await;
     assert_eq!(b.stream_len("S").await, 50);
 
     a.rhio.rewrite_config(|config| config.publish.push(entry));
@@ -116,7 +121,7 @@ async fn a_publication_that_is_removed_stops_alone_and_goes_on_when_it_is_back()
 async fn a_publication_that_is_widened_sends_what_was_not_covered_before_and_nothing_twice() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow.*".into());
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     start(&mut a, &mut b).await;
     for subject in ["s.narrow.1", "s.other.1", "s.narrow.2"] {
         publish(&a, subject, &[], "x").await;
@@ -135,7 +140,7 @@ async fn a_publication_that_is_widened_sends_what_was_not_covered_before_and_not
 async fn a_wider_publication_beside_a_narrow_one_takes_over_and_sends_nothing_twice() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow.*".into());
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     start(&mut a, &mut b).await;
     publish(&a, "s.narrow.1", &[], "x").await;
     wait_for_records(&b, "S", 1).await;
@@ -147,7 +152,7 @@ async fn a_wider_publication_beside_a_narrow_one_takes_over_and_sends_nothing_tw
             a.publish("s.>", "S");
         }
         a.rhio.reload();
-        a.rhio.wait_for_log_after(mark, RELOADED, SOON).await;
+        a.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
         let before = running.sent();
         eventually!(SOON, "more messages", running.sent() > before + 40);
     }
@@ -161,7 +166,7 @@ async fn resubscribe(b: &mut Cluster, filter: &str) {
     let mark = b.rhio.log_mark();
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = filter.into());
     b.rhio.reload();
-    b.rhio.wait_for_log_after(mark, RELOADED, SOON).await;
+    b.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
 }
 
 /// The last number that a stream has given: how many messages it ever got.
@@ -301,7 +306,7 @@ async fn a_node_whose_address_is_put_right_is_reached() {
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = vec![format!("127.0.0.1:{}", nobody.port())]);
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log("not connected to", SOON).await;
+    b.rhio.wait_for_event("peer-not-connected", SOON).await;
     let endpoint = a.rhio.endpoint();
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = vec![endpoint]);
     b.rhio.reload();
@@ -312,7 +317,7 @@ async fn a_node_whose_address_is_put_right_is_reached() {
 #[tokio::test]
 async fn a_broken_file_is_reported_with_its_line_and_changes_nothing() {
     let (mut a, mut b) = replicating_pair().await;
-    a.rhio.allow_log("configuration not reloaded");
+    a.rhio.allow_event("config_reload_failed");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "one").await;
     wait_for_records(&b, "S", 1).await;
@@ -320,7 +325,7 @@ async fn a_broken_file_is_reported_with_its_line_and_changes_nothing() {
     let line = good.lines().position(|line| line.contains("\"s.>\"")).expect("the entry") + 1;
     a.rhio.write_config_text(&good.replace("\"s.>\"", "\"s..x\""));
     a.rhio.reload();
-    let error = a.rhio.wait_for_log("configuration not reloaded", SOON).await;
+    let error = a.rhio.wait_for_event("config_reload_failed", SOON).await;
     assert_eq!(error.level, "ERROR");
     let place = format!("config.yaml:{line}: publish.nats_subjects");
     assert!(error.message.contains(&place), "{place} in {}", error.message);
@@ -330,22 +335,22 @@ async fn a_broken_file_is_reported_with_its_line_and_changes_nothing() {
     a.rhio.write_config_text(&good);
     let mark = a.rhio.log_mark();
     a.rhio.reload();
-    a.rhio.wait_for_log_after(mark, "nothing changed", SOON).await;
+    a.rhio.wait_for_event_after(mark, "config_unchanged", SOON).await;
     finish(a, b).await;
 }
 
 #[tokio::test]
 async fn what_needs_a_restart_is_named() {
     let (mut a, mut b) = replicating_pair().await;
-    a.rhio.allow_log("need a restart");
+    a.rhio.allow_event("config_restart_required");
     start(&mut a, &mut b).await;
     a.rhio.rewrite_config(|config| {
         config.log_level = Some("WARN".into());
         config.access = Some("open".into());
     });
     a.rhio.reload();
-    let warning = a.rhio.wait_for_log("need a restart", SOON).await;
+    let warning = a.rhio.wait_for_event("config_restart_required", SOON).await;
     assert_eq!(warning.field("keys").and_then(|keys| keys.as_str()), Some("log_level, access"));
-    a.rhio.wait_for_log(RELOADED, SOON).await;
+    a.rhio.wait_for_event(RELOADED, SOON).await;
     finish(a, b).await;
 }

@@ -35,7 +35,7 @@ fn typing_errors_in_the_file() {
         ("nats: {credentials: {username: u, password: open,sesame}}", "is not a key"),
         ("nats: {credentials: {sesame: x}}", "is not a key"),
         ("nats: {credentials: {sesame, sesame}}", "is not a key"),
-        ("nats: {credentials: {token: sesame, token: sesame}}", "nats.credentials.token: is here a second time"),
+        ("nats: {credentials: {token: sesame, token: sesame}}", "nats.credentials.token: is set a second time"),
         ("nats: {credentials: {user: u, pasword: sesame}}", "nats.credentials.pasword: "),
         ("nats: {credentials: {password: {sesame: x}}}", "found a section"),
         ("nats: {credentials: [sesame]}", "found a list"),
@@ -45,8 +45,8 @@ fn typing_errors_in_the_file() {
         ("nats: {token:sesame}", "is not a key"),
         ("nats: {endpoint: nats://u:open,sesame@h}", "is not a key"),
         ("nats: {endpoint: 'nats://u:sesame,x@h'}", "has the port [redacted]"),
-        ("nats: {endpoint: 'u:sesame://x@h'}", "has the scheme [redacted]"),
-        ("nats: {endpoint: 'http://u:sesame@h'}", "has the scheme \"http://\""),
+        ("nats: {endpoint: 'u:sesame://x@h'}", "has the unsupported scheme [redacted]"),
+        ("nats: {endpoint: 'http://u:sesame@h'}", "has the unsupported scheme \"http://\""),
         ("s3: {credentials: {access_key: a, secret_key:sesame}}", "\"secret_key: …\""),
         ("s3: {credentials: {secret_access_key: sesame}}", "s3.credentials.secret_access_key: "),
         ("tracing: {otlp_endpoint: 'http://h', headers: {Authorization:Bearer sesame}}", "tracing.headers."),
@@ -56,7 +56,7 @@ fn typing_errors_in_the_file() {
         ("network: {relays: ['ftp://u:sesame@h'], addresses: ['u:sesame@h']}", "network.relays[0]"),
         (&format!("private_key: {HEX}"), "private_key: is not a key"),
         (&format!("{HEX}: x"), "is not a key"),
-        (&format!("nodes: [{{public_key: {SEED}}}]"), "is no public key"),
+        (&format!("nodes: [{{public_key: {SEED}}}]"), "is not a public key"),
     ] {
         std::fs::write(folder.path().join("config.yaml"), text).unwrap();
         assert_refused(&rhio(folder.path(), &["id"]), words);
@@ -72,7 +72,7 @@ fn typing_errors_in_the_environment() {
         ("RHIO_NATS__CREDENTIALS__PASWORD", "sesame", "RHIO_NATS__CREDENTIALS__PASSWORD"),
         ("RHIO_NATS__CREDENTIALS__PASSWORD:sesame", "=", "sets no key"),
         ("RHIO_NATS__ENDPOINT", "nats://u:sesame", "nats.endpoint"),
-        ("RHIO_LOG_LEVEL", HEX, "is no log level"),
+        ("RHIO_LOG_LEVEL", HEX, "is not a log level"),
         ("RHIO_PRIVATE_KEY_PATH", HEX, "looks like a key"),
     ] {
         assert_refused(&command(folder.path(), &["id"]).env(name, value).output().unwrap(), words);
@@ -114,7 +114,7 @@ fn mistakes_on_the_command_line() {
     }
     for url in ["ftp://u:sesame@localhost", "http://u:sesame@localhost:port", "u:sesame"] {
         let output = rhio(folder.path(), &["status", "--url", url]);
-        assert!(output.status.code() == Some(1) && err(&output).contains("is no address"), "{output:?}");
+        assert!(output.status.code() == Some(1) && err(&output).contains("is not a valid HTTP address"), "{output:?}");
         assert_no_secret(&err(&output));
     }
 }
@@ -122,7 +122,7 @@ fn mistakes_on_the_command_line() {
 #[tokio::test]
 async fn a_running_node_and_its_check_show_no_credentials() {
     let mut a = Cluster::new("a").await;
-    a.rhio.allow_log("");
+    a.rhio.allow_text("");
     // The node's own HTTP port stands in for S3 and for a relay.
     let own = format!("127.0.0.1:{}", a.rhio.config.http_bind_port);
     a.rhio.set_env(
@@ -143,7 +143,7 @@ async fn a_running_node_and_its_check_show_no_credentials() {
     assert_no_secret(&said);
 
     a.rhio.write_config_text("nats: {credentials: {username: u, password:sesame}}");
-    a.rhio.wait_for_log("with a colon and a space", SOON).await;
+    a.rhio.wait_for_text("with a colon and a space", SOON).await;
     assert_eq!(a.rhio.terminate().await.code(), Some(0));
     assert_no_secret(&std::fs::read_to_string(a.rhio.log_path()).unwrap());
 }

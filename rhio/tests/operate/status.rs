@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use common::{SOON, expect_departures, finish, pair, publish, replicating_pair, start, wait_for_records};
 use rhio::control::model::{NodeStatus, Verdict};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
@@ -30,22 +30,26 @@ async fn nobody_answers() {
     let away = status(&cluster, &[]).await;
     let said = text(&away.stderr);
     assert_eq!((away.status.code(), text(&away.stdout).as_str()), (Some(1), ""), "{said}");
-    for words in
-        [cluster.rhio.http_url().as_str(), "does not answer", "is the daemon running", "http_bind_port", "--url"]
-    {
+    for words in [
+        cluster.rhio.http_url().as_str(),
+        "no response from",
+        "check that the daemon is running",
+        "http_bind_port",
+        "--url",
+    ] {
         assert!(said.contains(words), "{words} in {said}");
     }
     for arguments in [&["--nats"][..], &["--nats", "--json"]] {
         let away = status(&cluster, arguments).await;
         let said = text(&away.stderr);
         assert_eq!(away.status.code(), Some(1), "{said}");
-        assert!(said.contains("no rhio offers it there") && said.contains("nats.endpoint"), "{said}");
+        assert!(said.contains("no responders") && said.contains("nats.endpoint"), "{said}");
     }
     let wrong = status(&cluster, &["--url", "ftp://x"]).await;
-    assert!(wrong.status.code() == Some(1) && text(&wrong.stderr).contains("is no address like"), "{wrong:?}");
+    assert!(wrong.status.code() == Some(1) && text(&wrong.stderr).contains("is not a valid HTTP address"), "{wrong:?}");
     cluster.nats.stop().await;
     let away = status(&cluster, &["--nats"]).await;
-    assert!(text(&away.stderr).contains("cannot be reached"), "{away:?}");
+    assert!(text(&away.stderr).contains("cannot connect to NATS"), "{away:?}");
     cluster.rhio.write_config_text("bind_prt: 1\n");
     assert_eq!(status(&cluster, &[]).await.status.code(), Some(2));
 }
@@ -63,7 +67,7 @@ async fn a_node_that_works_and_one_that_does_not() {
         if output.status.success() { Ok(output) } else { Err(text(&output.stdout) + &text(&output.stderr)) }
     });
     let shown = text(&running.stdout);
-    assert!(shown.starts_with("Running, ready: everything that is configured works\n"), "{shown}");
+    assert!(shown.starts_with("Running, ready: no problems\n"), "{shown}");
     let author = a.rhio.public_key();
     for words in
         [b.rhio.public_key().as_str(), "Subscriptions (1)", "s.>", "stream S", &author[..10], "Peers (1)", "active"]
@@ -81,19 +85,19 @@ async fn a_node_that_works_and_one_that_does_not() {
         assert_eq!((json.public_key, output.status.code()), (b.rhio.public_key(), Some(0)), "{arguments:?}");
     }
 
-    b.rhio.allow_log("need a restart");
+    b.rhio.allow_event("config_restart_required");
     b.rhio.rewrite_config(|config| config.access = Some("open".into()));
     b.rhio.reload();
-    b.rhio.wait_for_log("need a restart", SOON).await;
+    b.rhio.wait_for_event("config_restart_required", SOON).await;
     let shown = text(&status(&b, &[]).await.stdout);
     assert!(shown.starts_with("Degraded, ready: 1 problem\n  configuration: "), "{shown}");
 
     common::delete_stream(&b, "S").await;
-    b.rhio.allow_log("local stream 'S'");
-    b.rhio.allow_log("subscription to");
+    b.rhio.allow_text("destination stream 'S'");
+    b.rhio.allow_event(LogEvent::subscription());
     let broken = eventually!(Duration::from_secs(60), "the problem", {
         let output = status(&b, &[]).await;
-        let found = text(&output.stdout).contains("stream 'S': it does not exist");
+        let found = text(&output.stdout).contains("stream 'S': stream not found");
         if found { Ok(output) } else { Err(text(&output.stdout)) }
     });
     assert_eq!(broken.status.code(), Some(1));
@@ -113,7 +117,7 @@ async fn a_status_that_is_too_large_for_nats_comes_without_its_obstacles() {
         std::os::unix::fs::symlink("/nowhere", link).expect("a link");
     }
     cluster.publish_bucket("out");
-    cluster.rhio.allow_log("publication of bucket");
+    cluster.rhio.allow_event(LogEvent::publication().has("bucket"));
     cluster.start().await;
     let entry = async |way: &[&str]| {
         let json: serde_json::Value = serde_json::from_slice(&status(&cluster, way).await.stdout).unwrap_or_default();
@@ -136,7 +140,7 @@ async fn of_several_nodes_on_one_nats_the_right_one_is_shown() {
     b.rhio.rewrite_config(|config| config.nats_endpoint = address);
     for cluster in [&mut a, &mut b] {
         cluster.rhio.rewrite_config(|config| config.http_bind_port = 0);
-        cluster.rhio.allow_log("nothing is published");
+        cluster.rhio.allow_event("config_empty");
         expect_departures(cluster);
     }
     a.start().await;
@@ -162,7 +166,7 @@ async fn of_several_nodes_on_one_nats_the_right_one_is_shown() {
 #[tokio::test]
 async fn watching_goes_on_until_it_is_ended() {
     let mut cluster = Cluster::new("a").await;
-    cluster.rhio.allow_log("nothing is published");
+    cluster.rhio.allow_event("config_empty");
     cluster.start().await;
     let mut child =
         command(&cluster, &["--watch", "--interval", "0.2"]).stdout(Stdio::piped()).spawn().expect("it runs");
@@ -170,7 +174,7 @@ async fn watching_goes_on_until_it_is_ended() {
     let blocks = tokio::task::spawn_blocking(move || {
         let mut lines = BufReader::new(stdout).lines();
         let shown = lines.by_ref().map_while(Result::ok);
-        let blocks = shown.filter(|line| line.contains("everything that is configured works")).take(3).count();
+        let blocks = shown.filter(|line| line.contains("no problems")).take(3).count();
         (blocks, lines)
     });
     // The pipe stays open: that nobody reads any more would end it, too.

@@ -168,11 +168,11 @@ async fn a_collector_that_is_away_or_never_answers_disturbs_nothing() {
     trace_to(&mut a, &format!("http://{away}"), "");
     trace_to(&mut b, &format!("http://{}", mute.local_addr().unwrap()), "");
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("spans can't be sent");
+        cluster.rhio.allow_event("otlp_export_failed");
     }
     start(&mut a, &mut b).await;
     publish(&a, "s.first", &[], "1").await;
-    a.rhio.wait_for_log("spans can't be sent", SOON).await;
+    a.rhio.wait_for_event("otlp_export_failed", SOON).await;
     a.publisher(&["s.more"]).await.publish(2000).await;
     wait_for_records(&b, "S", 2001).await;
     // Several attempts later there is still one line: what is looked for is that nothing happens in this time.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use common::{SOON, finish, pair, publish, start, texts, wait_for_records};
-use testkit::{Cluster, Node, Publish, eventually};
+use testkit::{Cluster, LogEvent, Node, Publish, eventually};
 
-const REFUSED_CONNECTION: &str = "refused a connection";
-const REFUSED_SUBSCRIPTION: &str = "refused a subscription";
-const REFUSES_US: &str = "refuses us";
+const REFUSED_CONNECTION: &str = "peer_unknown";
+const REFUSED_SUBSCRIPTION: &str = "subject_subscription_denied";
+const REFUSES_US: &str = "peer_rejected_this_node";
 
 /// `b` knows `a` and subscribes; `a` publishes and knows nobody.
 async fn strangers() -> (Cluster, Cluster) {
@@ -23,12 +23,16 @@ async fn strangers() -> (Cluster, Cluster) {
 }
 
 fn allow_refusals(a: &mut Cluster, b: &mut Cluster) {
-    for words in [REFUSED_CONNECTION, REFUSED_SUBSCRIPTION] {
-        a.rhio.allow_log(words);
-    }
-    for words in [REFUSES_US, "refused by the peer", "not connected to", "can't reach node", "access refused"] {
-        b.rhio.allow_log(words);
-    }
+    a.rhio.allow_events([REFUSED_CONNECTION, REFUSED_SUBSCRIPTION]);
+    b.rhio.allow_events([
+        LogEvent::code(REFUSES_US),
+        LogEvent::code("peer-refuses-us"),
+        LogEvent::containing("request rejected by the peer"),
+        LogEvent::code("peer-not-connected"),
+        LogEvent::code("peer-no-address"),
+        LogEvent::code("peer_connect_failed"),
+        LogEvent::containing("access denied"),
+    ]);
 }
 
 /// By key alone: it dials us.
@@ -42,18 +46,18 @@ async fn a_node_that_is_not_listed_is_refused_and_both_sides_say_what_to_change(
     allow_refusals(&mut a, &mut b);
     publish(&a, "s.x", &[], "secret").await;
     start(&mut a, &mut b).await;
-    let at_author = a.rhio.wait_for_log(REFUSED_CONNECTION, SOON).await;
+    let at_author = a.rhio.wait_for_event(REFUSED_CONNECTION, SOON).await;
     assert_eq!(at_author.field("peer").and_then(|peer| peer.as_str()), Some(b.rhio.public_key().as_str()));
     assert!(at_author.message.contains("add its public key to 'nodes'"), "{}", at_author.message);
-    let at_reader = b.rhio.wait_for_log(REFUSES_US, SOON).await;
+    let at_reader = b.rhio.wait_for_event(REFUSES_US, SOON).await;
     for words in [&b.rhio.public_key(), "'nodes'"] {
         assert!(at_reader.message.contains(words), "{words} in {}", at_reader.message);
     }
     assert_eq!(at_reader.field("peer").and_then(|peer| peer.as_str()), Some(a.rhio.public_key().as_str()));
 
     // And the state of the entry, by which time it has tried again.
-    b.rhio.wait_for_log("waiting: ", SOON).await;
-    assert!(!b.rhio.logs().iter().any(|line| line.message == "connected"), "it was never let in");
+    b.rhio.wait_for_event(LogEvent::waiting(), SOON).await;
+    assert!(!b.rhio.logs().iter().any(|line| line.code() == "peer_connected"), "it was never let in");
     assert_eq!(b.stream_len("S").await, 0);
     finish(a, b).await;
 }
@@ -64,7 +68,7 @@ async fn a_node_that_is_listed_later_starts_by_itself() {
     allow_refusals(&mut a, &mut b);
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log(REFUSES_US, SOON).await;
+    b.rhio.wait_for_event(REFUSES_US, SOON).await;
     let node = by_key(&b);
     a.rhio.rewrite_config(|config| config.nodes.push(node));
     a.rhio.reload();
@@ -111,11 +115,11 @@ async fn an_entrys_own_list_keeps_a_known_node_out_of_that_entry_alone() {
     publish(&a, "open.x", &[], "for b").await;
     start(&mut a, &mut b).await;
     assert_eq!(texts(&wait_for_records(&b, "OPEN", 1).await), ["for b"]);
-    let at_author = a.rhio.wait_for_log(REFUSED_SUBSCRIPTION, SOON).await;
+    let at_author = a.rhio.wait_for_event(REFUSED_SUBSCRIPTION, SOON).await;
     assert_eq!(at_author.field("peer").and_then(|peer| peer.as_str()), Some(b.rhio.public_key().as_str()));
     assert!(at_author.message.contains("'allow'"), "{}", at_author.message);
-    let at_reader = b.rhio.wait_for_log("refused by the peer", SOON).await;
-    assert!(at_reader.message.starts_with("subscription to 's.>' of "), "{}", at_reader.message);
+    let at_reader = b.rhio.wait_for_text("request rejected by the peer", SOON).await;
+    assert!(LogEvent::subscription().field("subject", "s.>").matches(&at_reader), "{}", at_reader.raw);
     for words in [&b.rhio.public_key(), "'s.>'", "'allow'"] {
         assert!(at_reader.message.contains(words), "{words} in {}", at_reader.message);
     }
@@ -166,14 +170,14 @@ async fn nodes_of_another_network_never_talk() {
     let (mut a, mut b) = common::replicating_pair().await;
     a.rhio.rewrite_config(|config| config.access = Some("open".into()));
     b.rhio.rewrite_config(|config| config.network_id = "another network".into());
-    b.rhio.allow_log("can't reach node");
-    b.rhio.allow_log("not connected to");
+    b.rhio.allow_event("peer_connect_failed");
+    b.rhio.allow_events(["peer-not-connected", "peer-no-address"]);
     publish(&a, "s.x", &[], "not for other networks").await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log("can't reach node", SOON).await;
-    b.rhio.wait_for_log("not connected to", SOON).await;
+    b.rhio.wait_for_event("peer_connect_failed", SOON).await;
+    b.rhio.wait_for_event("peer-not-connected", SOON).await;
     assert_eq!(b.stream_len("S").await, 0);
-    assert!(!a.rhio.logs().iter().any(|line| line.message == "connected"), "no connection came about");
+    assert!(!a.rhio.logs().iter().any(|line| line.code() == "peer_connected"), "no connection came about");
     finish(a, b).await;
 }
 
@@ -187,10 +191,10 @@ async fn a_node_that_is_taken_off_the_list_reads_nothing_more() {
     let mark = a.rhio.log_mark();
     a.rhio.rewrite_config(|config| config.nodes.clear());
     a.rhio.reload();
-    a.rhio.wait_for_log_after(mark, "configuration reloaded", SOON).await;
+    a.rhio.wait_for_event_after(mark, "config_reloaded", SOON).await;
     publish(&a, "s.x", &[], "after").await;
-    b.rhio.wait_for_log("the node refuses us", SOON).await;
-    a.rhio.wait_for_log_after(mark, REFUSED_CONNECTION, SOON).await;
+    b.rhio.wait_for_event("peer_rejected_this_node", SOON).await;
+    a.rhio.wait_for_event_after(mark, REFUSED_CONNECTION, SOON).await;
     assert_eq!(texts(&common::records(&b, "S").await), ["before"]);
 
     // And once more on the list, it gets what it missed.
@@ -218,13 +222,13 @@ async fn a_node_that_is_taken_off_an_entrys_list_keeps_the_other_entries() {
     let mark = a.rhio.log_mark();
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(Vec::new()));
     a.rhio.reload();
-    a.rhio.wait_for_log_after(mark, "configuration reloaded", SOON).await;
+    a.rhio.wait_for_event_after(mark, "config_reloaded", SOON).await;
     publish(&a, "s.x", &[], "after").await;
     publish(&a, "other.x", &[], "after").await;
     wait_for_records(&b, "OTHER", 2).await;
-    a.rhio.wait_for_log_after(mark, REFUSED_SUBSCRIPTION, SOON).await;
+    a.rhio.wait_for_event_after(mark, REFUSED_SUBSCRIPTION, SOON).await;
     assert_eq!(b.stream_len("S").await, 1);
-    let reconnected = || b.rhio.logs().iter().filter(|line| line.message == "connected").count() > 1;
+    let reconnected = || b.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count() > 1;
     assert!(!reconnected(), "the connection stays");
     finish(a, b).await;
 }
@@ -236,7 +240,7 @@ async fn whoever_is_refused_does_not_flood_the_log() {
     start(&mut a, &mut b).await;
     // Its dials: at once, and at growing distances from then on.
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let refusals = || a.rhio.logs().iter().filter(|line| line.message.contains(REFUSED_CONNECTION)).count();
+    let refusals = || a.rhio.logs().iter().filter(|line| line.code() == REFUSED_CONNECTION).count();
     eventually!(SOON, "a refusal", refusals() >= 1);
     assert!(refusals() <= 2, "{} lines within 4 s", refusals());
     finish(a, b).await;

@@ -6,7 +6,7 @@ use common::buckets::{
     Kind, cluster, content, delete, get, keys, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
 use common::{SOON, waits_with};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 use super::forwarding::by_key;
 
@@ -106,7 +106,7 @@ async fn what_is_new_comes_through_the_holder_and_deletes_do_too() {
 #[tokio::test]
 async fn what_an_app_has_changed_at_a_holder_is_not_taken_for_the_authors() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
-    c.rhio.allow_log("is not here yet");
+    c.rhio.allow_text("failed to replicate '");
     let (changed, fine) = (content(1, 50_000), content(2, 50_000));
     put(&a, "out", "changed", changed.clone()).await;
     put(&a, "out", "fine", fine.clone()).await;
@@ -134,17 +134,17 @@ async fn what_an_app_has_changed_at_a_holder_is_not_taken_for_the_authors() {
 #[tokio::test]
 async fn who_was_struck_off_gets_nothing_from_a_holder() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
-    c.rhio.allow_log("access refused");
+    c.rhio.allow_text("access denied");
     put(&a, "out", "before", "1").await;
     tokio::join!(a.start(), b.start(), c.start());
     wait_for_object(&c, "inbox", "before", b"1").await;
     let only_b = Some(vec![b.rhio.public_key()]);
     a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = only_b);
     a.rhio.reload();
-    a.rhio.wait_for_log("configuration reloaded", SOON).await;
+    a.rhio.wait_for_event("config_reloaded", SOON).await;
     put(&a, "out", "after", "2").await;
     wait_for_object(&b, "inbox", "after", b"2").await;
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     assert_eq!(keys(&c, "inbox").await, ["before"]);
     finish([a, b, c]).await;
 }
@@ -157,7 +157,7 @@ async fn nobody_forwards_objects_that_its_author_forbids_to() {
     common::start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "k", b"v").await;
     c.start().await;
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     assert!(keys(&c, "inbox").await.is_empty());
     finish([a, b, c]).await;
 }
@@ -181,7 +181,7 @@ async fn a_holder_that_is_killed_in_mid_object_goes_on_where_it_was() {
     b.rhio.kill();
     b.start().await;
     wait_for_object(&c, "inbox", "large", &large).await;
-    let line = c.rhio.wait_for_log("a large object has landed", Duration::from_secs(5)).await;
+    let line = c.rhio.wait_for_event("upload_completed", Duration::from_secs(5)).await;
     let fetched = line.field("fetched").and_then(|field| field.as_u64()).expect("a number");
     assert!(fetched < large.len() as u64, "parts that were here came again: {fetched}");
     finish([a, b, c]).await;
@@ -212,11 +212,13 @@ async fn a_holder_that_dies_after_it_handed_on_a_catalog_hands_on_the_rest_later
 #[tokio::test]
 async fn a_holder_that_was_struck_off_with_others_serves_them_no_more() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
-    a.rhio.allow_log("refused a subscription");
+    a.rhio.allow_event("bucket_subscription_denied");
     for reader in [&mut b, &mut c] {
-        for words in ["access refused", "refused by the peer", "is not published for"] {
-            reader.rhio.allow_log(words);
-        }
+        reader.rhio.allow_events([
+            LogEvent::containing("access denied"),
+            LogEvent::containing("request rejected by the peer"),
+            LogEvent::containing("is not published for"),
+        ]);
     }
     put(&a, "out", "before", "1").await;
     tokio::join!(a.start(), b.start(), c.start());
@@ -227,6 +229,6 @@ async fn a_holder_that_was_struck_off_with_others_serves_them_no_more() {
     a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = Some(vec![somebody]));
     a.rhio.reload();
     eventually!(SOON, "the holder to end that", !serves().await);
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     finish([a, b, c]).await;
 }

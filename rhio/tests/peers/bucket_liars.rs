@@ -13,7 +13,10 @@ use rhio_core::object::ObjectKey;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::connection::Connection;
 use rhio_net::stream;
-use testkit::{Cluster, SubscribeBucket, eventually};
+use testkit::{Cluster, LogEvent, SubscribeBucket, eventually};
+
+/// The codes of rejected catalog data and of rejected object content.
+const REJECTED: [&str; 2] = ["peer_data_rejected", "peer_content_rejected"];
 
 const REMOTE: &str = "goods";
 const LOCAL: &str = "wares";
@@ -41,16 +44,21 @@ impl Scene {
                 deletes: Some("follow".into()),
             });
         });
-        reader.rhio.allow_log("subscription to bucket 'goods'");
-        reader.rhio.allow_log("can't reach node");
+        reader.rhio.allow_event(LogEvent::subscription().has("bucket"));
+        reader.rhio.allow_event("peer_connect_failed");
         reader.start().await;
         Self { reader, holder, log: CatalogLog::of(&author, REMOTE) }
     }
 
     /// The reader names this node as the one that it refused something of.
     async fn is_named(&self, holder: &Peer, reason: &str) {
-        let line = self.reader.rhio.wait_for_log(reason, SOON).await;
-        assert!(line.message.contains(": refused: "), "{}", line.message);
+        let line = eventually!(SOON, format!("a rejection with '{reason}'"), {
+            self.reader
+                .rhio
+                .logs()
+                .into_iter()
+                .find(|line| REJECTED.contains(&line.code()) && line.error().contains(reason))
+        });
         assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(holder.public_key().as_str()));
     }
 }
@@ -82,7 +90,7 @@ async fn content_that_the_author_has_not_signed_is_refused_and_comes_from_somebo
     });
     let liar = Author::new(scene.log.clone().held(), vec![(blob, wrong)]);
     let connection = serve(&mut scene.holder, &liar).await;
-    scene.is_named(&scene.holder, "wrong bytes at").await;
+    scene.is_named(&scene.holder, "hash mismatch at byte offset").await;
     assert_eq!(closed_with(&connection).await, CloseCode::Unverified);
     assert!(keys(&scene.reader, LOCAL).await.is_empty(), "nothing of it is visible");
 
@@ -111,7 +119,7 @@ async fn an_old_catalog_brings_nothing_back_that_its_author_has_deleted() {
     holder.set_answer(old.clone().held());
     stream::close(&connection, CloseCode::Done);
     let connection = serve(&mut scene.holder, &holder).await;
-    scene.reader.rhio.wait_for_log("has no more of them than there are here", SOON).await;
+    scene.reader.rhio.wait_for_event(LogEvent::subscription().text("has no newer"), SOON).await;
     assert_eq!(keys(&scene.reader, LOCAL).await, ["fine"]);
     let mut pretended = old.state();
     pretended.head = scene.log.head.map(|mut head| {
@@ -125,7 +133,7 @@ async fn an_old_catalog_brings_nothing_back_that_its_author_has_deleted() {
     stream::close(&connection, CloseCode::Done);
     let connection = serve(&mut scene.holder, &holder).await;
     assert_eq!(closed_with(&connection).await, CloseCode::Unverified);
-    scene.is_named(&scene.holder, ": refused: ").await;
+    scene.is_named(&scene.holder, "").await;
     assert_eq!(keys(&scene.reader, LOCAL).await, ["fine"]);
     scene.reader.rhio.finish().await;
 }
@@ -147,7 +155,7 @@ async fn a_delete_that_the_author_has_not_signed_deletes_nothing() {
     stream::close(&connection, CloseCode::Done);
     let connection = serve(&mut scene.holder, &holder).await;
     assert_eq!(closed_with(&connection).await, CloseCode::Unverified);
-    scene.is_named(&scene.holder, ": refused: ").await;
+    scene.is_named(&scene.holder, "").await;
     assert_eq!(keys(&scene.reader, LOCAL).await, ["k"]);
     scene.reader.rhio.finish().await;
 }
@@ -183,7 +191,7 @@ async fn one_of_two_that_lies_is_named_and_left_and_small_objects_come_from_the_
     eventually!(SOON, "the liar to be named", {
         let lines = scene.b.rhio.logs();
         let by = |line: &testkit::LogLine| line.field("peer").and_then(|peer| peer.as_str().map(str::to_owned));
-        lines.iter().any(|line| line.message.contains(": refused: ") && by(line) == Some(liar.public_key()))
+        lines.iter().any(|line| REJECTED.contains(&line.code()) && by(line) == Some(liar.public_key()))
     });
     author.reform();
     for number in 0..OBJECTS {

@@ -37,7 +37,7 @@ async fn an_author_is_found_through_a_third_cluster_and_found_again_after_it_mov
     knows(&mut b, vec![of_a.clone(), of_c], discovery);
     knows(&mut c, vec![way_in, of_a], discovery);
     common::expect_departures(&mut c);
-    b.rhio.allow_log("nothing is published and nothing subscribed");
+    b.rhio.allow_event("config_empty");
     publish(&a, "s.x", &[], "one").await;
     tokio::join!(a.start(), b.start(), c.start());
     assert_eq!(texts(&wait_for_records(&c, "S", 1).await), ["one"]);

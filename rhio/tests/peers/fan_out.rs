@@ -5,7 +5,7 @@ use std::ops::Range;
 use common::buckets::{Kind, cluster, content, put, wait_for_object};
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records};
 use serde_json::{Value, json};
-use testkit::{Cluster, Node, eventually};
+use testkit::{Cluster, LogEvent, Node, eventually};
 
 /// What [`star`] has to begin with.
 const MESSAGES: u32 = 3_000;
@@ -172,7 +172,7 @@ async fn a_reader_too_many_skips_nothing_that_its_author_has() {
     c.rhio.set_env("RHIO_SUBSCRIBE__NATS_SUBJECTS", &entry.to_string());
     c.start().await;
     assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 50);
-    assert!(c.rhio.has_logged("asks a node that holds it"));
+    assert!(c.rhio.has_event("replica_selected"));
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
@@ -186,7 +186,7 @@ async fn a_reader_is_not_sent_to_one_that_has_less_than_it_wants() {
     eventually!(SOON, "the author to hear how far its reader is", held(&b, &a).await == Some(500));
     c.start().await;
     assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 500);
-    assert!(!c.rhio.has_logged("asks a node that holds it"), "the author serves it at once");
+    assert!(!c.rhio.has_event("replica_selected"), "the author serves it at once");
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
@@ -285,9 +285,14 @@ async fn readers_that_list_only_their_author_get_everything_from_each_other() {
 async fn who_is_struck_off_gets_nothing_more_from_those_that_it_was_sent_to() {
     let [mut a, mut b, mut c, d] = star().await;
     for cluster in [&mut a, &mut b, &mut c] {
-        for words in ["refused a connection", "refused a subscription", "refuses us", "access refused"] {
-            cluster.rhio.allow_log(words);
-        }
+        cluster.rhio.allow_events([
+            LogEvent::code("peer_unknown"),
+            LogEvent::code("subject_subscription_denied"),
+            LogEvent::code("bucket_subscription_denied"),
+            LogEvent::code("peer_rejected_this_node"),
+            LogEvent::code("peer-refuses-us"),
+            LogEvent::containing("access denied"),
+        ]);
     }
     start_first(&mut a, &mut b).await;
     c.start().await;

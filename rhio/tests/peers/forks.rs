@@ -14,7 +14,7 @@ use rhio_core::fork::{Contradiction, Fork};
 use rhio_core::log::operation::Operation;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
-use testkit::{Cluster, Subscribe, eventually};
+use testkit::{Cluster, LogEvent, Subscribe, eventually};
 
 /// Waits until the node has proof against this author, and checks it as anybody could.
 async fn proof(cluster: &Cluster, author: &str) -> Fork {
@@ -100,8 +100,8 @@ async fn reader() -> (Cluster, Peer) {
         config.nodes.push(node);
         config.subscribe.push(Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
     });
-    reader.rhio.allow_log("subscription to 's.>'");
-    reader.rhio.allow_log("can't reach node");
+    reader.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    reader.rhio.allow_event("peer_connect_failed");
     reader.start().await;
     (reader, author)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records, waits_with};
 use serde_json::json;
-use testkit::{Cluster, Node, eventually};
+use testkit::{Cluster, LogEvent, Node, eventually};
 
 /// By key alone: its address is not known.
 pub fn by_key(cluster: &Cluster) -> Node {
@@ -134,9 +134,9 @@ async fn what_a_holder_no_longer_has_is_waited_for_and_comes_from_the_author() {
     wait_for_commits(&b, 3).await;
     a.rhio.kill();
     common::stream(&b, "S").await.delete_message(2).await.unwrap();
-    c.rhio.allow_log("is with nobody who can be asked");
+    c.rhio.allow_event("held-by-nobody");
     c.start().await;
-    waits_with(&c, "held-by-nobody", "start the author's rhio").await;
+    waits_with(&c, "held-by-nobody", "start the author").await;
     assert!(common::records(&c, "S").await.len() <= 1, "nothing is passed over on a holder's word");
     a.start().await;
     assert_eq!(texts(&wait_for_records(&c, "S", 3).await), ["one", "two", "three"]);
@@ -268,7 +268,7 @@ async fn who_is_no_reader_gets_nothing_from_a_holder() {
     wait_for_commits(&b, 1).await;
     a.rhio.kill();
     c.start().await;
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     assert_eq!(c.stream_len("S").await, 0);
 
     // The author thinks better of it, and its holder hears of it.
@@ -283,8 +283,13 @@ async fn who_is_no_reader_gets_nothing_from_a_holder() {
 async fn a_holder_that_its_author_turns_away_serves_nobody_until_it_is_let_in_again() {
     let [mut a, mut b, mut c] = chain().await;
     for cluster in [&mut a, &mut b, &mut c] {
-        cluster.rhio.allow_log("refuse");
-        cluster.rhio.allow_log("subscription to '");
+        cluster.rhio.allow_events([
+            LogEvent::code("peer_unknown"),
+            LogEvent::code("subject_subscription_denied"),
+            LogEvent::code("peer_rejected_this_node"),
+            LogEvent::containing("access denied"),
+        ]);
+        cluster.rhio.allow_event(LogEvent::subscription().has("subject"));
     }
     publish(&a, "s.x", &[], "before").await;
     tokio::join!(a.start(), b.start(), c.start());
@@ -292,7 +297,7 @@ async fn a_holder_that_its_author_turns_away_serves_nobody_until_it_is_let_in_ag
     let mut nodes = Vec::new();
     a.rhio.rewrite_config(|config| nodes = std::mem::take(&mut config.nodes));
     a.rhio.reload();
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     a.rhio.rewrite_config(|config| config.nodes = nodes);
     a.rhio.reload();
     publish(&a, "s.x", &[], "after").await;
@@ -303,10 +308,10 @@ async fn a_holder_that_its_author_turns_away_serves_nobody_until_it_is_let_in_ag
 #[tokio::test]
 async fn a_holder_that_is_struck_off_with_others_hears_of_it_and_serves_them_no_more() {
     let [mut a, mut b, mut c] = chain().await;
-    a.rhio.allow_log("refused a subscription");
+    a.rhio.allow_event("subject_subscription_denied");
     for reader in [&mut b, &mut c] {
-        reader.rhio.allow_log("access refused");
-        reader.rhio.allow_log("refused by the peer");
+        reader.rhio.allow_text("access denied");
+        reader.rhio.allow_text("request rejected by the peer");
     }
     publish(&a, "s.x", &[], "before").await;
     tokio::join!(a.start(), b.start(), c.start());
@@ -320,7 +325,7 @@ async fn a_holder_that_is_struck_off_with_others_hears_of_it_and_serves_them_no_
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(vec![somebody]));
     a.rhio.reload();
     eventually!(SOON, "the holder to end that", !serves().await);
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     finish([a, b, c]).await;
 }
 
@@ -328,7 +333,7 @@ async fn a_holder_that_is_struck_off_with_others_hears_of_it_and_serves_them_no_
 async fn who_is_taken_off_while_the_authors_nats_is_away_gets_nothing_from_a_holder_either() {
     let [mut a, mut b, mut c] = chain().await;
     [&mut a, &mut b, &mut c].into_iter().for_each(common::expect_outages);
-    c.rhio.allow_log("access refused");
+    c.rhio.allow_text("access denied");
     publish(&a, "s.x", &[], "before").await;
     tokio::join!(a.start(), b.start(), c.start());
     wait_for_records(&c, "S", 1).await;
@@ -339,11 +344,11 @@ async fn who_is_taken_off_while_the_authors_nats_is_away_gets_nothing_from_a_hol
     let key = b.rhio.public_key();
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(vec![key]));
     a.rhio.reload();
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
 
     // It may hold what NATS has lost, and can't be asked: the log must not be continued.
     a.nats.restart().await;
-    a.rhio.wait_for_log("not every reader could be asked what it holds", SOON).await;
+    a.rhio.wait_for_event("log_restarted_unconfirmed", SOON).await;
     finish([a, b, c]).await;
 }
 
@@ -363,7 +368,7 @@ async fn a_holder_forwards_until_the_authors_time_is_over() {
     // That is what this is about.
     tokio::time::sleep(Duration::from_secs(5)).await;
     c.start().await;
-    waits_with(&c, "peer-no-address", "add an address").await;
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     assert_eq!(texts(&common::records(&c, "S").await), ["in time"]);
     finish([a, b, c]).await;
 }
@@ -400,7 +405,7 @@ async fn nobody_forwards_what_its_author_forbids_or_when_it_is_turned_off() {
         common::start(&mut a, &mut b).await;
         wait_for_commits(&b, 1).await;
         c.start().await;
-        waits_with(&c, "peer-no-address", "add an address").await;
+        waits_with(&c, "peer-no-address", "add 'endpoints'").await;
         assert_eq!(c.stream_len("S").await, 0);
         finish([a, b, c]).await;
     }

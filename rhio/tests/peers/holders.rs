@@ -15,7 +15,7 @@ use rhio_core::record::SourceRecord;
 use rhio_core::wire::{Absent, CloseCode, Frame, encode_batch};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter};
-use testkit::{Cluster, Subscribe, eventually};
+use testkit::{Cluster, LogEvent, Subscribe, eventually};
 
 /// Far enough away.
 const LATER: u64 = 9_000_000_000_000;
@@ -40,7 +40,7 @@ impl Scene {
             config.nodes.push(node);
             config.subscribe.push(Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
         });
-        reader.rhio.allow_log("subscription to 's.>'");
+        reader.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
         let mut log = Log::of(&author);
         let mut next = |text: &str| {
             let record = log.record("s.x", text);
@@ -110,8 +110,8 @@ impl Scene {
     async fn refuses(mut self, told: Vec<Bytes>, answers: Vec<Bytes>, code: CloseCode, reason: &str) {
         let connection = self.serve(told, answers).await;
         assert_eq!(common::peer::closed_with(&connection).await, code);
-        let line = self.reader.rhio.wait_for_log(": refused: ", SOON).await;
-        assert!(line.message.contains(reason), "{reason} in {}", line.message);
+        let line = self.reader.rhio.wait_for_event("peer_data_rejected", SOON).await;
+        assert!(line.error().contains(reason), "{reason} in {}", line.raw);
         assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(self.holder.public_key().as_str()));
         assert!(records(&self.reader, "S").await.is_empty());
         self.reader.rhio.finish().await;
@@ -121,7 +121,7 @@ impl Scene {
     async fn takes_nothing(mut self, change: impl FnOnce(&mut Charter)) {
         let (told, answers) = (vec![self.charter(change), self.logs()], self.both());
         let _connection = self.serve(told, answers).await;
-        waits_with(&self.reader, "peer-no-address", "add an address").await;
+        waits_with(&self.reader, "peer-no-address", "add 'endpoints'").await;
         assert!(records(&self.reader, "S").await.is_empty());
         self.reader.rhio.finish().await;
     }
@@ -129,7 +129,7 @@ impl Scene {
     /// The reader waits for what nobody has, with so many messages.
     async fn waits(mut self, told: Vec<Bytes>, answers: Vec<Bytes>, arrived: usize) {
         let _connection = self.serve(told, answers).await;
-        waits_with(&self.reader, "held-by-nobody", "start the author's rhio").await;
+        waits_with(&self.reader, "held-by-nobody", "start the author").await;
         assert_eq!(records(&self.reader, "S").await.len(), arrived);
         self.reader.rhio.finish().await;
     }
@@ -148,7 +148,7 @@ async fn a_holder_of_an_author_that_is_never_there_serves_its_reader() {
 async fn a_payload_that_was_swapped_is_refused_and_the_holder_named() {
     let scene = Scene::new().await;
     let (told, answers) = (vec![scene.charter(|_| ()), scene.logs()], vec![batch(&scene.first.0, &scene.second.1)]);
-    scene.refuses(told, answers, CloseCode::Unverified, "does not match its digest").await;
+    scene.refuses(told, answers, CloseCode::Unverified, "does not match its signed digest").await;
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_record_that_is_left_out_without_a_proof_is_refused() {
     let scene = Scene::new().await;
     let left_out = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::LeftOut)));
     let told = vec![scene.charter(|_| ()), scene.logs()];
-    scene.refuses(told, vec![left_out], CloseCode::Unverified, "was left out").await;
+    scene.refuses(told, vec![left_out], CloseCode::Unverified, "was requested but omitted").await;
 }
 
 #[tokio::test]
@@ -200,7 +200,7 @@ async fn a_charter_that_the_author_has_not_signed_is_refused() {
     let scene = Scene::new().await;
     let forged = scene.charter_by(&SigningKey::generate(), |_| ());
     let (told, answers) = (vec![forged, scene.logs()], scene.both());
-    scene.refuses(told, answers, CloseCode::Protocol, "the signature of a charter").await;
+    scene.refuses(told, answers, CloseCode::Protocol, "forwarding grant signature").await;
 }
 
 #[tokio::test]
@@ -256,7 +256,7 @@ async fn a_holder_that_only_pretends_to_send_is_left_for_another_one() {
         tokio::spawn(hold_or_pretend(holder, told.clone(), answers.clone(), Arc::clone(&first)));
     }
     assert_eq!(texts(&wait_for_records(&reader, "S", 2).await), ["one", "two"]);
-    assert!(reader.rhio.has_logged("although it says to have more"));
+    assert!(reader.rhio.has_text("timeout waiting for messages that replica"));
     reader.rhio.finish().await;
 }
 
@@ -308,6 +308,6 @@ async fn a_head_from_the_future_makes_no_lag_and_its_holder_is_left_for_another_
         arrived >= 2
     });
     assert_eq!(texts(&records(&reader, "S").await), ["one", "two"]);
-    assert!(reader.rhio.has_logged("although it says to have more"));
+    assert!(reader.rhio.has_text("timeout waiting for messages that replica"));
     reader.rhio.finish().await;
 }

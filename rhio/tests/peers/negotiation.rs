@@ -14,7 +14,7 @@ use rhio_net::stream::{self, FrameReader, FrameWriter};
 use serde_json::{Value, json};
 use testkit::{Cluster, Subscribe, eventually};
 
-const BROKE: &str = "a node broke the protocol";
+const BROKE: &str = "peer_protocol_violation";
 const UNSUPPORTED: VarInt = VarInt::from_u32(11);
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {
@@ -115,7 +115,7 @@ async fn a_version_1_subscriber_dials_a_daemon_and_replicates() {
     let mut node = subscriber.as_node();
     node.endpoints.clear();
     a.rhio.rewrite_config(|config| config.nodes.push(node));
-    a.rhio.allow_log(BROKE);
+    a.rhio.allow_event(BROKE);
     a.start().await;
     publish(&a, "s.x", &[], "payload").await;
     reports(&a, Value::Null, Value::Null).await;
@@ -137,7 +137,7 @@ async fn a_version_1_subscriber_dials_a_daemon_and_replicates() {
     let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
     writer.send_bytes(frame(35, b"")).await.expect("it is sent");
     assert_eq!(closed_with(&connection).await, CloseCode::Protocol);
-    let line = a.rhio.wait_for_log(BROKE, SOON).await;
+    let line = a.rhio.wait_for_event(BROKE, SOON).await;
     assert!(line.raw.contains("frame kind"), "{}", line.raw);
     a.rhio.finish().await;
 }

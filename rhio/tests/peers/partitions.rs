@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::{SOON, finish, publish, replicating_pair, start, wait_for_records};
-use testkit::{Cluster, LossyLink, eventually};
+use testkit::{Cluster, LogEvent, LossyLink, eventually};
 
 /// Two clusters; `b` reaches `a` through a link.
 async fn linked_pair() -> (Cluster, Cluster, LossyLink) {
@@ -18,7 +18,7 @@ async fn linked_pair() -> (Cluster, Cluster, LossyLink) {
 }
 
 fn connections(cluster: &Cluster) -> usize {
-    cluster.rhio.logs().iter().filter(|line| line.message == "connected").count()
+    cluster.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count()
 }
 
 #[tokio::test]
@@ -42,7 +42,11 @@ async fn a_short_partition_is_outlived_without_a_new_connection() {
 async fn a_way_that_swallows_everything_is_left_for_another_or_for_another_connection() {
     let (mut a, mut b, link) = linked_pair().await;
     // Whichever notices first: QUIC, or the watch over progress.
-    b.rhio.allow_log("no progress for");
+    b.rhio.allow_events([
+        LogEvent::code("replication_stalled"),
+        LogEvent::subscription().text("replication stalled for"),
+        LogEvent::containing("timed out without progress"),
+    ]);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(200);
     let check = a.check("S", "s.>", &b, "S").await;
@@ -89,8 +93,8 @@ async fn a_name_that_leads_nowhere_is_said() {
     common::expect_departures(&mut b);
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = vec!["name.invalid:9102".to_owned()]);
     start(&mut a, &mut b).await;
-    let line = b.rhio.wait_for_log("can't reach node", SOON).await;
-    assert!(line.raw.contains("none of its addresses can be resolved: name.invalid:9102"), "{}", line.raw);
+    let line = b.rhio.wait_for_event("peer_connect_failed", SOON).await;
+    assert!(line.raw.contains("cannot resolve any address of the peer: name.invalid:9102"), "{}", line.raw);
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(a.rhio.public_key().as_str()));
     finish(a, b).await;
 }

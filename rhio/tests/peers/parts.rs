@@ -2,7 +2,7 @@
 
 use common::{SOON, wait_for_commits, wait_for_records};
 use futures_util::StreamExt;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 use super::forwarding::{chain, finish, wait_for_charter};
 
@@ -48,7 +48,7 @@ async fn forwardable_until(reader: &Cluster) -> Option<String> {
 async fn what_came_to_a_holder_in_another_order_it_hands_on_in_the_authors() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow".into());
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     // More than an operation holds, so that others stand between its records.
     a.publisher(&["s.narrow", "s.other"]).await.publish(3_000).await;
     common::start(&mut a, &mut b).await;

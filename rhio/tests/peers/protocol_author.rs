@@ -12,7 +12,7 @@ use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Operation;
 use rhio_core::wire::{Absent, CloseCode, Frame, LogState, Pull, VERSION, Want, encode_batch};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
-use testkit::Cluster;
+use testkit::{Cluster, LogEvent};
 
 /// What a bad author says: which logs it has, and what it answers to a pull.
 type Logs = Box<dyn Fn(&Log) -> Bytes>;
@@ -39,8 +39,8 @@ async fn scene() -> Scene {
         config.subscribe.push(testkit::Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
     });
     // Whatever is said about the bad author; the good one's entry must be quiet.
-    b.rhio.allow_log("into stream 'S'");
-    b.rhio.allow_log("can't reach node");
+    b.rhio.allow_event(LogEvent::subscription().field("stream", "S"));
+    b.rhio.allow_event("peer_connect_failed");
     common::start(&mut a, &mut b).await;
     Scene { a, b, bad }
 }
@@ -78,8 +78,8 @@ async fn refuses(reason: &str, code: CloseCode, logs: Logs, answer: Answer) {
     let mut log = Log::of(&bad.key);
     serve(connection.clone(), &mut log, &logs, &answer).await;
     assert_eq!(common::peer::closed_with(&connection).await, code);
-    let line = b.rhio.wait_for_log(": refused: ", SOON).await;
-    assert!(line.message.contains(reason), "{reason} in {}", line.message);
+    let line = b.rhio.wait_for_event("peer_data_rejected", SOON).await;
+    assert!(line.error().contains(reason), "{reason} in {}", line.raw);
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
     assert_eq!(records(&b, "S").await.len(), 0, "nothing of it is written");
     publish(&a, "good.x", &[], "fine").await;
@@ -112,18 +112,18 @@ async fn refuses_answer(reason: &str, code: CloseCode, answer: impl Fn(&mut Log)
 #[tokio::test]
 async fn garbage_instead_of_logs() {
     let garbage: Logs = Box::new(|_| Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n"));
-    refuses("bad frame", CloseCode::Protocol, garbage, Box::new(|_| Vec::new())).await;
+    refuses("invalid frame", CloseCode::Protocol, garbage, Box::new(|_| Vec::new())).await;
 }
 
 #[tokio::test]
 async fn a_log_of_somebody_else() {
     let other: Logs = Box::new(|_| tell(&Log::of(&SigningKey::from_bytes(&[9; 32]))));
-    refuses("a log that was not asked for", CloseCode::Protocol, other, Box::new(|_| Vec::new())).await;
+    refuses("a log that was not requested", CloseCode::Protocol, other, Box::new(|_| Vec::new())).await;
 }
 
 #[tokio::test]
 async fn garbage_instead_of_a_batch() {
-    refuses_answer("bad frame", CloseCode::Protocol, |_| vec![Bytes::from(vec![0xaa; 100])]).await;
+    refuses_answer("invalid frame", CloseCode::Protocol, |_| vec![Bytes::from(vec![0xaa; 100])]).await;
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn a_frame_longer_than_any() {
 async fn a_few_bytes_that_are_to_be_unpacked_to_many() {
     // Ten bytes that claim to be 16 MiB.
     let frame = Bytes::from([&[VERSION, 0x84, 0, 0, 0, 14, 1, 0, 0, 0][..], &[0; 10]].concat());
-    refuses_answer("packed payload is 16777216", CloseCode::Protocol, move |_| vec![frame.clone()]).await;
+    refuses_answer("compressed payload is 16777216", CloseCode::Protocol, move |_| vec![frame.clone()]).await;
 }
 
 #[tokio::test]
@@ -151,7 +151,7 @@ async fn a_frame_that_does_not_belong_there() {
 
 #[tokio::test]
 async fn a_batch_whose_inside_is_cut_off() {
-    refuses_answer("ends in the middle", CloseCode::Protocol, |log| {
+    refuses_answer("is truncated at field", CloseCode::Protocol, |log| {
         let record = log.record("s.x", "text");
         let mut frame = batch(&log.sign(&record), &record).to_vec();
         frame.truncate(frame.len() - 3);
@@ -164,7 +164,7 @@ async fn a_batch_whose_inside_is_cut_off() {
 
 #[tokio::test]
 async fn an_operation_with_a_wrong_signature() {
-    refuses_answer("can't be accepted: operation", CloseCode::Unverified, |log| {
+    refuses_answer("invalid data from the peer: invalid operation", CloseCode::Unverified, |log| {
         let record = log.record("s.x", "text");
         let frame = batch(&log.sign(&record), &record);
         // The signature follows the key, 32 bytes of it, in the header.
@@ -189,7 +189,7 @@ async fn an_operation_signed_by_somebody_else() {
 
 #[tokio::test]
 async fn an_operation_of_another_log() {
-    refuses_answer("belongs to another log", CloseCode::Unverified, |log| {
+    refuses_answer("belongs to a different log", CloseCode::Unverified, |log| {
         let mut other = Log::of(&log.key);
         other.descriptor.epoch += 1;
         let record = other.record("s.x", "text");
@@ -200,7 +200,7 @@ async fn an_operation_of_another_log() {
 
 #[tokio::test]
 async fn a_chain_that_begins_in_the_middle() {
-    refuses_answer("has number 1, expected 0", CloseCode::Unverified, |log| {
+    refuses_answer("has sequence number 1, expected 0", CloseCode::Unverified, |log| {
         let first = log.record("s.x", "first");
         log.sign(&first);
         let second = log.record("s.x", "second");
@@ -211,7 +211,7 @@ async fn a_chain_that_begins_in_the_middle() {
 
 #[tokio::test]
 async fn a_record_that_is_not_what_was_signed() {
-    refuses_answer("does not match its digest", CloseCode::Unverified, |log| {
+    refuses_answer("does not match its signed digest", CloseCode::Unverified, |log| {
         let signed = log.record("s.x", "signed");
         let other = log.record("s.x", "other!");
         vec![batch(&log.sign(&signed), &other)]
@@ -221,7 +221,7 @@ async fn a_record_that_is_not_what_was_signed() {
 
 #[tokio::test]
 async fn a_record_that_was_not_asked_for() {
-    refuses_answer("was not asked for", CloseCode::Protocol, |log| {
+    refuses_answer("was not requested", CloseCode::Protocol, |log| {
         let record = log.record("t.x", "text");
         vec![batch(&log.sign(&record), &record)]
     })
@@ -230,7 +230,7 @@ async fn a_record_that_was_not_asked_for() {
 
 #[tokio::test]
 async fn a_record_that_is_left_out() {
-    refuses_answer("was left out", CloseCode::Unverified, |log| {
+    refuses_answer("was requested but omitted", CloseCode::Unverified, |log| {
         let record = log.record("s.x", "text");
         let operation = log.sign(&record);
         vec![encode_batch(operation.raw(), std::iter::once(Err(Absent::LeftOut)))]
@@ -240,7 +240,7 @@ async fn a_record_that_is_left_out() {
 
 #[tokio::test]
 async fn a_batch_without_its_records() {
-    refuses_answer("has 0 slots for 1 records", CloseCode::Protocol, |log| {
+    refuses_answer("has 0 record slots, expected 1", CloseCode::Protocol, |log| {
         let record = log.record("s.x", "text");
         let operation: Operation = log.sign(&record);
         vec![encode_batch(operation.raw(), std::iter::empty())]
@@ -260,8 +260,8 @@ async fn refuses_after_a_good_one(reason: &str, code: CloseCode, next: impl Fn(&
     });
     serve(connection.clone(), &mut log, &(Box::new(tell) as Logs), &answer).await;
     assert_eq!(common::peer::closed_with(&connection).await, code);
-    let line = b.rhio.wait_for_log(": refused: ", SOON).await;
-    assert!(line.message.contains(reason), "{reason} in {}", line.message);
+    let line = b.rhio.wait_for_event("peer_data_rejected", SOON).await;
+    assert!(line.error().contains(reason), "{reason} in {}", line.raw);
     assert!(texts(&records(&b, "S").await).iter().all(|text| text == "good"));
     publish(&a, "good.x", &[], "fine").await;
     wait_for_records(&b, "GOOD", 1).await;
@@ -270,7 +270,7 @@ async fn refuses_after_a_good_one(reason: &str, code: CloseCode, next: impl Fn(&
 
 #[tokio::test]
 async fn a_chain_that_is_broken() {
-    refuses_after_a_good_one("does not link", CloseCode::Diverged, |log| {
+    refuses_after_a_good_one("does not match the previous operation", CloseCode::Diverged, |log| {
         let mut other = Log::of(&log.key);
         let record = other.record("s.x", "another past");
         other.sign(&record);
@@ -282,7 +282,7 @@ async fn a_chain_that_is_broken() {
 
 #[tokio::test]
 async fn a_log_that_jumps_back() {
-    refuses_after_a_good_one("has number 0, expected 1", CloseCode::Unverified, |log| {
+    refuses_after_a_good_one("has sequence number 0, expected 1", CloseCode::Unverified, |log| {
         let mut again = Log::of(&log.key);
         let record = again.record("s.x", "again");
         batch(&again.sign(&record), &record)
@@ -292,7 +292,7 @@ async fn a_log_that_jumps_back() {
 
 #[tokio::test]
 async fn a_log_whose_positions_go_back() {
-    refuses_after_a_good_one("goes back behind", CloseCode::Unverified, |log| {
+    refuses_after_a_good_one("do not follow from the previous operation", CloseCode::Unverified, |log| {
         let mut record = log.record("s.x", "again");
         record.position.seq.0 -= 1;
         batch(&log.sign(&record), &record)
@@ -302,7 +302,7 @@ async fn a_log_whose_positions_go_back() {
 
 #[tokio::test]
 async fn a_log_that_is_said_to_begin_before_its_place() {
-    refuses_after_a_good_one("said to begin at operation 0", CloseCode::Protocol, |_| {
+    refuses_after_a_good_one("pruned up to operation 0", CloseCode::Protocol, |_| {
         Frame::Pruned { first: OpSeq(0) }.encode()
     })
     .await;
@@ -322,7 +322,7 @@ async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
     let connection = bad.accept().await;
     serve(connection.clone(), &mut Log::of(&bad.key), &logs, &silent).await;
     assert_eq!(common::peer::closed_with(&connection).await, CloseCode::Stalled);
-    let line = b.rhio.wait_for_log("no progress for", SOON).await;
+    let line = b.rhio.wait_for_event("replication_stalled", SOON).await;
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
     // And dialled again.
     bad.accept().await;
@@ -336,7 +336,7 @@ async fn an_author_that_does_not_say_what_it_has_is_told_of_and_asked_again() {
     let Scene { a, b, mut bad } = scene().await;
     let connection = bad.accept().await;
     let question = next_request(&connection).await.expect("a question");
-    b.rhio.wait_for_log("does not answer", SOON).await;
+    b.rhio.wait_for_event("no-progress", SOON).await;
     common::waits_with(&b, "no-progress", "check the network").await;
     let (_, _, again) = next_request(&connection).await.expect("another question");
     assert_eq!(question.2, again);

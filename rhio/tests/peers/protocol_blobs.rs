@@ -49,8 +49,8 @@ async fn refuses(scene: Scene, honest: CatalogLog, blob: Blob, all: Vec<Bad>) {
         let served = tokio::spawn(Arc::clone(&author).serve(connection.clone()));
         assert_eq!(closed_with(&connection).await, code, "{reason}");
         served.await.expect("it ends");
-        let line = b.rhio.wait_for_log_after(mark, ": refused: ", SOON).await;
-        assert!(line.message.contains(reason), "{reason} in {}", line.message);
+        let line = b.rhio.wait_for_event_after(mark, "peer_data_rejected", SOON).await;
+        assert!(line.error().contains(reason), "{reason} in {}", line.raw);
         assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
         assert_eq!(get(&b, LOCAL, "k").await, None, "{reason}: something of it is visible");
     }
@@ -89,7 +89,7 @@ async fn catalogs_that_are_not_the_ones_that_were_asked_for() {
     let (scene, blob, log) = honest().await;
     let stranger = SigningKey::from_bytes(&[9; 32]).verifying_key().into();
     let messages = Log::of(&scene.bad.key);
-    let unasked = |watch| unverified("a log that was not asked for", vec![watch], vec![]);
+    let unasked = |watch| unverified("a log that was not requested", vec![watch], vec![]);
     let all = vec![
         unasked(told(&log, |state| state.descriptor.about = About::Bucket("other".into()))),
         unasked(told(&log, |state| state.descriptor.author = stranger)),
@@ -102,10 +102,10 @@ async fn catalogs_that_are_not_the_ones_that_were_asked_for() {
 async fn catalogs_in_the_wrong_order() {
     let (scene, blob, log) = honest().await;
     let all = vec![
-        protocol("bad frame", vec![Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")], vec![]),
+        protocol("invalid frame", vec![Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")], vec![]),
         // From here on the subscriber has the descriptor of the honest log.
         protocol("unexpected frame", vec![log.told(), frame(&log.next(vec![blob.put("k")]))], vec![]),
-        unverified("an older epoch", vec![told(&log, |state| state.descriptor.epoch -= 1)], vec![]),
+        unverified("an outdated catalog epoch", vec![told(&log, |state| state.descriptor.epoch -= 1)], vec![]),
     ];
     refuses_first(scene, log, blob, all).await;
 }
@@ -126,10 +126,10 @@ async fn operations_that_the_author_did_not_sign_so() {
     let mut other = log.clone();
     other.descriptor.epoch += 1;
     let all = vec![
-        unverified("can't be accepted", vec![log.told()], vec![forged.into()]),
-        unverified("can't be accepted", vec![log.told()], vec![altered.into()]),
+        unverified("rejected invalid data from the peer", vec![log.told()], vec![forged.into()]),
+        unverified("rejected invalid data from the peer", vec![log.told()], vec![altered.into()]),
         unverified("is signed by", vec![log.told()], vec![frame(&foreign)]),
-        unverified("belongs to another log", vec![log.told()], vec![frame(&other.next(entries()))]),
+        unverified("belongs to a different log", vec![log.told()], vec![frame(&other.next(entries()))]),
     ];
     refuses_first(scene, log, blob, all).await;
 }
@@ -143,9 +143,9 @@ async fn operations_that_skip_or_count_wrong() {
     let miscounted = log.sign(&log.key, Total { items: 1, bytes: 0 }, entries());
     let overflowing = log.sign(&log.key, Total { items: u64::MAX, bytes: u64::MAX }, entries());
     let all = vec![
-        unverified("has number 1, expected 0", vec![log.told()], vec![frame(&skipped.next(entries()))]),
-        unverified("goes back behind", vec![log.told()], vec![frame(&miscounted)]),
-        unverified("goes back behind", vec![log.told()], vec![frame(&overflowing)]),
+        unverified("has sequence number 1, expected 0", vec![log.told()], vec![frame(&skipped.next(entries()))]),
+        unverified("do not follow from the previous operation", vec![log.told()], vec![frame(&miscounted)]),
+        unverified("do not follow from the previous operation", vec![log.told()], vec![frame(&overflowing)]),
     ];
     refuses_first(scene, log, blob, all).await;
 }
@@ -160,8 +160,8 @@ async fn what_belongs_to_messages_in_place_of_a_catalog() {
     let body = Body { before: Total::default(), content: manifest.into() };
     let misplaced = frame(&log.sign_any(&log.key, body));
     let all = vec![
-        unverified("is of another kind", vec![log.told()], vec![misplaced]),
-        unverified("records of a bucket", vec![log.told()], vec![batch(&operation, &record)]),
+        unverified("does not match the kind of its log", vec![log.told()], vec![misplaced]),
+        unverified("messages in a bucket catalog", vec![log.told()], vec![batch(&operation, &record)]),
         protocol("unexpected frame", vec![log.told()], vec![Frame::End.encode()]),
     ];
     refuses_first(scene, log, blob, all).await;
@@ -187,10 +187,10 @@ async fn operations_that_do_not_continue_what_was_accepted() {
     skipped.add(vec![blob.put("between")]);
     let uncounted = first.sign(&first.key, Total::default(), entries());
     let all = vec![
-        bad("does not link", CloseCode::Unverified, after(frame(&fork.next(entries())))),
-        bad("has number 0, expected 1", CloseCode::Unverified, after(again)),
-        bad("has number 2, expected 1", CloseCode::Unverified, after(frame(&skipped.next(entries())))),
-        bad("goes back behind", CloseCode::Unverified, after(frame(&uncounted))),
+        bad("does not match the previous operation", CloseCode::Unverified, after(frame(&fork.next(entries())))),
+        bad("has sequence number 0, expected 1", CloseCode::Unverified, after(again)),
+        bad("has sequence number 2, expected 1", CloseCode::Unverified, after(frame(&skipped.next(entries())))),
+        bad("do not follow from the previous operation", CloseCode::Unverified, after(frame(&uncounted))),
     ];
     log.add(vec![blob.put("k"), CatalogEntry::Complete]);
     refuses(scene, log, blob, all).await;
@@ -209,7 +209,7 @@ async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
     wait_for_object(&b, "inbox", "good", b"fine").await;
     assert_eq!(closed_with(&connection).await, CloseCode::Stalled);
     served.await.expect("it ends");
-    let line = b.rhio.wait_for_log("no progress", SOON).await;
+    let line = b.rhio.wait_for_event("replication_stalled", SOON).await;
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
     // And dialled again.
     bad.accept().await;

@@ -42,17 +42,17 @@ fn first(then: Then, spoil: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) -> Ma
 fn manner(way: &str, data: &[u8]) -> (bool, &'static str, Manner) {
     let half = |response: &mut Vec<u8>| response.truncate(response.len() / 2);
     match way {
-        "begin" => (true, "wrong bytes at 0", flip(data, 0)),
-        "middle" => (true, "wrong bytes at", flip(data, data.len() / 2)),
-        "end" => (true, "wrong bytes at", flip(data, data.len() - 32)),
-        "tree" => (true, "wrong bytes at 0", first(Then::End, |response| response[8] ^= 1)),
-        "size" => (true, "the peer has the blob with", first(Then::End, |response| response[0] ^= 1)),
-        "excess" => (true, "more than it was asked for", first(Then::End, |response| response.push(0))),
-        "cut" => (false, "the response ends early", first(Then::End, |response| response.truncate(response.len() - 1))),
-        "nothing" => (false, "the response ends early", first(Then::End, Vec::clear)),
-        "reset" => (false, "has reset the stream (code 77)", first(Then::Reset(77), half)),
-        "silent" => (false, "no content came for 2 s", first(Then::Silence, half)),
-        "dumb" => (false, "no content came for 2 s", first(Then::Silence, Vec::clear)),
+        "begin" => (true, "hash mismatch at byte offset 0", flip(data, 0)),
+        "middle" => (true, "hash mismatch at byte offset", flip(data, data.len() / 2)),
+        "end" => (true, "hash mismatch at byte offset", flip(data, data.len() - 32)),
+        "tree" => (true, "hash mismatch at byte offset 0", first(Then::End, |response| response[8] ^= 1)),
+        "size" => (true, "it reports a blob size of", first(Then::End, |response| response[0] ^= 1)),
+        "excess" => (true, "more bytes than requested", first(Then::End, |response| response.push(0))),
+        "cut" => (false, "response is truncated", first(Then::End, |response| response.truncate(response.len() - 1))),
+        "nothing" => (false, "response is truncated", first(Then::End, Vec::clear)),
+        "reset" => (false, "reset the QUIC stream (code 77)", first(Then::Reset(77), half)),
+        "silent" => (false, "no object data received for 2 s", first(Then::Silence, half)),
+        "dumb" => (false, "no object data received for 2 s", first(Then::Silence, Vec::clear)),
         other => panic!("{other}"),
     }
 }
@@ -84,10 +84,10 @@ async fn spoilt_content(len: usize, ways: &[&str]) {
         let said = |line: &&LogLine| {
             let field = |name: &str, value: &str| line.field(name).and_then(|field| field.as_str()) == Some(value);
             let named = match violation {
-                true => line.message.contains(": refused: ") && field("key", key) && field("peer", &public_key),
-                false => line.message.contains(&format!("'{key}' is not here yet: ")),
+                true => line.code() == "peer_content_rejected" && field("key", key) && field("peer", &public_key),
+                false => line.message.contains(&format!("failed to replicate '{key}': ")),
             };
-            line.level == "WARN" && named && line.message.contains(reason)
+            line.level == "WARN" && named && (line.message.contains(reason) || line.error().contains(reason))
         };
         eventually!(SOON, format!("'{key}' to be named"), b.rhio.logs().iter().any(|line| said(&line)));
     }
@@ -163,7 +163,7 @@ async fn an_upload_that_never_ends_goes_when_the_author_says_something_else() {
     let author = Author::new(before.answers(), vec![(large, spoil), (small, honest)]);
     let connection = scene.bad.accept().await;
     let served = tokio::spawn(Arc::clone(&author).serve(connection.clone()));
-    scene.b.rhio.wait_for_log("wrong bytes at", SOON).await;
+    scene.b.rhio.wait_for_text("hash mismatch at byte offset", SOON).await;
     let uploads = scene.b.folder().join(".rhio/uploads/wares");
     assert!(!files(&uploads).is_empty(), "the good parts are kept");
     author.set_answer(log.answers());

@@ -10,10 +10,10 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::wire::{CloseCode, Frame, Interest, Pull, Want};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{self, StreamError};
-use testkit::{Cluster, Node, PublishBucket, eventually};
+use testkit::{Cluster, LogEvent, Node, PublishBucket, eventually};
 
-const ASKED: &str = "a node asked for content in a way that is not allowed";
-const BROKE: &str = "a node broke the protocol";
+const ASKED: &str = "peer_blob_request_invalid";
+const BROKE: &str = "peer_protocol_violation";
 
 /// Requests of one node that are answered at once.
 const MAX_SERVED_PER_PEER: usize = 32;
@@ -60,7 +60,7 @@ fn code_of(error: ReadToEndError) -> CloseCode {
 #[tokio::test]
 async fn requests_that_are_not_allowed_close_the_connection() {
     let (mut a, b, bad) = with_bad_reader().await;
-    a.rhio.allow_log(ASKED);
+    a.rhio.allow_event(ASKED);
     put(&a, "out", "k", "v").await;
     wait_for_object(&b, "inbox", "k", b"v").await;
     let known = hash(b"v");
@@ -71,9 +71,9 @@ async fn requests_that_are_not_allowed_close_the_connection() {
         ("malformed", Vec::new()),
         ("malformed", b"GET / HTTP/1.1\r\n\r\n".to_vec()),
         ("malformed", [request(known, &[0, 1]), vec![0]].concat()),
-        ("longer than", vec![0; 70_000]),
+        ("blob request exceeds", vec![0; 70_000]),
         ("more than 256 ranges", request(known, &vec![1; 4000])),
-        ("asks for nothing", request(known, &[])),
+        ("has no ranges", request(known, &[])),
         ("collections", collection),
     ];
     for (reason, bytes) in cases {
@@ -81,7 +81,7 @@ async fn requests_that_are_not_allowed_close_the_connection() {
         let connection = bad.dial(&a).await;
         let _streams = ask(&connection, &bytes).await;
         assert_eq!(closed_with(&connection).await, CloseCode::Protocol, "{reason}");
-        let line = a.rhio.wait_for_log_after(mark, ASKED, SOON).await;
+        let line = a.rhio.wait_for_event_after(mark, ASKED, SOON).await;
         assert!(line.raw.contains(reason), "{reason} in {}", line.raw);
         assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
     }
@@ -241,8 +241,8 @@ async fn known(connection: &Connection) -> LogDescriptor {
 #[tokio::test]
 async fn catalogs_are_for_those_who_may_read_them() {
     let (mut a, b, bad) = with_bad_reader().await;
-    a.rhio.allow_log("refused a subscription");
-    a.rhio.allow_log(BROKE);
+    a.rhio.allow_event("bucket_subscription_denied");
+    a.rhio.allow_event(BROKE);
     put(&a, "private", "secret", "v").await;
     wait_for_object(&b, "copy", "secret", b"v").await;
     let connection = bad.dial(&a).await;
@@ -266,9 +266,10 @@ async fn catalogs_are_for_those_who_may_read_them() {
 #[tokio::test]
 async fn whoever_says_that_it_holds_more_of_a_catalog_or_another_one_has_to_show_it() {
     let (mut a, b, bad) = with_bad_reader().await;
-    for words in ["a subscriber holds more than this node", "a subscriber holds another log"] {
-        a.rhio.allow_log(words);
-    }
+    a.rhio.allow_events([
+        LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"),
+        LogEvent::code("subscriber_log_mismatch").field("reason", "conflicting"),
+    ]);
     put(&a, "out", "one", "1").await;
     wait_for_object(&b, "inbox", "one", b"1").await;
     let connection = bad.dial(&a).await;

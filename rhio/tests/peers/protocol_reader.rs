@@ -10,9 +10,9 @@ use rhio_core::log::operation::Head;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Frame, Interest, Pull, VERSION, Want};
 use rhio_net::stream;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
-const BROKE: &str = "a node broke the protocol";
+const BROKE: &str = "peer_protocol_violation";
 
 /// An author `a` with a good reader `b` and a bad one.
 async fn scene() -> (Cluster, Cluster, Peer) {
@@ -45,7 +45,7 @@ async fn assert_unharmed(a: Cluster, b: Cluster) {
 #[tokio::test]
 async fn whoever_breaks_the_protocol_is_named_and_its_connection_closed() {
     let (mut a, b, bad) = scene().await;
-    a.rhio.allow_log(BROKE);
+    a.rhio.allow_event(BROKE);
     for (bytes, reason) in [
         (&b"GET / HTTP/1.1\r\n\r\n"[..], "version 71"),
         (&[VERSION, 0x41, 0, 0, 0, 3, 0, 1, 0], "an optional field"),
@@ -59,7 +59,7 @@ async fn whoever_breaks_the_protocol_is_named_and_its_connection_closed() {
         let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
         writer.send_bytes(Bytes::copy_from_slice(bytes)).await.expect("it is sent");
         assert_eq!(closed_with(&connection).await, CloseCode::Protocol);
-        let line = a.rhio.wait_for_log_after(mark, BROKE, SOON).await;
+        let line = a.rhio.wait_for_event_after(mark, BROKE, SOON).await;
         assert!(line.raw.contains(reason), "{reason} in {}", line.raw);
         assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
     }
@@ -69,21 +69,21 @@ async fn whoever_breaks_the_protocol_is_named_and_its_connection_closed() {
 #[tokio::test]
 async fn a_stream_that_ends_in_the_middle_of_a_frame_breaks_the_protocol() {
     let (mut a, b, bad) = scene().await;
-    a.rhio.allow_log(BROKE);
+    a.rhio.allow_event(BROKE);
     let connection = bad.dial(&a).await;
     let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
     writer.send_bytes(Bytes::from_static(&[VERSION, 1, 0, 0, 0, 9, 1, 0, 7, b's'])).await.expect("it is sent");
     writer.finish().await;
     assert_eq!(closed_with(&connection).await, CloseCode::Protocol);
-    let line = a.rhio.wait_for_log(BROKE, SOON).await;
-    assert!(line.raw.contains("ended in the middle of a frame"), "{}", line.raw);
+    let line = a.rhio.wait_for_event(BROKE, SOON).await;
+    assert!(line.raw.contains("truncated frame"), "{}", line.raw);
     assert_unharmed(a, b).await;
 }
 
 #[tokio::test]
 async fn a_session_that_hears_something_else_than_it_should_is_closed() {
     let (mut a, b, bad) = scene().await;
-    a.rhio.allow_log(BROKE);
+    a.rhio.allow_event(BROKE);
     let connection = bad.dial(&a).await;
     let (_watch_writer, _watch_reader, logs) = watch(&connection, "s.>").await;
     let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
@@ -91,7 +91,7 @@ async fn a_session_that_hears_something_else_than_it_should_is_closed() {
     reader.next().await.expect("a batch");
     writer.send(&Frame::End).await.expect("it is sent");
     assert_eq!(closed_with(&connection).await, CloseCode::Protocol);
-    a.rhio.wait_for_log(BROKE, SOON).await;
+    a.rhio.wait_for_event(BROKE, SOON).await;
     assert_unharmed(a, b).await;
 }
 
@@ -106,7 +106,7 @@ async fn whoever_says_it_has_what_was_never_sent_is_not_believed() {
     let mut node = bad.as_node();
     node.endpoints.clear();
     a.rhio.rewrite_config(|config| config.nodes.push(node));
-    a.rhio.allow_log(BROKE);
+    a.rhio.allow_event(BROKE);
     a.start().await;
     publish(&a, "q.x", &[], "kept").await;
     let connection = bad.dial(&a).await;
@@ -145,7 +145,7 @@ async fn a_log_that_nobody_has_is_not_served() {
 #[tokio::test]
 async fn whoever_claims_to_hold_more_than_the_author_is_asked_for_it_and_costs_nobody_anything() {
     let (mut a, b, bad) = scene().await;
-    a.rhio.allow_log("holds more than this node");
+    a.rhio.allow_event(LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"));
     let connection = bad.dial(&a).await;
     let (_watch_writer, _watch_reader, logs) = watch(&connection, "s.>").await;
     let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
@@ -171,8 +171,11 @@ async fn whoever_claims_to_hold_more_than_the_author_is_asked_for_it_and_costs_n
 #[tokio::test]
 async fn whoever_says_again_and_again_that_it_holds_more_or_another_log_and_never_shows_it_stops_nobody() {
     let (mut a, b, bad) = scene().await;
-    let refusals = ["a subscriber holds another log", "a subscriber holds more than this node"];
-    refusals.iter().for_each(|words| a.rhio.allow_log(words));
+    let refusals = [
+        LogEvent::code("subscriber_log_mismatch").field("reason", "conflicting"),
+        LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"),
+    ];
+    a.rhio.allow_events(refusals);
     let connection = bad.dial(&a).await;
     let (_watch_writer, _watch_reader, logs) = watch(&connection, "s.>").await;
     let mut open = Vec::new();
@@ -184,8 +187,8 @@ async fn whoever_says_again_and_again_that_it_holds_more_or_another_log_and_neve
             writer.send(&Frame::Pull(claim)).await.expect("it is sent");
             open.push((writer, reader));
         }
-        for words in refusals {
-            a.rhio.wait_for_log(words, SOON).await;
+        for refusal in refusals {
+            a.rhio.wait_for_event(refusal, SOON).await;
         }
         publish(&a, "s.x", &[], "live").await;
         wait_for_records(&b, "S", count).await;
@@ -288,7 +291,7 @@ async fn a_log_is_read_again_for_a_few_pulls_of_a_reader_that_never_reads() {
 #[tokio::test]
 async fn two_nodes_with_all_their_streams_open_leave_room_for_another_one() {
     let (mut a, b, [first, second, newcomer]) = scene_with().await;
-    a.rhio.allow_log("refused a stream");
+    a.rhio.allow_event("peer_stream_limit");
     let nothing = Frame::Watch(Interest::Messages(Filter::parse("nobody.publishes").expect("a filter")));
     let mut open = Vec::new();
     for bad in [&first, &second] {

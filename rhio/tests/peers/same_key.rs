@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use common::{SOON, finish, replicating_pair};
-use testkit::{Cluster, Rhio, eventually};
+use testkit::{Cluster, LogEvent, Rhio, eventually};
 
 /// What either side says, and what to do about it.
-const STANDS_BACK: &str = "Run one rhio per key";
+const STANDS_BACK: &str = "same-key-twice";
 
 /// Another process with the key, the NATS and the configuration of a cluster's rhio.
 fn twin(cluster: &Cluster) -> Rhio {
@@ -26,8 +26,8 @@ fn twin(cluster: &Cluster) -> Rhio {
 #[tokio::test]
 async fn of_two_authors_one_seals_and_the_other_takes_over_when_it_is_gone() {
     let (mut a, mut b) = replicating_pair().await;
-    a.rhio.allow_log("publication of 's.>'");
-    b.rhio.allow_log("subscription to 's.>'");
+    a.rhio.allow_event(LogEvent::publication().field("subject", "s.>"));
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     common::expect_departures(&mut b);
     let mut other = twin(&a);
     let endpoint = other.endpoint();
@@ -37,7 +37,7 @@ async fn of_two_authors_one_seals_and_the_other_takes_over_when_it_is_gone() {
     let check = a.check("S", "s.>", &b, "S").await;
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 20));
     other.start().await;
-    eventually!(SOON, "one of them to stand back", other.has_logged(STANDS_BACK) || a.rhio.has_logged(STANDS_BACK));
+    eventually!(SOON, "one of them to stand back", other.has_event(STANDS_BACK) || a.rhio.has_event(STANDS_BACK));
 
     a.rhio.terminate().await;
     let before = running.sent();
@@ -64,7 +64,7 @@ async fn whoever_listens_to_all_subjects_is_not_taken_for_a_second_subscriber_an
 }
 
 async fn one_of_two_subscribers_writes(mut a: Cluster, mut b: Cluster) {
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     common::expect_departures(&mut b);
     common::start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(100);
@@ -72,7 +72,7 @@ async fn one_of_two_subscribers_writes(mut a: Cluster, mut b: Cluster) {
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 20));
     let mut other = twin(&b);
     other.start().await;
-    eventually!(SOON, "one of them to stand back", other.has_logged(STANDS_BACK) || b.rhio.has_logged(STANDS_BACK));
+    eventually!(SOON, "one of them to stand back", other.has_event(STANDS_BACK) || b.rhio.has_event(STANDS_BACK));
 
     b.rhio.terminate().await;
     let before = running.sent();

@@ -13,7 +13,7 @@ use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::settings::{Endpoint, Nats};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 async fn client(cluster: &Cluster) -> (Client, Nats) {
     let endpoint = Endpoint { host: "127.0.0.1".into(), port: cluster.nats.port(), ..Endpoint::default() };
@@ -51,18 +51,18 @@ async fn sign_another(author: &Cluster) {
 async fn a_message_that_is_not_what_was_signed_is_not_sent_and_goes_on_without_it_once_it_is_deleted() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
     }
     for text in ["one", "two", "three"] {
         publish(&a, "s.x", &[], text).await;
     }
     sign_another(&a).await;
-    a.rhio.allow_log("is not what it was when it was signed");
-    b.rhio.allow_log("waiting: ");
+    a.rhio.allow_event("stream-altered");
+    b.rhio.allow_event(LogEvent::waiting());
     start(&mut a, &mut b).await;
 
-    let line = a.rhio.wait_for_log("is not what it was when it was signed", SOON).await;
-    assert!(line.message.contains("message 2 of stream 'S'"), "{}", line.message);
+    let line = a.rhio.wait_for_event("stream-altered", SOON).await;
+    assert!(line.message.contains("message 2 in stream 'S'"), "{}", line.message);
     let entry = eventually!(SOON, "the author's status to tell of it", {
         let status = a.rhio.get("/api/v1/status").await.json();
         let entry = status["publications"][0].clone();
@@ -71,7 +71,7 @@ async fn a_message_that_is_not_what_was_signed_is_not_sent_and_goes_on_without_i
     assert!(entry["last_error_remedy"].as_str().is_some_and(|said| said.contains("nats stream rmm")), "{entry}");
     assert!(entry["troubles"]["stream-altered"].as_u64().is_some_and(|count| count > 0), "{entry}");
     // What comes before it is there, nothing else is, and the subscriber says where to look.
-    waits_with(&b, "peer-unavailable", "other node's status").await;
+    waits_with(&b, "peer-unavailable", "'rhio status' on the peer").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["one"]);
 
     // Only its owner decides that it is gone.

@@ -14,14 +14,14 @@ async fn a_state_stream_of_another_format_is_named_and_nothing_is_lost_or_comes_
     wait_for_commits(&b, 3).await;
     expect_departures(&mut b);
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log(SAYS_SO);
+        cluster.rhio.allow_text(SAYS_SO);
         cluster.rhio.terminate().await;
         use_unknown_format(cluster).await;
     }
     publish(&a, "s.x", &[], "four").await;
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "five").await;
-    a.rhio.wait_for_log(SAYS_SO, SOON).await;
+    a.rhio.wait_for_text(SAYS_SO, SOON).await;
     let report = a.check("S", ">", &b, "S").await.until_clean(SOON).await;
     report.assert_clean();
     assert_eq!(report.arrived, 5);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{SOON, finish, pair, publish, records, replicating_pair, start, texts, update_stream, wait_for_records};
 use serde_json::json;
-use testkit::{Cluster, eventually, link};
+use testkit::{Cluster, LogEvent, eventually, link};
 
 /// The values of a header that arrived.
 fn values<'a>(record: &'a testkit::checker::Record, name: &str) -> Vec<&'a str> {
@@ -207,7 +207,12 @@ async fn a_counter_arrives_with_what_it_said() {
 async fn a_message_that_came_through_rhio_is_not_published_again() {
     let (mut a, mut b) = replicating_pair().await;
     // These messages lack rhio's other headers, so they count as an application's copies.
-    [&mut a, &mut b].into_iter().for_each(|cluster| cluster.rhio.allow_log("can't be replicated"));
+    [&mut a, &mut b].into_iter().for_each(|cluster| {
+        cluster.rhio.allow_events([
+            LogEvent::code("message-not-replicable"),
+            LogEvent::code("messages-lost").text("not replicable"),
+        ])
+    });
     let foreign = ("X-Rhio-PublicKey", "00".repeat(32));
     publish(&a, "s.history", &[(foreign.0, &foreign.1)], "foreign").await;
     publish(&a, "s.history", &[], "own").await;

@@ -12,7 +12,7 @@ use highway::{HighwayHash, HighwayHasher};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use testkit::checker::Record;
-use testkit::{Cluster, eventually, link};
+use testkit::{Cluster, LogEvent, eventually, link};
 
 use crate::stores::{bucket, objects_survive};
 
@@ -163,7 +163,7 @@ async fn a_restored_destination_does_not_get_finished_jobs_again() {
 #[tokio::test]
 async fn an_older_backup_of_the_destination_is_refilled_from_its_end() {
     let (mut a, mut b) = pair_of("limits", "limits").await;
-    b.rhio.allow_log("refilling it");
+    b.rhio.allow_event("destination_lost_messages");
     replicate_100(&mut a, &mut b).await;
     common::stream(&b, "S").await.delete_message(50).await.unwrap();
     let older = backup(&b, "S").await;
@@ -178,7 +178,7 @@ async fn an_older_backup_of_the_destination_is_refilled_from_its_end() {
 #[tokio::test]
 async fn an_older_backup_of_a_queue_is_refilled_when_a_write_reveals_the_restore() {
     let (mut a, mut b) = pair_of("limits", "workqueue").await;
-    b.rhio.allow_log("refilling it");
+    b.rhio.allow_event("destination_lost_messages");
     replicate_100(&mut a, &mut b).await;
     work_off(&b, 100).await;
     send(&a, 100..110).await;
@@ -197,7 +197,7 @@ async fn an_older_backup_of_a_queue_is_refilled_when_a_write_reveals_the_restore
 #[tokio::test]
 async fn a_write_right_after_a_restore_does_not_hide_the_gap_before_it() {
     let (mut a, mut b) = pair_of("limits", "limits").await;
-    b.rhio.allow_log("refilling it");
+    b.rhio.allow_event("destination_lost_messages");
     replicate_100(&mut a, &mut b).await;
     let older = backup(&b, "S").await;
     send(&a, 100..102).await;
@@ -378,7 +378,10 @@ async fn a_message_with_copied_headers_is_counted_and_named() {
     b.create_stream("R", &["r.>"]).await;
     b.publish("r.>", "R");
     b.publish("s.>", "S");
-    b.rhio.allow_log("can't be replicated");
+    b.rhio.allow_events([
+        LogEvent::code("message-not-replicable"),
+        LogEvent::code("messages-lost").text("not replicable"),
+    ]);
     start(&mut a, &mut b).await;
     send(&a, 0..1).await;
     let received = wait_for_records(&b, "S", 1).await.remove(0);
@@ -388,7 +391,12 @@ async fn a_message_with_copied_headers_is_counted_and_named() {
     publish(&b, "r.x", &headers, "reply").await;
     publish(&b, "s.y", &headers, "reply").await;
     publish(&b, "s.y", &headers[..1], "reply").await;
-    b.rhio.wait_for_log("message 1 can't be replicated: it carries an X-Rhio-PublicKey header", SOON).await;
+    b.rhio
+        .wait_for_event(
+            LogEvent::code("message-not-replicable").text("message 1: it has an X-Rhio-PublicKey header"),
+            SOON,
+        )
+        .await;
     eventually!(SOON, "all three to be counted", counted(&b, "rhio_unreplicable_messages_total").await == 3.0);
     assert_eq!(texts(&records(&a, "S").await), ["0"]);
     finish(a, b).await;

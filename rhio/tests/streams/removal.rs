@@ -233,7 +233,7 @@ async fn a_missing_purge_permission_degrades_health_and_stops_nothing() {
     link(&mut a, &mut b);
     let (source, copy) = tokio::join!(store(&a), store(&b));
     replicate(&mut a, &mut b, "$O.O.>", "OBJ_O");
-    b.rhio.allow_log("can't purge");
+    b.rhio.allow_text("failed to purge");
     start(&mut a, &mut b).await;
     for version in 1..=3 {
         put(&source, "x", version, 10).await;
@@ -317,7 +317,7 @@ async fn a_delete_that_was_compacted_before_it_was_signed_is_reported() {
     source.put("last", "last".into()).await.unwrap();
     a.start().await;
     wait_for_value(&copy, "last", "last").await;
-    b.rhio.wait_for_log("deleted keys may remain here", SOON).await;
+    b.rhio.wait_for_event("kv_deletes_possibly_missed", SOON).await;
     assert_eq!(b.rhio.get("/api/v1/subscriptions").await.json()[0]["losses"]["at_most"], 1);
     finish(a, b).await;
 }
@@ -398,7 +398,7 @@ async fn a_message_that_is_erased_while_the_subscriber_is_away_does_not_arrive()
         b.create_stream("S", &["s.>"]).await;
         replicate(&mut a, &mut b, "s.>", "S");
         for cluster in [&mut a, &mut b] {
-            cluster.rhio.allow_log("messages are lost");
+            cluster.rhio.allow_event("messages-lost");
         }
         start(&mut a, &mut b).await;
         eventually!(SOON, "rhio's consumer", stream(&a, "S").await.cached_info().state.consumer_count > 0);

@@ -162,7 +162,7 @@ async fn a_triangle_of_clusters_has_no_loop() {
     for cluster in [&mut a, &mut b, &mut c] {
         common::expect_departures(cluster);
     }
-    c.rhio.allow_log("no progress for 20 s");
+    c.rhio.allow_text("replication stalled for 20 s");
     tokio::join!(finish(a, b), c.rhio.finish());
 }
 

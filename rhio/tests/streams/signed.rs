@@ -3,7 +3,7 @@
 use async_nats::HeaderMap;
 use common::{SOON, finish, publish, replicating_pair, start, stream, texts, wait_for_records};
 use rhio_client::{Inspection, Message, Publisher, Report};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 /// Publishes what an app has signed, a copy of it with another payload, and what nobody has signed.
 async fn publish_all_kinds(a: &Cluster) {
@@ -32,12 +32,17 @@ async fn what_an_app_has_signed_holds_in_the_other_cluster_and_what_was_changed_
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("can't be replicated");
+        cluster.rhio.allow_events([
+            LogEvent::code("message-not-replicable"),
+            LogEvent::code("messages-lost").text("not replicable"),
+        ]);
     }
     publish_all_kinds(&a).await;
     assert_eq!(texts(&wait_for_records(&b, "S", 3).await), ["signed", "plain", "signed, too"]);
     left_out(&a, 1).await;
-    a.rhio.wait_for_log("its payload is not the one that was signed", SOON).await;
+    a.rhio
+        .wait_for_event(LogEvent::code("message-not-replicable").text("payload does not match the signature"), SOON)
+        .await;
 
     let nats = rhio_client::nats(&b.nats.endpoint()).unwrap();
     let mut inspection = Inspection::open(nats, "S", ">").await.unwrap();
@@ -53,7 +58,10 @@ async fn where_signatures_are_required_nothing_else_leaves_the_cluster() {
     a.rhio.set_env("RHIO_PUBLISH__NATS_SUBJECTS", entry);
     start(&mut a, &mut b).await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("can't be replicated");
+        cluster.rhio.allow_events([
+            LogEvent::code("message-not-replicable"),
+            LogEvent::code("messages-lost").text("not replicable"),
+        ]);
     }
     publish_all_kinds(&a).await;
     assert_eq!(texts(&wait_for_records(&b, "S", 2).await), ["signed", "signed, too"]);

@@ -1,7 +1,7 @@
 //! Messages of any size that the servers allow.
 
 use common::{SOON, finish, publish, records, replicating_pair, start, texts, wait_for_records};
-use testkit::{Cluster, NatsOptions, eventually, link};
+use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
 
 /// What rhio's own headers may take of a message.
 const HEADROOM: usize = 512;
@@ -74,8 +74,9 @@ async fn one_that_is_too_large_for_the_subscriber_waits_until_its_server_takes_i
     publish(&a, "w.large", &[], body(2 * MIB)).await;
     publish(&a, "w.small", &[], "after").await;
     start(&mut a, &mut b).await;
-    let line = b.rhio.wait_for_log("raise its max_payload", SOON).await;
-    for words in ["'w.>'", "stream 'W'", "waiting", &(MIB).to_string()] {
+    let line = b.rhio.wait_for_event("message-too-large", SOON).await;
+    assert!(LogEvent::subscription().field("subject", "w.>").field("stream", "W").matches(&line), "{}", line.raw);
+    for words in ["raise max_payload", "waiting", &(MIB).to_string()] {
         assert!(line.message.contains(words), "{words} in {}", line.message);
     }
     // The other entry goes on.
@@ -93,14 +94,14 @@ async fn one_that_is_too_large_for_the_subscriber_waits_until_its_server_takes_i
 async fn one_that_stays_too_large_for_the_subscriber_is_left_out_named_and_counted() {
     let (mut a, mut b) = with_payloads(4 * MIB, MIB).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "1");
-    b.rhio.allow_log("subscription to 'w.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "w.>"));
     common::expect_departures(&mut b);
     publish(&a, "w.small", &[], "before").await;
     publish(&a, "w.large", &[], body(2 * MIB)).await;
     publish(&a, "w.small", &[], "after").await;
     start(&mut a, &mut b).await;
     assert_eq!(texts(&wait_for_records(&b, "W", 2).await), ["before", "after"]);
-    b.rhio.wait_for_log("message 2 of the author's stream ('w.large') has 209", SOON).await;
+    b.rhio.wait_for_text("skipped source message 2 ('w.large'): it is 209", SOON).await;
     // After a crash it is known that what is behind it is here.
     b.rhio.kill();
     b.rhio.start().await;
@@ -117,13 +118,13 @@ async fn many_that_are_too_large_are_counted_and_some_are_named() {
     let (mut a, mut b) = replicating_pair().await;
     common::update_stream(&b, "S", serde_json::json!({"max_msg_size": 100})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     a.publisher(&["s.a"]).await.publish(3_000).await;
     start(&mut a, &mut b).await;
     eventually!(SOON, "all of them to be counted", {
         b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["losses"]["not_replicable"] == 3_000
     });
-    let named = b.rhio.logs().iter().filter(|line| line.message.contains("of the author's stream")).count();
+    let named = b.rhio.logs().iter().filter(|line| line.message.contains("skipped source message")).count();
     assert!((1..=20).contains(&named), "{named}");
     finish(a, b).await;
 }

@@ -8,7 +8,7 @@ use common::{
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
 use serde_json::json;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 /// Two clusters; what `a` has in its queue Q goes to `b`, where it stays.
 async fn queue_pair(retention: &str) -> (Cluster, Cluster) {
@@ -51,7 +51,12 @@ async fn a_work_queue_keeps_its_messages_until_a_subscriber_has_them() {
     let mut publisher = a.publisher(&["q.a", "q.b"]).await;
     publisher.publish(300).await;
     a.start().await;
-    a.rhio.wait_for_log("publication of 'q.>' from stream 'Q': active", SOON).await;
+    a.rhio
+        .wait_for_event(
+            LogEvent::code("replication_active").has("publication").field("subject", "q.>").field("stream", "Q"),
+            SOON,
+        )
+        .await;
     publisher.publish(100).await;
     // All of them are sealed, none has gone.
     let state = stream(&a, "Q").await;
@@ -87,7 +92,12 @@ async fn an_interest_stream_keeps_its_messages_until_a_subscriber_has_them() {
     let (mut a, mut b) = queue_pair("interest").await;
     a.start().await;
     // Nobody is interested before rhio is.
-    a.rhio.wait_for_log("publication of 'q.>' from stream 'Q': active", SOON).await;
+    a.rhio
+        .wait_for_event(
+            LogEvent::code("replication_active").has("publication").field("subject", "q.>").field("stream", "Q"),
+            SOON,
+        )
+        .await;
     let mut publisher = a.publisher(&["q.a"]).await;
     publisher.publish(200).await;
     assert_eq!(a.stream_len("Q").await, 200);
@@ -106,7 +116,12 @@ async fn an_interest_stream_keeps_its_messages_until_a_subscriber_has_them() {
 async fn what_a_queue_delivers_to_somebody_else_arrives_all_the_same_in_its_place() {
     let (mut a, mut b) = queue_pair("workqueue").await;
     start(&mut a, &mut b).await;
-    a.rhio.wait_for_log("publication of 'q.>' from stream 'Q': active", SOON).await;
+    a.rhio
+        .wait_for_event(
+            LogEvent::code("replication_active").has("publication").field("subject", "q.>").field("stream", "Q"),
+            SOON,
+        )
+        .await;
     let queue = stream(&a, "Q").await;
     let names: Vec<String> = futures_util::TryStreamExt::try_collect(queue.consumer_names()).await.expect("names");
     let client = a.client().await;
@@ -131,7 +146,12 @@ async fn payloads_that_wait_in_a_queue_take_no_memory() {
     a.create_stream_with("Q", &["q.>"], json!({"retention": "workqueue"})).await;
     a.publish("q.>", "Q");
     a.start().await;
-    a.rhio.wait_for_log("publication of 'q.>' from stream 'Q': active", SOON).await;
+    a.rhio
+        .wait_for_event(
+            LogEvent::code("replication_active").has("publication").field("subject", "q.>").field("stream", "Q"),
+            SOON,
+        )
+        .await;
     let before = a.rhio.rss_bytes();
     // 150 MB that nobody subscribes to.
     a.publisher(&["q.a"]).await.size(50_000).publish(3000).await;
@@ -149,7 +169,7 @@ async fn a_queue_that_had_delivered_all_that_it_may_goes_on_at_once_after_a_rest
     b.create_stream("Q", &["q.>"]).await;
     a.publish("q.>", "Q");
     b.subscribe("q.>", "Q", &a);
-    a.rhio.allow_log("wait for a subscriber that takes them");
+    a.rhio.allow_event("queue-held-up");
     common::expect_departures(&mut b);
     let mut publisher = a.publisher(&["q.a"]).await;
     publisher.publish(50).await;
@@ -166,14 +186,20 @@ async fn a_queue_that_had_delivered_all_that_it_may_goes_on_at_once_after_a_rest
 #[tokio::test]
 async fn what_stays_in_a_work_queue_takes_no_room_from_the_rest() {
     let (mut a, mut b) = pair().await;
-    b.rhio.allow_log("can't be replicated");
+    b.rhio.allow_events([
+        LogEvent::code("message-not-replicable"),
+        LogEvent::code("messages-lost").text("not replicable"),
+    ]);
     let settings = json!({"retention": "workqueue", "allow_msg_schedules": true,
                           "consumer_limits": {"max_ack_pending": 10}});
     a.create_stream_with("Q", &["q.>"], settings).await;
     b.create_stream("Q", &["q.>"]).await;
     a.publish("q.>", "Q");
     b.subscribe("q.>", "Q", &a);
-    a.rhio.allow_log("can't be replicated");
+    a.rhio.allow_events([
+        LogEvent::code("message-not-replicable"),
+        LogEvent::code("messages-lost").text("not replicable"),
+    ]);
     a.rhio.set_env("RHIO_TEST_ACK_WAIT_SECONDS", "1");
     common::expect_departures(&mut b);
     // Twice as many as may be delivered and not acknowledged: schedules, and messages that nobody has signed like this.
@@ -207,9 +233,9 @@ async fn a_work_queue_refuses_a_second_reader_and_rhio_says_so() {
     });
     let client = a.client().await;
     client.request("$JS.API.CONSUMER.CREATE.Q.app.q.>", other.to_string().into()).await.expect("an answer");
-    a.rhio.allow_log("stream 'Q' refuses a consumer for 'q.>'");
+    a.rhio.allow_text("failed to create a consumer for 'q.>' on source stream 'Q'");
     a.start().await;
-    a.rhio.wait_for_log("stream 'Q' refuses a consumer for 'q.>'", SOON).await;
+    a.rhio.wait_for_text("failed to create a consumer for 'q.>' on source stream 'Q'", SOON).await;
     let mut publisher = a.publisher(&["q.x"]).await;
     publisher.publish(10).await;
     stream(&a, "Q").await.delete_consumer("app").await.expect("it is deleted");
@@ -224,7 +250,7 @@ async fn a_work_queue_refuses_a_second_reader_and_rhio_says_so() {
 async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
     }
     common::expect_departures(&mut b);
     start(&mut a, &mut b).await;
@@ -250,7 +276,7 @@ async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
 async fn a_source_that_was_purged_goes_on_behind_the_gap() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
     }
     common::expect_departures(&mut b);
     start(&mut a, &mut b).await;
@@ -269,12 +295,12 @@ async fn a_source_that_was_purged_goes_on_behind_the_gap() {
 #[tokio::test]
 async fn a_source_that_keeps_its_last_messages_only_sends_those() {
     let (mut a, mut b) = replicating_pair().await;
-    a.rhio.allow_log("messages are lost");
+    a.rhio.allow_event("messages-lost");
     update_stream(&a, "S", json!({"max_msgs": 50})).await;
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(300).await;
     a.start().await;
-    a.rhio.wait_for_log("active", SOON).await;
+    a.rhio.wait_for_event("replication_active", SOON).await;
     publisher.publish(300).await;
     seal_and_forget(&mut a, 600).await;
     b.start().await;
@@ -293,7 +319,7 @@ async fn messages_that_expired_before_they_were_sent_are_passed_over() {
     seal_and_forget(&mut a, 100).await;
     eventually!(Duration::from_secs(10), "the source to be empty", a.stream_len("S").await == 0);
     b.start().await;
-    b.rhio.wait_for_log("active", SOON).await;
+    b.rhio.wait_for_event("replication_active", SOON).await;
     publish(&a, "s.x", &[], "young").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["young"]);
     eventually!(SOON, "the count", gone(&b, &a).await == 100);
@@ -305,17 +331,27 @@ async fn a_publication_of_a_queue_can_be_widened() {
     for retention in ["workqueue", "interest"] {
         let (mut a, mut b) = queue_pair(retention).await;
         a.rhio.rewrite_config(|config| config.publish[0].subject = "q.a.*".into());
-        b.rhio.allow_log("subscription to 'q.>'");
-        a.rhio.allow_log("refuses a consumer");
+        b.rhio.allow_event(LogEvent::subscription().field("subject", "q.>"));
+        a.rhio.allow_text("failed to create a consumer");
         start(&mut a, &mut b).await;
         // Nobody is interested before rhio is.
-        a.rhio.wait_for_log("publication of 'q.a.*' from stream 'Q': active", SOON).await;
+        a.rhio
+            .wait_for_event(
+                LogEvent::code("replication_active").has("publication").field("subject", "q.a.*").field("stream", "Q"),
+                SOON,
+            )
+            .await;
         publish(&a, "q.a.1", &[], "1").await;
         wait_for_records(&b, "Q", 1).await;
 
         a.rhio.rewrite_config(|config| config.publish[0].subject = "q.>".into());
         a.rhio.reload();
-        a.rhio.wait_for_log("publication of 'q.>' from stream 'Q': active", SOON).await;
+        a.rhio
+            .wait_for_event(
+                LogEvent::code("replication_active").has("publication").field("subject", "q.>").field("stream", "Q"),
+                SOON,
+            )
+            .await;
         for number in 2..5 {
             publish(&a, &format!("q.{}.{number}", if number == 3 { "b" } else { "a" }), &[], number.to_string()).await;
         }
@@ -333,7 +369,7 @@ async fn messages_of_a_queue_that_nobody_subscribes_to_hold_up_the_rest_and_that
     b.create_stream("Q", &["q.>"]).await;
     a.publish("q.>", "Q");
     b.subscribe("q.a.>", "Q", &a);
-    a.rhio.allow_log("wait for a subscriber that takes them");
+    a.rhio.allow_event("queue-held-up");
     common::expect_departures(&mut b);
     for _ in 0..10 {
         publish(&a, "q.b.x", &[], "nobody's").await;

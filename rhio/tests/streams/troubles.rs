@@ -5,7 +5,7 @@ use common::{
     waits_with,
 };
 use serde_json::json;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 /// Adds a second, healthy entry from `a` to `b`, to see that it is not held up.
 async fn add_bystander(a: &mut Cluster, b: &mut Cluster) {
@@ -29,18 +29,23 @@ async fn a_source_stream_that_is_missing_is_waited_for() {
     b.create_stream("LATE", &["late.>"]).await;
     b.subscribe("late.>", "LATE", &a);
     add_bystander(&mut a, &mut b).await;
-    a.rhio.allow_log("stream 'LATE' does not exist");
-    b.rhio.allow_log("the author publishes nothing under this filter (yet)");
+    a.rhio.allow_event(LogEvent::code("stream-missing").field("stream", "LATE"));
+    b.rhio.allow_event("author-publishes-nothing");
     start(&mut a, &mut b).await;
-    let line = a.rhio.wait_for_log("stream 'LATE' does not exist", SOON).await;
-    assert!(line.message.starts_with("publication of 'late.>' from stream 'LATE': waiting: "), "{}", line.message);
-    b.rhio.wait_for_log("the author publishes nothing under this filter (yet)", SOON).await;
+    let line = a.rhio.wait_for_event(LogEvent::code("stream-missing").field("stream", "LATE"), SOON).await;
+    assert!(LogEvent::waiting().has("publication").field("subject", "late.>").matches(&line), "{}", line.raw);
+    b.rhio.wait_for_event("author-publishes-nothing", SOON).await;
     assert_bystander_works(&a, &b).await;
 
     a.create_stream("LATE", &["late.>"]).await;
     publish(&a, "late.x", &[], "here").await;
     assert_eq!(texts(&wait_for_records(&b, "LATE", 1).await), ["here"]);
-    a.rhio.wait_for_log("publication of 'late.>' from stream 'LATE': active", SOON).await;
+    a.rhio
+        .wait_for_event(
+            LogEvent::code("replication_active").has("publication").field("subject", "late.>").field("stream", "LATE"),
+            SOON,
+        )
+        .await;
     finish(a, b).await;
 }
 
@@ -51,13 +56,13 @@ async fn a_local_stream_that_is_missing_is_waited_for() {
     update_stream(&b, "S", json!({"subjects": ["elsewhere"]})).await;
     b.subscribe("s.>", "LATE", &a);
     add_bystander(&mut a, &mut b).await;
-    b.rhio.allow_log("local stream 'LATE' does not exist");
+    b.rhio.allow_event(LogEvent::code("stream-missing").text("destination stream 'LATE'"));
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
-    let line = b.rhio.wait_for_log("local stream 'LATE' does not exist", SOON).await;
-    assert!(line.message.starts_with("subscription to 's.>' of "), "{}", line.message);
+    let line = b.rhio.wait_for_event(LogEvent::code("stream-missing").text("destination stream 'LATE'"), SOON).await;
+    assert!(LogEvent::subscription().field("subject", "s.>").matches(&line), "{}", line.raw);
     assert!(line.message.contains("create it"), "{}", line.message);
-    waits_with(&b, "stream-missing", "create it").await;
+    waits_with(&b, "stream-missing", "create the stream").await;
     assert_bystander_works(&a, &b).await;
 
     publish(&a, "s.x", &[], "two").await;
@@ -73,11 +78,11 @@ async fn a_source_stream_that_does_not_capture_the_subject_is_waited_for() {
     b.create_stream("MORE", &["more.>"]).await;
     b.subscribe("more.>", "MORE", &a);
     add_bystander(&mut a, &mut b).await;
-    a.rhio.allow_log("does not capture 'more.>'");
-    b.rhio.allow_log("the author publishes nothing under this filter (yet)");
+    a.rhio.allow_event(LogEvent::code("stream-does-not-capture").text("'more.>'"));
+    b.rhio.allow_event("author-publishes-nothing");
     start(&mut a, &mut b).await;
-    let line = a.rhio.wait_for_log("does not capture 'more.>'", SOON).await;
-    assert!(line.message.contains("stream 'S'") && line.message.contains("it has s.>"), "{}", line.message);
+    let line = a.rhio.wait_for_event(LogEvent::code("stream-does-not-capture").text("'more.>'"), SOON).await;
+    assert!(line.message.contains("stream 'S'") && line.message.contains("its subjects: s.>"), "{}", line.message);
     assert_bystander_works(&a, &b).await;
 
     update_stream(&a, "S", json!({"subjects": ["s.>", "more.>"]})).await;
@@ -91,13 +96,13 @@ async fn a_local_stream_that_captures_a_part_of_the_subjects_waits_at_the_first_
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"subjects": ["s.a"]})).await;
     add_bystander(&mut a, &mut b).await;
-    b.rhio.allow_log("does not capture 's.b'");
+    b.rhio.allow_event(LogEvent::code("stream-does-not-capture").text("'s.b'"));
     start(&mut a, &mut b).await;
     for (subject, text) in [("s.a", "one"), ("s.b", "two"), ("s.a", "three")] {
         publish(&a, subject, &[], text).await;
     }
-    let line = b.rhio.wait_for_log("does not capture 's.b'", SOON).await;
-    assert!(line.message.contains("it has s.a") && line.message.contains("add the subject"), "{}", line.message);
+    let line = b.rhio.wait_for_event(LogEvent::code("stream-does-not-capture").text("'s.b'"), SOON).await;
+    assert!(line.message.contains("its subjects: s.a") && line.message.contains("add the subject"), "{}", line.message);
     assert_bystander_works(&a, &b).await;
 
     update_stream(&b, "S", json!({"subjects": ["s.a", "s.b"]})).await;
@@ -109,15 +114,16 @@ async fn a_local_stream_that_captures_a_part_of_the_subjects_waits_at_the_first_
 async fn a_local_stream_deleted_while_rhio_runs_is_said_and_filled_again_from_the_beginning() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
-    for words in ["local stream 'S'", "the local stream was deleted and created again"] {
-        b.rhio.allow_log(words);
-    }
+    b.rhio.allow_events([
+        LogEvent::containing("destination stream 'S'"),
+        LogEvent::containing("the destination stream was deleted and recreated"),
+    ]);
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 1).await;
     delete_stream(&b, "S").await;
     publish(&a, "s.x", &[], "two").await;
-    b.rhio.wait_for_log("local stream 'S' does not exist", SOON).await;
+    b.rhio.wait_for_text("destination stream 'S' does not exist", SOON).await;
     assert_bystander_works(&a, &b).await;
     b.create_stream("S", &["s.>"]).await;
     assert_eq!(texts(&wait_for_records(&b, "S", 2).await), ["one", "two"]);
@@ -127,9 +133,11 @@ async fn a_local_stream_deleted_while_rhio_runs_is_said_and_filled_again_from_th
 #[tokio::test]
 async fn a_local_stream_created_anew_under_its_name_is_filled_again() {
     let (mut a, mut b) = replicating_pair().await;
-    for words in ["local stream 'S'", "the local stream was deleted and created again", "out of place"] {
-        b.rhio.allow_log(words);
-    }
+    b.rhio.allow_events([
+        LogEvent::containing("destination stream 'S'"),
+        LogEvent::containing("the destination stream was deleted and recreated"),
+        LogEvent::code("messages_reordering"),
+    ]);
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 1).await;
@@ -144,8 +152,8 @@ async fn a_local_stream_created_anew_under_its_name_is_filled_again() {
 async fn a_source_stream_deleted_and_created_again_goes_on_with_its_new_messages() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
-    a.rhio.allow_log("stream 'S'");
-    b.rhio.allow_log("closed by the peer: not available now");
+    a.rhio.allow_events([LogEvent::publication().field("stream", "S"), LogEvent::containing("stream 'S'")]);
+    b.rhio.allow_text("closed by the peer: temporarily unavailable");
     start(&mut a, &mut b).await;
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(300).await;
@@ -185,13 +193,13 @@ async fn a_source_stream_created_again_while_the_author_was_down_is_another_one(
 async fn a_source_stream_deleted_for_good_is_said_and_hurts_nobody_else() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
-    a.rhio.allow_log("stream 'S'");
-    b.rhio.allow_log("subscription to 's.>'");
+    a.rhio.allow_events([LogEvent::publication().field("stream", "S"), LogEvent::containing("stream 'S'")]);
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 1).await;
     delete_stream(&a, "S").await;
-    a.rhio.wait_for_log("stream 'S' does not exist", SOON).await;
+    a.rhio.wait_for_text("stream 'S' does not exist", SOON).await;
     assert_bystander_works(&a, &b).await;
     finish(a, b).await;
 }
@@ -201,12 +209,12 @@ async fn a_local_stream_that_is_full_waits_and_goes_on_after_a_purge() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"max_msgs": 20, "discard": "new"})).await;
     add_bystander(&mut a, &mut b).await;
-    b.rhio.allow_log("local stream 'S' refuses a message: maximum messages exceeded");
+    b.rhio.allow_event("stream-full-messages");
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(30).await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log("maximum messages exceeded", SOON).await;
-    waits_with(&b, "stream-full-messages", "is full").await;
+    b.rhio.wait_for_text("maximum messages exceeded", SOON).await;
+    waits_with(&b, "stream-full-messages", "max_msgs").await;
     let first = wait_for_records(&b, "S", 20).await;
     assert_bystander_works(&a, &b).await;
 
@@ -222,10 +230,10 @@ async fn a_local_stream_that_is_full_waits_and_goes_on_after_a_purge() {
 async fn nothing_is_pulled_again_and_again_for_a_local_stream_that_stays_full() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"max_msgs": 20, "discard": "new"})).await;
-    b.rhio.allow_log("local stream 'S' refuses a message: maximum messages exceeded");
+    b.rhio.allow_event("stream-full-messages");
     a.publisher(&["s.x"]).await.size(10_000).publish(50).await;
     start(&mut a, &mut b).await;
-    waits_with(&b, "stream-full-messages", "is full").await;
+    waits_with(&b, "stream-full-messages", "max_msgs").await;
     // Time for what must not come: five more attempts.
     tokio::time::sleep(std::time::Duration::from_secs(4)).await;
     let received = b.rhio.get("/api/v1/peers").await.json()[0]["received_bytes"].as_u64().expect("a number");
@@ -279,9 +287,9 @@ async fn a_local_stream_that_counts_is_refused_by_name() {
     b.create_stream_with("C", &["c.>"], json!({"allow_msg_counter": true, "allow_direct": true})).await;
     a.publish("c.>", "C");
     b.subscribe("c.>", "C", &a);
-    b.rhio.allow_log("it is a counter");
+    b.rhio.allow_event("stream-read-only");
     start(&mut a, &mut b).await;
-    let entry = waits_with(&b, "stream-read-only", "name another stream").await;
+    let entry = waits_with(&b, "stream-read-only", "subscribe into another stream").await;
     assert!(entry.to_string().contains("allow_msg_counter"), "{entry}");
     finish(a, b).await;
 }
@@ -294,11 +302,11 @@ async fn a_local_queue_that_is_emptied_while_it_is_full_gives_each_message_once(
     a.create_stream("Q", &["q.>"]).await;
     a.publish("q.>", "Q");
     b.subscribe("q.>", "Q", &a);
-    b.rhio.allow_log("local stream 'Q' refuses a message: maximum messages exceeded");
+    b.rhio.allow_event("stream-full-messages");
     let mut publisher = a.publisher(&["q.x"]).await;
     publisher.publish(50).await;
     start(&mut a, &mut b).await;
-    b.rhio.wait_for_log("maximum messages exceeded", SOON).await;
+    b.rhio.wait_for_text("maximum messages exceeded", SOON).await;
 
     // A worker that takes the first half of what is there, and then the rest as it comes.
     let queue = common::stream(&b, "Q").await;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use testkit::{NatsOptions, NatsServer, PublishBucket, Rhio, S3Section};
+use testkit::{LogEvent, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section};
 
 use super::rclone::Rclone;
 use super::servers::{Place, Servers, hash_file};
@@ -68,7 +68,7 @@ pub async fn run(
     let entry = PublishBucket { bucket: bucket.clone(), allow: None };
     rhio.rewrite_config(|config| config.publish_buckets.push(entry));
     rhio.try_start().await?;
-    rhio.wait_for_log("the catalog is complete", time_for(0)).await;
+    rhio.wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), time_for(0)).await;
     let client = nats.client().await;
     settle().await;
     quiet(options.wait()).await;

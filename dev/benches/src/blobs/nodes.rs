@@ -8,7 +8,7 @@ use async_nats::Subscriber;
 use futures_util::StreamExt as _;
 use serde_json::Value;
 use testkit::wan::Wan;
-use testkit::{LogLine, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section, SubscribeBucket};
+use testkit::{LogEvent, LogLine, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section, SubscribeBucket};
 
 use super::store::Store;
 
@@ -86,7 +86,9 @@ impl Nodes {
     /// Starts A's half, and waits until its catalog tells of everything.
     pub async fn prepare(&mut self) -> anyhow::Result<()> {
         self.of_a.try_start().await?;
-        self.of_a.wait_for_log("the catalog is complete", KNOWN_WITHIN).await;
+        self.of_a
+            .wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), KNOWN_WITHIN)
+            .await;
         Ok(())
     }
 

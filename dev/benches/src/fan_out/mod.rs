@@ -40,7 +40,7 @@ async fn crowd(readers: usize, together: bool) -> anyhow::Result<Vec<Cluster>> {
     let mut all = Vec::new();
     for number in 0..=readers {
         let mut cluster = Cluster::with_folder(&format!("n{number}")).await;
-        cluster.rhio.allow_log("");
+        cluster.rhio.allow_text("");
         cluster.create_stream(STREAM, &[FILTER]).await;
         cluster.create_bucket("bucket").await;
         if !together {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use tempfile::TempDir;
 use testkit::wan::{Line, Wan};
-use testkit::{Cluster, NatsOptions, S3Section};
+use testkit::{Cluster, LogEvent, NatsOptions, S3Section};
 
 use crate::options::{Options, Part};
 use crate::report::Report;
@@ -114,7 +114,11 @@ async fn measure(
         holders.push(holder);
     }
     author.cluster.rhio.try_start().await?;
-    author.cluster.rhio.wait_for_log("the catalog is complete", KNOWN_WITHIN).await;
+    author
+        .cluster
+        .rhio
+        .wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), KNOWN_WITHIN)
+        .await;
     for holder in &mut holders {
         holder.cluster.rhio.try_start().await?;
         holder.filled(bytes, KNOWN_WITHIN).await?;

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use p2panda_core::SigningKey;
 use tempfile::TempDir;
 
+use super::event::LogEvent;
 use super::log::LogFile;
 use super::{Node, Publish, PublishBucket, Rhio, RhioConfig, S3Section, Subscribe, SubscribeBucket, find_rhio};
 use crate::nats::NatsServer;
@@ -32,7 +33,7 @@ pub struct RhioBuilder {
     env: BTreeMap<String, String>,
     arguments: Vec<String>,
     ready_log: String,
-    allowed: Vec<String>,
+    allowed: Vec<LogEvent<'static>>,
     site: Option<Site>,
 }
 
@@ -163,16 +164,16 @@ impl RhioBuilder {
         self
     }
 
-    /// Warnings and errors that hold these words are expected.
-    pub fn allow_log(mut self, words: &str) -> Self {
-        self.allowed.push(words.into());
+    /// Warnings and errors that contain this text are expected.
+    pub fn allow_text(mut self, text: &'static str) -> Self {
+        self.allowed.push(LogEvent::containing(text));
         self
     }
 
     /// Whatever is logged is fine.
     pub fn allow_any_log(self) -> Self {
         // Every line holds the empty words.
-        self.allow_log("")
+        self.allow_text("")
     }
 
     /// Gives it a port and a folder, and writes its key. It does not run yet.

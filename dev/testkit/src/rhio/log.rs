@@ -22,7 +22,7 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    fn parse(raw: &str) -> Self {
+    pub(super) fn parse(raw: &str) -> Self {
         let json = serde_json::from_str::<Value>(raw).ok().filter(Value::is_object).unwrap_or(Value::Null);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let message = json.get("fields").and_then(|fields| fields.get("message")).or_else(|| json.get("message"));
@@ -38,6 +38,16 @@ impl LogLine {
     /// The value of a field beside the message.
     pub fn field(&self, name: &str) -> Option<&Value> {
         self.json.get("fields").and_then(|fields| fields.get(name)).or_else(|| self.json.get(name))
+    }
+
+    /// The event's code; empty when the line has none.
+    pub fn code(&self) -> &str {
+        self.field("code").and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// The `error` field; empty when the line has none.
+    pub fn error(&self) -> &str {
+        self.field("error").and_then(Value::as_str).unwrap_or_default()
     }
 
     /// Whether somebody should look at it: a warning, an error, or a panic.

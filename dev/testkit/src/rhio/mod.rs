@@ -2,6 +2,7 @@
 
 mod builder;
 mod config;
+mod event;
 mod http;
 mod log;
 
@@ -24,6 +25,7 @@ use crate::wan::Site;
 
 pub use builder::RhioBuilder;
 pub use config::{Node, Publish, PublishBucket, RhioConfig, S3Section, Subscribe, SubscribeBucket};
+pub use event::LogEvent;
 pub use http::Answer;
 use log::LogFile;
 pub use log::LogLine;
@@ -48,7 +50,7 @@ pub fn find_rhio() -> anyhow::Result<PathBuf> {
 /// A rhio with a key, a port and a folder of its own, which it keeps over restarts.
 ///
 /// When the test is over, [`finish`](Self::finish) or dropping it fails the test if the log holds a warning, an error
-/// or a panic that the test did not [allow](Self::allow_log).
+/// or a panic that the test did not [allow](Self::allow_event).
 #[derive(Debug)]
 pub struct Rhio {
     name: String,
@@ -68,7 +70,7 @@ pub struct Rhio {
     log: LogFile,
     /// Where the log of the present start begins.
     started_at: u64,
-    allowed: Vec<String>,
+    allowed: Vec<LogEvent<'static>>,
 }
 
 impl Rhio {
@@ -86,7 +88,7 @@ impl Rhio {
     pub async fn try_start(&mut self) -> anyhow::Result<()> {
         self.spawn()?;
         let mut poll = Poll::new(READY_WITHIN);
-        while !self.has_logged(&self.ready_log) {
+        while !self.has_text(&self.ready_log) {
             if let Some(status) = self.process.as_mut().and_then(Process::ended) {
                 self.process = None;
                 bail!("rhio {} ended at its start ({status}):\n{}", self.name, tail(&self.log.path, 20));
@@ -302,37 +304,77 @@ impl Rhio {
         self.log.lines_from(0)
     }
 
-    /// The end of the log as it is now, for [`wait_for_log_after`](Self::wait_for_log_after).
+    /// The end of the log as it is now, for [`wait_for_event_after`](Self::wait_for_event_after).
     pub fn log_mark(&self) -> u64 {
         self.log.end()
     }
 
-    /// Whether a line since the last start holds these words, in its message or anywhere else.
-    pub fn has_logged(&self, words: &str) -> bool {
-        self.log.lines_from(self.started_at).iter().any(|line| line.raw.contains(words) || line.message.contains(words))
+    /// Whether this event was logged since the last start.
+    pub fn has_event<'a>(&self, event: impl Into<LogEvent<'a>>) -> bool {
+        let event = event.into();
+        self.log.lines_from(self.started_at).iter().any(|line| event.matches(line))
     }
 
-    /// Waits for a line since the last start that holds these words.
-    pub async fn wait_for_log(&self, words: &str, deadline: Duration) -> LogLine {
-        self.wait_for_log_after(self.started_at, words, deadline).await
+    /// Waits for this event since the last start.
+    pub async fn wait_for_event<'a>(&self, event: impl Into<LogEvent<'a>>, deadline: Duration) -> LogLine {
+        self.wait_for_event_after(self.started_at, event, deadline).await
     }
 
-    /// Waits for a line after a [`log_mark`](Self::log_mark) that holds these words.
-    pub async fn wait_for_log_after(&self, mark: u64, words: &str, deadline: Duration) -> LogLine {
-        let what = format!("{:?} in the log of rhio {}", words, self.name);
-        crate::eventually!(deadline, what, {
-            self.log.lines_from(mark).into_iter().find(|line| line.raw.contains(words) || line.message.contains(words))
-        })
+    /// Waits for this event after a [`log_mark`](Self::log_mark).
+    pub async fn wait_for_event_after<'a>(
+        &self,
+        mark: u64,
+        event: impl Into<LogEvent<'a>>,
+        deadline: Duration,
+    ) -> LogLine {
+        let event: LogEvent<'a> = event.into();
+        let what = format!("{event:?} in the log of rhio {}", self.name);
+        crate::eventually!(deadline, what, self.log.lines_from(mark).into_iter().find(|line| event.matches(line)))
     }
 
-    /// Warnings and errors that hold these words are expected.
-    pub fn allow_log(&mut self, words: &str) {
-        self.allowed.push(words.into());
+    /// This warning or error is expected.
+    pub fn allow_event(&mut self, event: impl Into<LogEvent<'static>>) {
+        self.allowed.push(event.into());
+    }
+
+    /// These warnings and errors are expected.
+    pub fn allow_events(&mut self, events: impl IntoIterator<Item = impl Into<LogEvent<'static>>>) {
+        self.allowed.extend(events.into_iter().map(Into::<LogEvent<'static>>::into));
+    }
+
+    /// Whether a line since the last start contains this text. Prefer [`has_event`](Self::has_event).
+    pub fn has_text(&self, text: &str) -> bool {
+        self.has_event(LogEvent::containing(text))
+    }
+
+    /// Waits for a line since the last start that contains this text. Prefer [`wait_for_event`](Self::wait_for_event).
+    pub async fn wait_for_text(&self, text: &str, deadline: Duration) -> LogLine {
+        self.wait_for_text_after(self.started_at, text, deadline).await
+    }
+
+    /// Waits for a line after a [`log_mark`](Self::log_mark) that contains this text.
+    pub async fn wait_for_text_after(&self, mark: u64, text: &str, deadline: Duration) -> LogLine {
+        self.wait_for_event_after(mark, LogEvent::containing(text), deadline).await
+    }
+
+    /// Warnings and errors that contain this text are expected. Prefer [`allow_event`](Self::allow_event).
+    pub fn allow_text(&mut self, text: &'static str) {
+        self.allow_event(LogEvent::containing(text));
+    }
+
+    /// Alias of [`allow_text`](Self::allow_text).
+    pub fn allow_log(&mut self, text: &'static str) {
+        self.allow_text(text);
+    }
+
+    /// Alias of [`wait_for_text`](Self::wait_for_text).
+    pub async fn wait_for_log(&self, text: &str, deadline: Duration) -> LogLine {
+        self.wait_for_text(text, deadline).await
     }
 
     /// The lines that nobody allowed.
     pub fn loud_lines(&self) -> Vec<LogLine> {
-        let allowed = |line: &LogLine| self.allowed.iter().any(|words| line.raw.contains(words.as_str()));
+        let allowed = |line: &LogLine| self.allowed.iter().any(|event| event.matches(line));
         self.logs().into_iter().filter(|line| line.is_loud() && !allowed(line)).collect()
     }
 

@@ -12,7 +12,7 @@ use common::{SOON, start};
 /// Bytes of a large object: six parts.
 const LARGE: usize = 5 * PART + 99;
 /// What is said when a bucket does not have what it confirmed.
-const NOT_KEPT: &str = "the bucket does not have what it was sent";
+const NOT_KEPT: &str = "the bucket did not store the data it acknowledged";
 
 /// The first request of a kind meets a fate, all others pass.
 fn first(which: impl Fn(&Asked) -> bool + Send + 'static, fate: Fate) -> impl Fn(&Asked) -> Fate + Send + 'static {
@@ -41,7 +41,7 @@ async fn killed_in_mid_part(a: &mut Cluster, b: &mut Cluster, proxy: &S3Proxy, r
     }
     proxy.heal();
     b.start().await;
-    let line = b.rhio.wait_for_log("a large object has landed", SETTLED).await;
+    let line = b.rhio.wait_for_event("upload_completed", SETTLED).await;
     let fetched = line.field("fetched").and_then(serde_json::Value::as_u64).expect("a number");
     assert!(fetched < LARGE as u64, "it goes on with what was confirmed: {}", line.raw);
     assert!(proxy.count(|asked| asked.is_reading("large")) >= 1, "what was broken off is read once");
@@ -127,8 +127,12 @@ fn small(asked: &Asked) -> bool {
 /// The same, and it is said.
 async fn lies_and_is_found_out(which: fn(&Asked) -> bool, fate: Fate) {
     let (_a, b, _proxy) = lies_once(which, fate).await;
-    let line = b.rhio.wait_for_log(NOT_KEPT, SOON).await;
-    assert!(line.message.contains("is not here yet") || line.message.contains("is brought again"), "{}", line.raw);
+    let line = b.rhio.wait_for_text(NOT_KEPT, SOON).await;
+    assert!(
+        line.message.contains("failed to replicate '") || line.message.contains("fetching it again"),
+        "{}",
+        line.raw
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -197,10 +201,10 @@ async fn what_checksums_prove_is_not_read() {
 /// Not every server keeps to conditions then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_app_has_put_there_during_an_upload_is_found_before_that_is_completed() {
-    const LEFT_ALONE: &str = "somebody else's object has this key";
+    const LEFT_ALONE: &str = "object-key-taken";
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
-    b.rhio.allow_log(LEFT_ALONE);
+    b.rhio.allow_event(LEFT_ALONE);
     let proxy = S3Proxy::of(&mut b).await;
     proxy.set(|asked| if second_part(asked) { Fate::Hold } else { Fate::Pass });
     put(&a, "out", "large", content(7, 2 * PART + 99)).await;
@@ -208,7 +212,7 @@ async fn what_an_app_has_put_there_during_an_upload_is_found_before_that_is_comp
     eventually!(SOON, "the upload to be under way", proxy.count(second_part) > 0);
     put(&b, "inbox", "large", "an app's").await;
     proxy.heal();
-    b.rhio.wait_for_log(LEFT_ALONE, SOON).await;
+    b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     assert_eq!(get(&b, "inbox", "large").await.as_deref(), Some(&b"an app's"[..]));
     assert_eq!(proxy.count(Asked::is_completion), 0);
     nothing_is_noted(&b).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use testkit::checker::read_stream;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 use common::buckets::{self, content};
 
@@ -14,28 +14,34 @@ pub const SETTLED: Duration = Duration::from_secs(60);
 pub const PART: usize = 8 * 1024 * 1024;
 
 /// What a node may say when others crash around it.
-const EXPECTED: &[&str] = &[
-    "can't reach node",
-    "not connected to",
-    ": waiting: ",
-    "connection to the local NATS was lost",
-    "lost the connection to NATS",
-    "no connection to NATS",
-    "is not here yet",
-    "it is brought again",
-    "can't be read",
-    "is not what it was",
-    "no progress",
-    "trying on",
-    "Trying on",
-    "can't be tidied up",
-    "could not be tidied up",
+const EXPECTED: &[LogEvent<'static>] = &[
+    LogEvent::code("peer_connect_failed"),
+    LogEvent::code("peer-not-connected"),
+    LogEvent::code("peer-no-address"),
+    LogEvent::waiting(),
+    LogEvent::containing("lost the connection to the destination NATS server"),
+    LogEvent::code("nats_disconnected"),
+    LogEvent::code("nats_connect_failed"),
+    LogEvent::containing("failed to replicate '"),
+    LogEvent::containing("failed to verify '"),
+    LogEvent::containing("failed to read"),
+    LogEvent::containing("the author cannot read '"),
+    LogEvent::containing("object temporarily unreadable"),
+    LogEvent::code("object_hash_mismatch"),
+    LogEvent::code("replication_stalled"),
+    LogEvent::subscription().text("replication stalled for"),
+    LogEvent::containing("timed out without progress"),
+    LogEvent::code("background_task_failed"),
+    LogEvent::code("nats_service_failed"),
+    LogEvent::startup_retry(),
+    LogEvent::containing("failed to abort incomplete multipart uploads"),
+    LogEvent::code("import_cleanup_failed"),
 ];
 
 /// Lets both nodes say what crashes make them say.
 pub fn expect_crashes(clusters: [&mut Cluster; 2]) {
     for cluster in clusters {
-        EXPECTED.iter().for_each(|words| cluster.rhio.allow_log(words));
+        cluster.rhio.allow_events(EXPECTED.iter().copied());
     }
 }
 

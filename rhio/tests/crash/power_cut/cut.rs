@@ -1,8 +1,8 @@
 //! How a power is cut.
 
-use testkit::{Cluster, StoreCopy};
+use testkit::{Cluster, LogEvent, StoreCopy};
 
-use crate::support::{expect_crashes, expect_words};
+use crate::support::expect_crashes;
 
 /// What goes back to what it was.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -58,18 +58,15 @@ pub async fn back(cluster: &mut Cluster) {
 pub fn expect_cuts(a: &mut Cluster, b: &mut Cluster) {
     expect_crashes([&mut *a, &mut *b]);
     for cluster in [a, b] {
-        expect_words(
-            cluster,
-            &[
-                "the local stream lost messages that it had acknowledged",
-                "took back operations that the state stream had lost",
-                "which the state stream had forgotten",
-                "the stream lost messages that were sealed",
-                "not every reader could be asked",
-                "a subscriber holds more than this node",
-                "the state stream is gone",
-                "messages are lost",
-            ],
-        );
+        cluster.rhio.allow_events([
+            LogEvent::code("destination_lost_messages"),
+            LogEvent::code("log_entries_recovered"),
+            LogEvent::code("log_recovered"),
+            LogEvent::code("source_lost_messages"),
+            LogEvent::code("log_restarted_unconfirmed"),
+            LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"),
+            LogEvent::code("state_stream_recreated"),
+            LogEvent::code("messages-lost"),
+        ]);
     }
 }

@@ -139,7 +139,7 @@ async fn unreachable(what: What, rhio: Rhio, point: Option<&str>) {
     cut(&mut a, &copy, what, rhio).await;
     back(&mut a).await;
     more(&mut publisher, 100, Unique).await;
-    a.rhio.wait_for_log("begins a new log", Duration::from_secs(20)).await;
+    a.rhio.wait_for_text("starting a new log", Duration::from_secs(20)).await;
     more(&mut publisher, 20, Unique).await;
     b.start().await;
     settle_against(&a, &b, &publisher).await;

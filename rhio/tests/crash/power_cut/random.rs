@@ -83,7 +83,7 @@ async fn power_is_cut_at_random_and_nothing_is_lost_or_comes_twice() {
     let mut dice = Dice(seed);
     let (mut a, mut b) = replicating_pair().await;
     expect_cuts(&mut a, &mut b);
-    b.rhio.allow_log("takes out a record that is out of place");
+    b.rhio.allow_event("messages_reordering");
     tokio::join!(a.start(), b.start());
     let running = a.publisher(&["s.a", "s.b.c"]).await.sizes(20..=1500).run(150);
     let mut copies = (Copies(Vec::new()), Copies(Vec::new()));

@@ -194,7 +194,7 @@ async fn a_subscription_that_was_idle_while_the_state_was_deleted_blames_nobody(
             settle_commits(&a, &b).await;
         }
     }
-    assert!(!b.rhio.has_logged("Run one rhio per key"));
+    assert!(!b.rhio.has_event("same-key-twice"));
 }
 
 /// An app sends messages again with the headers that it got them with, as to a stream of dead letters.

@@ -50,7 +50,7 @@ impl World {
         for cluster in [&mut a, &mut b] {
             cluster.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
             cluster.publish("s.>", "S");
-            cluster.rhio.allow_log("");
+            cluster.rhio.allow_text("");
         }
         a.subscribe("s.>", "S", &b);
         b.subscribe("s.>", "S", &a);

@@ -76,6 +76,6 @@ pub fn logs_begun(cluster: &Cluster) -> usize {
         .rhio
         .logs()
         .iter()
-        .filter(|line| line.message.contains("begins log") || line.message.contains("begins a new log"))
+        .filter(|line| matches!(line.code(), "log_started" | "source_lost_messages" | "log_restarted_unconfirmed"))
         .count()
 }

@@ -42,14 +42,14 @@ async fn both_sides_of_a_link_are_shown_on_a_desk_and_on_a_phone_by_day_and_by_n
     of_b.wait_for("#subscriptions", "25 messages").await;
     of_b.wait_for("#subscriptions", "1 object").await;
     of_b.wait_for(&format!("{SUBSCRIPTION} [data-slot=lag]"), "up to date").await;
-    of_b.wait_for("#publications", "This node offers nothing").await;
-    of_b.wait_for("#transfers", "Nothing is on its way").await;
+    of_b.wait_for("#publications", "No publications are configured").await;
+    of_b.wait_for("#transfers", "No transfers in progress").await;
     of_b.wait_for("#peers", "Connected").await;
     of_b.wait_for("#peers", author).await;
     of_b.wait_until("a picture of both", "document.querySelectorAll('#mesh circle').length === 2").await;
     of_b.wait_until("what comes from the author", "document.querySelectorAll('#mesh .flow').length === 1").await;
-    of_b.wait_for("#needs", "Works Stream S").await;
-    of_b.wait_for("#needs", "Works Bucket inbox").await;
+    of_b.wait_for("#needs", "OK Stream S").await;
+    of_b.wait_for("#needs", "OK Bucket inbox").await;
     of_b.wait_for("#node", &b.rhio.public_key()).await;
     assert!(
         of_b.page().evaluate("document.title").await.as_str().is_some_and(|title| title.starts_with("works · rhio"))
@@ -171,7 +171,7 @@ async fn a_subscription_says_which_node_feeds_it() {
     let author = a.rhio.public_key();
     dashboard.wait_for("#subscriptions", &format!("into stream S, of {} from {}", &author[..10], &holder[..10])).await;
     dashboard.page().evaluate(&format!("document.querySelector('{SUBSCRIPTION} .toggle').click()")).await;
-    dashboard.wait_for(&format!("{SUBSCRIPTION} .facts"), &format!("Comes from {holder}")).await;
+    dashboard.wait_for(&format!("{SUBSCRIPTION} .facts"), &format!("Served by {holder}")).await;
     dashboard.assert_clean();
     finish(a, b).await;
 }
@@ -196,13 +196,13 @@ async fn large_objects_are_seen_on_their_way() {
     a.s3().bucket("out").put("large.bin", large).await;
     dashboard.wait_until("a growing bar", "window.shares.length >= 2 && window.shares.at(-1) > window.shares[0]").await;
     dashboard.picture("transfer").await;
-    dashboard.wait_for("[data-tile=in]", "1 object on the way").await;
+    dashboard.wait_for("[data-tile=in]", "1 object in flight").await;
     let words = dashboard.page().evaluate("window.words[0]").await;
     for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 419 MB", "left"] {
         assert!(words.as_str().expect("words").contains(expected), "{expected} in {words}");
     }
     dashboard.wait_for(&format!("{SUBSCRIPTION}:last-of-type"), "1 object").await;
-    dashboard.wait_for("#transfers", "Nothing is on its way").await;
+    dashboard.wait_for("#transfers", "No transfers in progress").await;
     dashboard.assert_clean();
     finish(a, b).await;
 }
@@ -210,7 +210,7 @@ async fn large_objects_are_seen_on_their_way() {
 /// A cluster whose rhio is told nothing to do, of which its log warns.
 pub async fn idle() -> Cluster {
     let mut cluster = Cluster::new("idle").await;
-    cluster.rhio.allow_log("nothing is published and nothing subscribed");
+    cluster.rhio.allow_event("config_empty");
     cluster
 }
 
@@ -220,10 +220,10 @@ async fn a_node_without_anything_to_do_says_so() {
     let mut cluster = idle().await;
     cluster.start().await;
     let dashboard = Dashboard::open(&cluster, Look::PHONE).await;
-    dashboard.wait_for("#verdict", "nothing is configured yet").await;
-    dashboard.wait_for("#subscriptions", "This node brings nothing in").await;
-    dashboard.wait_for("#publications", "This node offers nothing").await;
-    dashboard.wait_for("#peers", "No other node is known").await;
+    dashboard.wait_for("#verdict", "nothing to replicate").await;
+    dashboard.wait_for("#subscriptions", "No subscriptions are configured").await;
+    dashboard.wait_for("#publications", "No publications are configured").await;
+    dashboard.wait_for("#peers", "No peers").await;
     dashboard.assert_fits().await;
     dashboard.picture("idle").await;
     dashboard.assert_clean();
@@ -240,9 +240,9 @@ async fn two_readers_at_once_and_the_publications_of_a_node_without_readers() {
     let first = Dashboard::open(&a, Look::DESK).await;
     let chromium = Chromium::start().await;
     let second = chromium.open(&format!("{}/", a.rhio.http_url()), Look::PHONE).await;
-    first.wait_for(PUBLICATION, "nobody reads it now").await;
+    first.wait_for(PUBLICATION, "no subscribers").await;
     eventually!(SOON, "the second to show the same", {
-        second.text(PUBLICATION).await.filter(|text| text.contains("nobody reads it now"))
+        second.text(PUBLICATION).await.filter(|text| text.contains("no subscribers"))
     });
     assert_eq!(second.complaints(), Vec::<String>::new());
     first.assert_clean();

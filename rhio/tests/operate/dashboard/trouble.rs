@@ -18,11 +18,11 @@ async fn it_says_that_nats_is_away_and_recovers() {
     dashboard.wait_for("#verdict", "Everything works").await;
 
     b.nats.kill();
-    dashboard.wait_for("#verdict", "This node can't do its work").await;
+    dashboard.wait_for("#verdict", "This node cannot replicate").await;
     dashboard.wait_for("#problems", "NATS").await;
-    dashboard.wait_for("#problems", "What to do: check that NATS runs").await;
+    dashboard.wait_for("#problems", "What to do: rhio reconnects automatically").await;
     dashboard.wait_for("#problems", "The readiness check fails because of this").await;
-    dashboard.wait_for("#needs", "Fails NATS server").await;
+    dashboard.wait_for("#needs", "Failing NATS server").await;
     assert!(dashboard.page().evaluate("document.title").await.as_str().is_some_and(|title| title.starts_with("error")));
     // It is the node that says so: the page itself is live.
     assert_eq!(dashboard.text("#live").await, "live");
@@ -46,7 +46,7 @@ async fn an_unknown_lag_is_no_zero_and_a_missing_author_is_named() {
     expect_departures(&mut b);
     b.start().await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
-    dashboard.wait_for("#verdict", "One thing needs attention").await;
+    dashboard.wait_for("#verdict", "One problem needs attention").await;
     dashboard.wait_for("#problems", &format!("node {}", &a.rhio.public_key()[..10])).await;
     dashboard.wait_for("#problems", "What to do:").await;
     dashboard.wait_for("#peers", "Not connected").await;
@@ -73,7 +73,7 @@ async fn it_says_when_the_node_itself_is_gone_and_comes_back_with_it() {
     dashboard.wait_for(SUBSCRIPTION, "10 messages").await;
 
     b.rhio.kill();
-    dashboard.wait_for("#verdict", "This node does not answer since").await;
+    dashboard.wait_for("#verdict", "No response from this node since").await;
     dashboard.wait_for("#live", "not connected").await;
     // What was known stays, but does not look like news.
     dashboard.wait_for(SUBSCRIPTION, "10 messages").await;

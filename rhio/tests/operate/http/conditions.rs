@@ -3,7 +3,7 @@
 use common::buckets::{Kind, bucket_pair, delete, put, wait_for_object};
 use common::{SOON, finish, publish, replicating_pair, start, stream, wait_for_commits, wait_for_records};
 use serde_json::Value;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 use super::wait_for;
 
@@ -26,8 +26,8 @@ async fn running(cluster: &Cluster) {
 #[tokio::test]
 async fn a_configuration_that_is_not_in_effect_degrades_health() {
     let (mut a, _) = replicating_pair().await;
-    a.rhio.allow_log("configuration not reloaded");
-    a.rhio.allow_log("need a restart");
+    a.rhio.allow_event("config_reload_failed");
+    a.rhio.allow_event("config_restart_required");
     a.start().await;
     running(&a).await;
     let good = std::fs::read_to_string(a.rhio.config_path()).expect("it can be read");
@@ -49,7 +49,7 @@ async fn a_configuration_that_is_not_in_effect_degrades_health() {
 #[tokio::test]
 async fn an_object_whose_key_is_taken_degrades_health_until_it_is_stored_or_not_wanted() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    b.rhio.allow_log("subscription to");
+    b.rhio.allow_event(LogEvent::subscription());
     for key in ["first", "second"] {
         put(&a, "out", key, "the author's").await;
         put(&b, "inbox", key, "an app's").await;
@@ -73,7 +73,10 @@ async fn an_object_whose_key_is_taken_degrades_health_until_it_is_stored_or_not_
 async fn a_message_that_cannot_be_replicated_degrades_both_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("can't be replicated");
+        cluster.rhio.allow_events([
+            LogEvent::code("message-not-replicable"),
+            LogEvent::code("messages-lost").text("not replicable"),
+        ]);
     }
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[("P2panda-Header", "nonsense")], "forged").await;
@@ -89,7 +92,7 @@ async fn a_loss_is_a_warning_and_degrades_both_nodes_for_a_while() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     for cluster in [&mut a, &mut b] {
-        cluster.rhio.allow_log("messages are lost");
+        cluster.rhio.allow_event("messages-lost");
         cluster.rhio.set_env("RHIO_TEST_LOSS_SECONDS", "10");
     }
     start(&mut a, &mut b).await;
@@ -103,7 +106,7 @@ async fn a_loss_is_a_warning_and_degrades_both_nodes_for_a_while() {
     wait_for_records(&b, "S", 2).await;
     for cluster in [&a, &b] {
         assert!(degraded(cluster, "messages-lost").await.ends_with(": 5"));
-        assert_eq!(cluster.rhio.wait_for_log("messages are lost", SOON).await.level, "WARN");
+        assert_eq!(cluster.rhio.wait_for_event("messages-lost", SOON).await.level, "WARN");
     }
     tokio::join!(running(&a), running(&b));
     finish(a, b).await;

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use serde_json::Value;
-use testkit::{Cluster, NatsOptions, eventually};
+use testkit::{Cluster, LogEvent, NatsOptions, eventually};
 
 use super::{lone, wait_for, wait_for_readiness};
 use common::{SOON, delete_stream, expect_departures, expect_outages, finish, replicating_pair, start};
@@ -27,7 +27,7 @@ async fn a_linked_pair_is_running_and_every_stream_is_named() {
 
 #[tokio::test]
 async fn without_nats_at_the_start_the_node_lives_and_says_what_it_waits_for() {
-    let mut a = Cluster::with("a", NatsOptions::default(), |rhio| rhio.ready_log("trying on")).await;
+    let mut a = Cluster::with("a", NatsOptions::default(), |rhio| rhio.ready_log("nats-unreachable")).await;
     expect_outages(&mut a);
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
@@ -89,7 +89,7 @@ async fn a_stream_that_is_missing_is_named_until_it_is_there() {
 async fn a_bucket_that_is_missing_and_an_s3_server_that_is_away_are_told() {
     let mut a = Cluster::with_s3("a").await;
     expect_outages(&mut a);
-    a.rhio.allow_log("bucket");
+    a.rhio.allow_text("bucket");
     a.publish_bucket("pictures");
     a.start().await;
     let bucket = |health: &Value| health["buckets"][0].clone();
@@ -152,7 +152,7 @@ async fn a_port_that_is_taken_is_an_error_and_not_another_port() {
     let failure = a.rhio.try_start().await.expect_err("the port is taken").to_string();
     assert!(failure.contains("exit status: 1") && failure.contains(&port.to_string()), "{failure}");
     assert!(failure.contains("--http-bind-port"), "{failure}");
-    a.rhio.allow_log("can't be bound");
+    a.rhio.allow_event(LogEvent::code("startup_failed").text("failed to bind HTTP address"));
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn port_0_turns_http_off() {
     let port = a.rhio.config.http_bind_port;
     a.rhio.config.http_bind_port = 0;
     a.start().await;
-    assert!(!a.rhio.has_logged("serves HTTP"));
+    assert!(!a.rhio.has_event("http_listening"));
     assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_err());
     a.rhio.finish().await;
 }

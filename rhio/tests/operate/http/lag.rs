@@ -1,7 +1,7 @@
 //! Lag is real: by what is verified and stored here, and unknown is never 0.
 
 use serde_json::Value;
-use testkit::{Cluster, eventually, link};
+use testkit::{Cluster, LogEvent, eventually, link};
 
 use super::wait_for;
 use common::{SOON, expect_departures, finish, publish, replicating_pair, start, wait_for_records};
@@ -42,7 +42,7 @@ async fn what_a_full_local_stream_keeps_out_is_counted_and_grows_old() {
     b.create_stream_with("S", &["s.>"], serde_json::json!({ "max_msgs": 10, "discard": "new" })).await;
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    b.rhio.allow_log("subscription to 's.>'");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     start(&mut a, &mut b).await;
     for number in 0..25 {
         publish(&a, "s.x", &[], format!("{number}")).await;

@@ -15,7 +15,7 @@ use common::SOON;
 /// A node that neither publishes nor subscribes, and says so.
 async fn lone() -> Cluster {
     let mut cluster = Cluster::new("a").await;
-    cluster.rhio.allow_log("nothing is published and nothing subscribed");
+    cluster.rhio.allow_event("config_empty");
     cluster
 }
 
