@@ -76,12 +76,12 @@ fn many_mistakes_make_few_lines_and_take_little_time() {
 #[tokio::test]
 async fn a_reload_of_an_oversized_file_is_refused_and_replication_goes_on() {
     let (mut a, mut b) = replicating_pair().await;
-    b.rhio.allow_log("not reloaded");
+    b.rhio.allow_event("config_reload_failed");
     start(&mut a, &mut b).await;
     b.rhio.write_config_text(&aliased_scalar());
     b.rhio.reload();
-    let line = b.rhio.wait_for_log("16 MiB of text", SOON).await;
-    assert!(line.level == "ERROR" && line.message.contains("not reloaded"), "{}", line.raw);
+    let line = b.rhio.wait_for_text("16 MiB of text", SOON).await;
+    assert!(line.level == "ERROR" && line.code() == "config_reload_failed", "{}", line.raw);
     publish(&a, "s.x", &[], "one").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["one"]);
     assert!(b.rhio.rss_peak_bytes() < 256 << 20, "{}", b.rhio.rss_peak_bytes());

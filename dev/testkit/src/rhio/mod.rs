@@ -362,16 +362,6 @@ impl Rhio {
         self.allow_event(LogEvent::containing(text));
     }
 
-    /// Alias of [`allow_text`](Self::allow_text).
-    pub fn allow_log(&mut self, text: &'static str) {
-        self.allow_text(text);
-    }
-
-    /// Alias of [`wait_for_text`](Self::wait_for_text).
-    pub async fn wait_for_log(&self, text: &str, deadline: Duration) -> LogLine {
-        self.wait_for_text(text, deadline).await
-    }
-
     /// The lines that nobody allowed.
     pub fn loud_lines(&self) -> Vec<LogLine> {
         let allowed = |line: &LogLine| self.allowed.iter().any(|event| event.matches(line));
