@@ -29,6 +29,7 @@ pub mod signed;
 pub mod spread;
 pub mod statement;
 pub mod subject;
+pub mod subject_map;
 pub mod text;
 pub mod whereabouts;
 pub mod wire;
