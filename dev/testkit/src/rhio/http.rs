@@ -28,11 +28,12 @@ impl Answer {
     }
 }
 
-pub(super) async fn get(url: &str) -> Option<Answer> {
+pub(super) async fn send(method: &str, url: &str, token: Option<&str>, body: &str) -> Option<Answer> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Without TLS no certificates are needed, and to read all that the system has takes longer than to ask.
     let client = reqwest::Client::builder().timeout(DEADLINE).no_proxy().tls_certs_only([]).build().expect("a client");
-    let answer = client.get(url).send().await.ok()?;
+    let request = client.request(method.parse().expect("an HTTP method"), url).body(body.to_owned());
+    let answer = token.into_iter().fold(request, reqwest::RequestBuilder::bearer_auth).send().await.ok()?;
     let headers = answer.headers().iter();
     let headers = headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap_or_default().to_owned()));
     let (status, headers) = (answer.status().as_u16(), headers.collect());

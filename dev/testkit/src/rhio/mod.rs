@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Output};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -106,8 +106,20 @@ impl Rhio {
     pub fn spawn(&mut self) -> anyhow::Result<()> {
         assert!(!self.is_running(), "rhio {} runs already", self.name);
         self.write_config();
+        let mut command = self.command();
+        command.args(&self.arguments);
+        self.started_at = self.log.end();
+        let site = self.site.as_ref();
+        site.map_or(Ok(()), |site| site.open_door(self.config.http_bind_port))?;
+        let process = Process::spawn_at(site, command, &self.log.path, &self.folder)
+            .with_context(|| format!("cannot start {}", self.binary.display()))?;
+        self.process = Some(process);
+        Ok(())
+    }
+
+    fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
-        command.arg("--config").arg(self.config_path()).args(&self.arguments).current_dir(self.folder.path());
+        command.arg("--config").arg(self.config_path()).current_dir(self.folder.path());
         // Variables that begin so are configuration, or lead to S3 credentials; those of the test run are not meant for it.
         let is_ours = |name: &str| name.starts_with("RHIO_") || name.starts_with("AWS_");
         for (variable, _) in std::env::vars_os().filter(|(name, _)| is_ours(&name.to_string_lossy())) {
@@ -117,13 +129,7 @@ impl Rhio {
         // So that what tests have of large objects goes in parts.
         command.env("RHIO_TEST_LARGEST_PUT", (8 << 20).to_string());
         command.envs(&self.env);
-        self.started_at = self.log.end();
-        let site = self.site.as_ref();
-        site.map_or(Ok(()), |site| site.open_door(self.config.http_bind_port))?;
-        let process = Process::spawn_at(site, command, &self.log.path, &self.folder)
-            .with_context(|| format!("cannot start {}", self.binary.display()))?;
-        self.process = Some(process);
-        Ok(())
+        command
     }
 
     /// Ends it like a crash: SIGKILL.
@@ -241,12 +247,33 @@ impl Rhio {
 
     /// Asks it over HTTP. `None` when it does not answer.
     pub async fn try_get(&self, path: &str) -> Option<Answer> {
-        http::get(&format!("{}{path}", self.http_url())).await
+        http::send("GET", &format!("{}{path}", self.http_url()), None, "").await
     }
 
     /// Asks it over HTTP; it must answer.
     pub async fn get(&self, path: &str) -> Answer {
         self.try_get(path).await.unwrap_or_else(|| panic!("rhio {} does not answer to {path}", self.name))
+    }
+
+    /// Sends any HTTP request, with a bearer token if there is one; it must answer.
+    pub async fn request(&self, method: &str, path: &str, token: Option<&str>, body: &str) -> Answer {
+        let answer = http::send(method, &format!("{}{path}", self.http_url()), token, body).await;
+        answer.unwrap_or_else(|| panic!("rhio {} does not answer {method} {path}", self.name))
+    }
+
+    /// Runs a `rhio` command with this node's configuration.
+    pub async fn cli(&self, arguments: &[&str]) -> Output {
+        let mut command = self.command();
+        command.args(arguments);
+        let output = tokio::task::spawn_blocking(move || command.output()).await;
+        output.expect("no panic").unwrap_or_else(|e| panic!("cannot run {}: {e}", self.binary.display()))
+    }
+
+    /// The same for a command that must succeed. Returns its standard output.
+    pub async fn cli_ok(&self, arguments: &[&str]) -> String {
+        let output = self.cli(arguments).await;
+        assert!(output.status.success(), "rhio {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
     }
 
     /// An entry of `nodes` that names this one.
