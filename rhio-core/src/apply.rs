@@ -396,6 +396,9 @@ impl Applier {
             return Losses::default();
         }
         let floors = self.floors.iter().filter(|floor| floor.filter.covers(&self.filter));
+        // A watermark by time alone says nothing about the sequences of later messages.
+        let floors =
+            floors.filter(|floor| floor.through.seq.0 < u64::MAX || operation.through().time <= floor.through.time);
         let had = floors.map(|floor| floor.through.seq.0).max().unwrap_or_default();
         let below = had.max(self.through.seq.0);
         let records = operation.records().iter().filter(|entry| entry.position.seq.0 > below).count() as u64;

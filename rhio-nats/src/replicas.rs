@@ -1,5 +1,6 @@
 //! Reads back what came through rhio: records of another author's stream, as they were there.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::manifest::ManifestEntry;
 use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
 use rhio_core::subject::Filter;
+use rhio_core::subject_map::SubjectMap;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -42,6 +44,8 @@ pub struct Replicas {
     life: String,
     /// What the log covers.
     covered: Filter,
+    /// How the subscription has mapped the subjects.
+    subjects: SubjectMap,
     /// The first and last sequence that are read.
     range: (u64, u64),
     /// Kept for as long as somebody reads the log, so that the stream is looked through once.
@@ -78,7 +82,28 @@ impl Replicas {
             }
         })?;
         let (client, name, filter, places) = (client.clone(), name.to_owned(), filter.clone(), Arc::default());
-        Ok(Self { client, stream, name, filter, life, covered, range: (1, u64::MAX), places })
+        Ok(Self {
+            client,
+            stream,
+            name,
+            filter,
+            life,
+            covered,
+            subjects: SubjectMap::default(),
+            range: (1, u64::MAX),
+            places,
+        })
+    }
+
+    /// Reverses this mapping. The stream's filter is then in local subjects, and the log's in the author's.
+    #[must_use]
+    pub fn mapped(self, subjects: SubjectMap) -> Self {
+        Self { subjects, ..self }
+    }
+
+    /// The author's subject of a message, if the log covers it.
+    fn subject<'a>(&self, message: &'a Scanned) -> Option<Cow<'a, [u8]>> {
+        self.subjects.to_source(&message.subject).filter(|subject| self.covered.matches(subject))
     }
 
     /// Limits reading to the messages from sequence `first` to `last`.
@@ -127,7 +152,7 @@ impl Replicas {
     /// The source position of a message, if it came from this life of the author's stream and the log covers it.
     fn position(&self, message: &Scanned) -> Option<Position> {
         let (life, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
-        (life == self.life.as_bytes() && self.covered.matches(&message.subject)).then_some(position)
+        (life == self.life.as_bytes() && self.subject(message).is_some()).then_some(position)
     }
 
     /// Notes where everything is that came since this was last done. Returns whether that took no longer than it may.
@@ -148,14 +173,12 @@ impl Replicas {
 
     /// The record that a message was at its source, if it came from this life of the author's stream and the log covers it.
     fn restored(&self, message: &Scanned) -> Option<SourceRecord> {
-        if !self.covered.matches(&message.subject) {
-            return None;
-        }
+        let subject = self.subject(message)?;
         let (block, origin) = headers::restore(&message.headers)?;
         if origin.life != self.life.as_bytes() {
             return None;
         }
-        let record = CanonicalRecord::encode(&message.subject, &block, &message.payload).ok()?;
+        let record = CanonicalRecord::encode(&subject, &block, &message.payload).ok()?;
         Some(SourceRecord { position: origin.position, record })
     }
 }

@@ -13,6 +13,7 @@ use rhio_core::headers::Stamp;
 use rhio_core::id::{LocalSeq, OpHash, PublicKey};
 use rhio_core::record::MAX_HEADERS_LEN;
 use rhio_core::subject::Filter;
+use rhio_policy::stream::StreamCapabilities;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
@@ -210,10 +211,21 @@ impl From<WriteError> for SinkError {
     }
 }
 
-/// See [`Sink::may_drop`].
-fn may_drop(client: &Client, info: &Info) -> bool {
-    let cluster = info.cluster.as_ref().and_then(|cluster| cluster.name.as_deref());
-    cluster.is_some_and(|name| !name.is_empty()) || client.is_far()
+fn capabilities(client: &Client, info: &Info) -> StreamCapabilities {
+    let (config, cluster) = (&info.config, info.cluster.as_ref().and_then(|cluster| cluster.name.as_deref()));
+    let within = |limit: i64, few: i64| (1..few).contains(&limit);
+    StreamCapabilities {
+        acks: !config.no_ack,
+        deletes: !config.deny_delete,
+        is_queue: config.retention != RetentionPolicy::Limits,
+        is_short_lived: config.max_messages_per_subject > 0
+            || within(config.max_messages, FEW.0)
+            || within(config.max_bytes, FEW.1)
+            || (!config.max_age.is_zero() && config.max_age < FEW.2),
+        // Even a stream with one replica can be scaled or moved at any time.
+        may_drop: cluster.is_some_and(|name| !name.is_empty()) || client.is_far(),
+        may_reject: config.discard != DiscardPolicy::Old || config.max_message_size > 0,
+    }
 }
 
 /// A connection that writes to one stream.
@@ -222,6 +234,7 @@ pub struct Sink {
     stream: Stream,
     name: String,
     created: u64,
+    capabilities: StreamCapabilities,
     subjects: Vec<Filter>,
     /// Bytes of headers and payload that a message may have, where the stream has a limit of its own.
     max_message: Option<usize>,
@@ -288,7 +301,8 @@ impl Sink {
         let everything = far.as_ref().and_then(|_| Filter::parse(">").ok());
         let rights = Rights::ask(client, everything.as_ref().unwrap_or(filter)).await;
         let id = StreamId { name: name.to_owned(), domain: replies::domain_of(&mut exchange, client, name).await? };
-        let destination = Destination { may_drop: may_drop(client, info), is_replicated: probe::is_replicated(info) };
+        let capabilities = capabilities(client, info);
+        let destination = Destination { may_drop: capabilities.may_drop, is_replicated: probe::is_replicated(info) };
         // A stream that never answers does not say what it has made of a record.
         let proof = if info.config.no_ack { Proof::Done } else { Proof::None };
         let (client, name) = (client.clone(), name.to_owned());
@@ -297,6 +311,7 @@ impl Sink {
             stream,
             name,
             created,
+            capabilities,
             subjects,
             max_message,
             exchange,
@@ -477,7 +492,7 @@ impl Sink {
         sent?;
         if let Some(mark) = mark {
             self.guard.send(record);
-            if !self.is_silent() {
+            if self.capabilities.acks {
                 self.acks.expect(mark);
             }
         }
@@ -531,59 +546,13 @@ impl Sink {
         matches!(read, Ok(None))
     }
 
-    /// Whether messages leave the stream when they are consumed, so that one that is not there may have been.
-    pub fn drops_consumed(&self) -> bool {
-        !matches!(self.stream.cached_info().config.retention, RetentionPolicy::Limits)
+    /// What the stream guarantees, by its configuration when it was opened.
+    pub fn capabilities(&self) -> StreamCapabilities {
+        self.capabilities
     }
 
     /// Whether the stream is a work queue.
     fn is_queue(&self) -> bool {
         matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue)
-    }
-
-    /// Whether the answer to the last record of a batch can speak for the others: a single server that never refuses
-    /// for lack of room stores what one connection sends in its order, so the sequence numbers tell whether all of it
-    /// is there. A stream with limits may refuse some.
-    pub fn answers_for_all(&self) -> bool {
-        let config = &self.stream.cached_info().config;
-        !self.wants_bursts()
-            && !self.is_silent()
-            && matches!(config.discard, DiscardPolicy::Old)
-            && matches!(config.retention, RetentionPolicy::Limits)
-            && config.max_message_size <= 0
-    }
-
-    /// Whether a message may leave the stream soon after it came, because another one takes its place: then what the stream
-    /// holds does not tell what was written.
-    pub fn is_short_lived(&self) -> bool {
-        let config = &self.stream.cached_info().config;
-        let within = |limit: i64, few: i64| (1..few).contains(&limit);
-        config.max_messages_per_subject > 0
-            || within(config.max_messages, FEW.0)
-            || within(config.max_bytes, FEW.1)
-            || (!config.max_age.is_zero() && config.max_age < FEW.2)
-    }
-
-    /// Whether the stream may drop a message and store the next one: a cluster has it, where its leader may change, and one
-    /// with a single replica may get more or be moved at any time; or the way there leads through a leaf node, which may lose
-    /// its connection for a moment.
-    pub fn may_drop(&self) -> bool {
-        may_drop(&self.client, self.stream.cached_info())
-    }
-
-    /// Whether it is written to as if it might drop messages: because it may, or because what is out of place there could not be
-    /// taken out.
-    fn wants_bursts(&self) -> bool {
-        self.may_drop() || self.denies_deletes()
-    }
-
-    /// Whether the stream never says what it has stored.
-    pub fn is_silent(&self) -> bool {
-        self.stream.cached_info().config.no_ack
-    }
-
-    /// Whether nothing can be taken out of the stream.
-    pub fn denies_deletes(&self) -> bool {
-        self.stream.cached_info().config.deny_delete
     }
 }

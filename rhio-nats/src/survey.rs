@@ -67,6 +67,8 @@ pub struct StreamFacts {
     pub mirror: bool,
     /// Messages that it holds.
     pub messages: u64,
+    /// Bytes that it holds.
+    pub bytes: u64,
     /// Its consumers.
     pub consumers: u64,
 }
@@ -103,6 +105,7 @@ impl From<&Info> for StreamFacts {
             sealed: config.sealed,
             mirror: config.mirror.is_some(),
             messages: info.state.messages,
+            bytes: info.state.bytes,
             consumers: info.state.consumer_count as u64,
         }
     }

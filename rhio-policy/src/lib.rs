@@ -3,4 +3,9 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backfill;
+pub mod bucket;
 pub mod queue;
+pub mod sources;
+pub mod start;
+pub mod stream;

@@ -1,5 +1,6 @@
 //! What can be set about the data path.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
 use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
+use rhio_core::subject_map::SubjectMap;
 use rhio_net::settings::NodeEndpoint;
+pub use rhio_policy::start::Start;
 
 /// Region that S3 requests are signed for, unless set.
 pub const DEFAULT_S3_REGION: &str = "eu-central-1";
@@ -54,9 +57,39 @@ pub struct Desired {
     pub subscribe: Subscribe,
 }
 
+/// A peer as an entry refers to it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PeerRef {
+    /// By its public key.
+    Key(PublicKey),
+    /// By the name of a configured or joined peer. It may not have joined yet.
+    Name(String),
+}
+
+impl PeerRef {
+    /// Its key, if that is given or among these nodes.
+    pub fn resolve(&self, nodes: &[Node]) -> Option<PublicKey> {
+        match self {
+            Self::Key(key) => Some(*key),
+            Self::Name(name) => nodes.iter().find(|node| node.name.as_ref() == Some(name)).map(|node| node.public_key),
+        }
+    }
+}
+
+impl fmt::Display for PeerRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Key(key) => key.fmt(f),
+            Self::Name(name) => f.write_str(name),
+        }
+    }
+}
+
 /// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
+    /// A local label for it.
+    pub name: Option<String>,
     /// Its public key.
     pub public_key: PublicKey,
     /// Where to reach it; empty when only it dials us, or a relay leads there.
@@ -77,10 +110,12 @@ pub struct Publish {
 /// A bucket that this node offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishBucket {
+    /// A label for commands and status.
+    pub name: Option<String>,
     /// The local bucket.
     pub bucket: String,
     /// Who may read it; `None`: as `access` says.
-    pub allow: Option<Vec<PublicKey>>,
+    pub allow: Option<Vec<PeerRef>>,
     /// Readers that get objects from this node itself; further ones are sent to those.
     pub max_direct: u32,
 }
@@ -88,12 +123,14 @@ pub struct PublishBucket {
 /// A subject that this node offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishSubject {
+    /// A label for commands and status.
+    pub name: Option<String>,
     /// What is offered.
     pub subject: Filter,
     /// The local stream that captures it.
     pub stream: String,
     /// Who may read it; `None`: as `access` says.
-    pub allow: Option<Vec<PublicKey>>,
+    pub allow: Option<Vec<PeerRef>>,
     /// Most readers that this node serves itself, when others hold it. Default 8.
     pub max_direct: u32,
     /// What is asked of apps' signatures. Default check.
@@ -112,12 +149,14 @@ pub struct Subscribe {
 /// A bucket that this node wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeBucket {
+    /// A label for commands and status.
+    pub name: Option<String>,
     /// Its name at the author.
     pub remote_bucket: String,
     /// The local bucket for its objects.
     pub local_bucket: String,
     /// The author.
-    pub public_key: PublicKey,
+    pub author: PeerRef,
     /// What becomes of an object here that the author deletes.
     pub deletes: Deletes,
 }
@@ -125,14 +164,27 @@ pub struct SubscribeBucket {
 /// A subject that this node wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeSubject {
+    /// A label for commands and status.
+    pub name: Option<String>,
     /// What is wanted.
     pub subject: Filter,
     /// The local stream that must capture it.
     pub stream: String,
     /// The author.
-    pub public_key: PublicKey,
+    pub author: PeerRef,
     /// What happens when the author is away and nobody who can be asked has what comes next.
     pub missing: Missing,
+    /// Where it starts.
+    pub start: Start,
+    /// How its subjects are mapped to local ones.
+    pub subjects: SubjectMap,
+}
+
+impl SubscribeSubject {
+    /// Its subjects in the destination stream.
+    pub fn local_subject(&self) -> Filter {
+        self.subjects.filter_to_local(&self.subject).unwrap_or_else(|| self.subject.clone())
+    }
 }
 
 /// Peers that serve what they hold of others.

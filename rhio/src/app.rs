@@ -213,7 +213,7 @@ async fn start(
 fn summarise(config: &Config, file: Option<&std::path::Path>, me: PublicKey) {
     let source = file.map_or_else(|| "defaults (no config.yaml found)".to_owned(), |path| path.display().to_string());
     info!(code = "config_loaded", public_key = %me, configuration = source, network = config.network_id, "configuration loaded");
-    let readers = |allow: &Option<Vec<PublicKey>>| match (allow, config.access) {
+    let readers = |allow: &Option<Vec<config::PeerRef>>| match (allow, config.access) {
         (Some(keys), _) => format!("{} listed nodes", keys.len()),
         (None, Access::Known) => format!("{} known nodes", config.nodes.len()),
         (None, Access::Open) => "any node".to_owned(),
@@ -223,7 +223,7 @@ fn summarise(config: &Config, file: Option<&std::path::Path>, me: PublicKey) {
         info!(code = "config_publish_subject", subject = %entry.subject, stream = entry.stream, readers, "publishing subject");
     }
     for entry in &config.subscribe.nats_subjects {
-        info!(code = "config_subscribe_subject", subject = %entry.subject, stream = entry.stream, author = %entry.public_key, "subscribing to subject");
+        info!(code = "config_subscribe_subject", subject = %entry.subject, stream = entry.stream, author = %entry.author, "subscribing to subject");
     }
     for entry in &config.publish.s3_buckets {
         info!(
@@ -234,7 +234,7 @@ fn summarise(config: &Config, file: Option<&std::path::Path>, me: PublicKey) {
         );
     }
     for entry in &config.subscribe.s3_buckets {
-        info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, author = %entry.public_key, "subscribing to bucket");
+        info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, author = %entry.author, "subscribing to bucket");
     }
     if config.publish == config::Publish::default() && config.subscribe == config::Subscribe::default() {
         warn!(

@@ -261,7 +261,7 @@ impl Sink {
     /// find what is in flight now.
     pub(super) fn stop_at_overlap(&self) -> Result<(), SinkError> {
         match &self.guard.found {
-            Some(overlap) if !self.drops_consumed() || self.acks.is_idle() => {
+            Some(overlap) if !self.capabilities.is_queue || self.acks.is_idle() => {
                 Err(SinkError::Overlap(Box::new(overlap.clone())))
             }
             _ => Ok(()),

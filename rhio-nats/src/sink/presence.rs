@@ -184,7 +184,7 @@ impl Sink {
     pub async fn renamed(&self, life: &str, after: LocalSeq, found: usize) -> Result<Renamed, SinkError> {
         let (mut renamed, end) = (Renamed::default(), self.end_when_opened().0);
         let is_all_found = end.saturating_sub(after.0) <= found as u64;
-        if is_all_found || self.drops_consumed() || self.stream.cached_info().config.sources.is_some() {
+        if is_all_found || self.capabilities.is_queue || self.stream.cached_info().config.sources.is_some() {
             return Ok(renamed);
         }
         let mut scan = match Scan::open(&self.client, &self.stream, ">", after.0 + 1, true).await {

@@ -38,6 +38,21 @@ impl StateStore {
         Ok((note, value))
     }
 
+    /// The latest record on this subject under any node key, so that it survives a key rotation.
+    ///
+    /// # Errors
+    /// When NATS does not reply, or the record is damaged.
+    pub async fn inherited_record<T: DeserializeOwned>(&self, subject: &StateSubject) -> Result<Option<T>, StateError> {
+        let mut latest = None;
+        for (node, _) in self.matching(subject.of("*")).await? {
+            latest = latest.max(self.last_message(&subject.of(node)).await?);
+        }
+        let parse = |((seq, _), payload): ((u64, u64), bytes::Bytes)| {
+            serde_json::from_slice(&payload).map_err(|error| self.damaged(seq, error.to_string()))
+        };
+        latest.map(parse).transpose()
+    }
+
     /// Replaces a JSON record by compare-and-set.
     ///
     /// # Errors
@@ -82,7 +97,11 @@ impl StateStore {
     }
 
     async fn of_all_nodes(&self, pattern: &StatePattern) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
-        let subjects = self.stream.info_with_subjects(pattern.of("*")).await.map_err(|error| self.failed(error))?;
+        self.matching(pattern.of("*")).await
+    }
+
+    async fn matching(&self, filter: String) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
+        let subjects = self.stream.info_with_subjects(filter).await.map_err(|error| self.failed(error))?;
         let subjects: Vec<_> = subjects.take(MAX_SUBJECTS).try_collect().await.map_err(|error| self.failed(error))?;
         let parse = |(subject, _): (String, usize)| {
             let node = subject.split('.').nth(1)?.parse().ok()?;

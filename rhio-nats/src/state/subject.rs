@@ -11,6 +11,8 @@
 //! | `returned.<key>` | JSON: where a publication's stream holds messages that a failback has copied back |
 //! | `drained.<key>` | JSON: the position before which every message has left a published queue |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
+//! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
+//! | `start.<key>` | JSON: the resolved `start` of a subscription |
 //! | `server.<log>` | id of the NATS server that acknowledged the end of an own log |
 //! | `seen.<log>` | how far an own log's stream was looked at, of which not every message is in the log; only the last one counts |
 //! | `landed.<log>.<subscription>` | which entries of a bucket's log are settled; only the last message counts |
@@ -67,6 +69,10 @@ pub enum StateSubject {
     Drained(String),
     /// Where the source's clock went back in an applied log.
     Peaks(String),
+    /// A subscription's pause and pending resync.
+    Control(String),
+    /// A subscription's resolved start position.
+    Start(String),
     /// Which server acknowledged the end of an own log.
     Server(LogId),
     /// How far the stream of an own log was looked at.
@@ -106,8 +112,8 @@ fn prefix(node: impl Display) -> String {
 }
 
 impl StateSubject {
-    /// The subject in the stream of this node.
-    pub fn of(&self, node: PublicKey) -> String {
+    /// The subject in the stream of this node, or of all nodes with `*`.
+    pub fn of(&self, node: impl Display) -> String {
         let prefix = prefix(node);
         match self {
             Self::Operations { author, log, subscription: None } => format!("{prefix}.ops.{author}.{log}"),
@@ -119,6 +125,8 @@ impl StateSubject {
             Self::Returned(key) => format!("{prefix}.returned.{key}"),
             Self::Drained(key) => format!("{prefix}.drained.{key}"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
+            Self::Control(key) => format!("{prefix}.control.{key}"),
+            Self::Start(key) => format!("{prefix}.start.{key}"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
             Self::Seen(log) => format!("{prefix}.seen.{log}"),
             Self::Landed { log, subscription } => format!("{prefix}.landed.{log}.{subscription}"),
@@ -152,6 +160,8 @@ impl StateSubject {
             ["returned", key] => Self::Returned(key.to_owned()),
             ["drained", key] => Self::Drained(key.to_owned()),
             ["peaks", key] => Self::Peaks(key.to_owned()),
+            ["control", key] => Self::Control(key.to_owned()),
+            ["start", key] => Self::Start(key.to_owned()),
             ["server", log] => Self::Server(log.parse().ok()?),
             ["seen", log] => Self::Seen(log.parse().ok()?),
             ["landed", log, id] => Self::Landed { log: log.parse().ok()?, subscription: id.to_owned() },

@@ -15,6 +15,7 @@ use tracing::error_span;
 
 use super::failures::ObjectFailures;
 use super::store::RESERVED_LANDINGS;
+use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
 use crate::runtime::supervisor::Supervised;
@@ -76,6 +77,8 @@ pub struct BucketSubscription {
     pub speed: Speed,
     /// What it may have under way when others have taken all memory for that.
     pub reserved: [Arc<Semaphore>; 2],
+    /// Pauses it.
+    pub control: Control,
     /// What an operator sees of it.
     pub status: EntryStatus,
     /// Ends its task.
@@ -95,6 +98,7 @@ impl BucketSubscription {
         let id = format!("subscription:bucket:{remote}:{local}:{}", author.short());
         let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %local, peer = %author);
         let name = format!("subscription to bucket '{remote}' from {} into bucket '{local}'", author.short());
+        let status = EntryStatus::new(id, name, span);
         Self {
             remote,
             bucket,
@@ -120,7 +124,8 @@ impl BucketSubscription {
             proven: Versions::default(),
             speed: Speed::default(),
             reserved: RESERVED_LANDINGS.map(|few| Arc::new(Semaphore::new(few))),
-            status: EntryStatus::new(id, name, span),
+            control: Control::new(status.clone()),
+            status,
             stop,
         }
     }

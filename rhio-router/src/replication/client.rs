@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::context::Context;
+use super::control::Control;
 use super::log_watch::LogWatch;
 use super::replica::{LogReplica, LogReplicas};
 use super::source_selection::{Provider, Wanted, find};
@@ -70,10 +71,8 @@ pub trait LogConsumer: Send + Sync {
     fn author(&self) -> PublicKey;
     /// What is asked for.
     fn interest(&self) -> Interest;
-    /// Whether nodes that hold the logs can serve them too.
-    fn is_forwarded(&self) -> bool {
-        false
-    }
+    /// The operator's requests.
+    fn control(&self) -> &Control;
 
     /// What is here of the author's logs.
     fn held(&self) -> &LogReplicas;
@@ -274,12 +273,12 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
     async fn attempt(&mut self) -> Result<Infallible, F::Failure> {
         let Self { cx, consumer, providers, away, .. } = self;
         cx.state.ensure().await?;
+        consumer.control().load(&cx.state).await?;
         let mut here = consumer.prepare().await?;
         let wanted = Wanted {
             author: consumer.author(),
             interest: consumer.interest(),
             status: consumer.entry().status(),
-            is_forwarded: consumer.is_forwarded(),
             is_away: *away,
         };
         let (provider, watch) = tokio::select! {

@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod context;
+pub mod control;
 pub mod forks;
 pub mod format1;
 pub mod grant_issuer;

@@ -92,8 +92,6 @@ pub struct Wanted<'a> {
     pub interest: Interest,
     /// Who wants them.
     pub status: &'a EntryStatus,
-    /// Holders can serve them.
-    pub is_forwarded: bool,
     /// The author was away a moment ago.
     pub is_away: bool,
 }
@@ -113,7 +111,7 @@ where
         if refused && cx.links.get(&author).is_none() {
             cx.grants.set_refused(author, true);
         }
-        let mut holders = if wanted.is_forwarded && !refused { holders(cx, author) } else { BTreeSet::new() };
+        let mut holders = if !refused { holders(cx, author) } else { BTreeSet::new() };
         if providers.is_crowded(now_millis()) && cx.links.get(&author).is_some() {
             // It would serve as well: there is no point in asking whoever says nothing.
             holders.retain(|peer| claimants(cx, author).contains(peer));

@@ -1,16 +1,13 @@
 //! Operators' commands.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::layers::Layers;
+use super::subscription_commands;
 use crate::objects::import::file::{self, FileImport};
 use crate::objects::subscription::BucketSubscription;
 use crate::settings::Settings;
 use crate::status::command_error::CommandError;
-
-/// How long a bucket's resync is awaited for the number of missing objects.
-const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What an operator or an application can ask of a running node.
 #[derive(Debug)]
@@ -18,7 +15,11 @@ const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum Command {
     /// Stores a file in a published bucket. The reply is its hash.
     Import(FileImport),
-    /// Re-fetches the objects that this local bucket lacks.
+    /// Pauses the subscriptions with this name, id, or destination stream or bucket.
+    Pause(String),
+    /// Resumes them.
+    Resume(String),
+    /// Re-fetches what their destination lacks.
     Resync(String),
     /// Applies the deletes that are held for this local bucket.
     ConfirmDeletes(String),
@@ -29,7 +30,9 @@ pub async fn run(layers: &Layers, settings: &Settings, command: Command) -> Resu
         Command::Import(request) => {
             Ok(file::import(&layers.objects, &settings.import, request).await?.hash.to_string())
         }
-        Command::Resync(bucket) => Ok(resync(&*find(layers, &bucket)?).await),
+        Command::Pause(name) => subscription_commands::pause(layers, &name).await,
+        Command::Resume(name) => subscription_commands::resume(layers, &name).await,
+        Command::Resync(name) => subscription_commands::resync(layers, &name).await,
         Command::ConfirmDeletes(bucket) => confirm_deletes(&*find(layers, &bucket)?),
     }
 }
@@ -38,16 +41,6 @@ fn find(layers: &Layers, bucket: &str) -> Result<Arc<BucketSubscription>, Comman
     let found = layers.objects.registry.subscriptions().into_iter().find(|found| found.bucket.name() == bucket);
     let reason = || format!("no subscription writes to bucket '{bucket}'; give the name of a local destination bucket");
     found.ok_or_else(|| CommandError::new(404, reason()))
-}
-
-async fn resync(subscription: &BucketSubscription) -> String {
-    let bucket = subscription.bucket.name();
-    match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
-        Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
-        Some(1) => format!("1 object is missing from bucket '{bucket}'; re-fetching it"),
-        Some(missing) => format!("{missing} objects are missing from bucket '{bucket}'; re-fetching them"),
-        None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched"),
-    }
 }
 
 fn confirm_deletes(subscription: &BucketSubscription) -> Result<String, CommandError> {

@@ -41,6 +41,7 @@ mod pull;
 mod reconcile;
 mod replica_watch;
 mod snapshot;
+mod subscription_commands;
 mod tasks;
 
 use advertised_logs::AdvertisedLogs;

@@ -16,7 +16,7 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::grant_issuer;
 use crate::runtime::supervisor::reconcile;
-use crate::settings::{Desired, PublishBucket, PublishSubject, Settings};
+use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings};
 use crate::{messages, objects};
 
 pub fn apply(layers: &Layers, settings: &Settings, tasks: &Tasks, desired: &Desired) {
@@ -31,20 +31,25 @@ pub fn directory(desired: &Desired, settings: &Settings) -> Directory {
     let Desired { nodes, publish, subscribe, .. } = desired;
     let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
     let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
-    let authors = subscribe.nats_subjects.iter().map(|entry| entry.public_key);
+    let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
     Directory {
         nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
         open: desired.is_open,
-        allowed: subjects.chain(buckets).flatten().flatten().copied().collect(),
-        wanted: authors.chain(subscribe.s3_buckets.iter().map(|entry| entry.public_key)).collect(),
+        allowed: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
+        wanted: authors
+            .chain(subscribe.s3_buckets.iter().map(|entry| &entry.author))
+            .filter_map(|peer| peer.resolve(nodes))
+            .collect(),
         keeps_company: settings.discovery,
         max_rate: desired.max_rate,
         max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
     }
 }
 
-fn readers(desired: &Desired, allow: Option<&[PublicKey]>) -> Readers {
-    Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow)
+fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
+    let allow: Option<Vec<PublicKey>> =
+        allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(&desired.nodes)).collect());
+    Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
 }
 
 fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, desired: &Desired) {
@@ -71,14 +76,11 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, desir
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
         &desired.subscribe.nats_subjects,
-        |running, entry| {
-            running.filter == entry.subject && running.stream == entry.stream && running.author == entry.public_key
-        },
-        |running, entry| running.set_missing(entry.missing),
+        |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
+        |running, entry| running.update(entry),
         |entry| {
-            let (filter, stream, stop) = (entry.subject.clone(), entry.stream.clone(), tasks.stop.child_token());
-            let subscription = Arc::new(Subscription::new(filter, stream, entry.public_key, stop));
-            subscription.set_missing(entry.missing);
+            let author = entry.author.resolve(&desired.nodes)?;
+            let subscription = Arc::new(Subscription::new(entry, author, tasks.stop.child_token()));
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)
         },
@@ -114,14 +116,20 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, desired
         |running, entry| {
             running.remote == entry.remote_bucket
                 && running.bucket.name() == entry.local_bucket
-                && running.author == entry.public_key
+                && Some(running.author) == entry.author.resolve(&desired.nodes)
                 && running.deletes == entry.deletes
         },
         |_, _| {},
         |entry| {
             let (bucket, remote) = (cx.store.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
             let stop = tasks.stop.child_token();
-            let subscription = Arc::new(BucketSubscription::new(remote, bucket, entry.public_key, entry.deletes, stop));
+            let subscription = Arc::new(BucketSubscription::new(
+                remote,
+                bucket,
+                entry.author.resolve(&desired.nodes)?,
+                entry.deletes,
+                stop,
+            ));
             tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)
         },

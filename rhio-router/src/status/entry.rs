@@ -35,6 +35,10 @@ pub struct EntryStatus {
 #[derive(Debug)]
 struct Inner {
     report: Report,
+    /// The name that the configuration gives it.
+    label: Option<String>,
+    /// While it is paused, its failures are neither logged nor shown as its state.
+    is_paused: bool,
     /// When it was last known that nothing was missing.
     whole: Option<SystemTime>,
     /// When the author told of the oldest thing that is missing, where that is known.
@@ -73,7 +77,8 @@ impl Inner {
             Some(0) => Some(Duration::ZERO),
             Some(_) => age(),
         };
-        Report { lag_age, ..self.report.clone() }
+        let state = if self.is_paused { State::Paused } else { self.report.state.clone() };
+        Report { lag_age, state, ..self.report.clone() }
     }
 
     /// Whether it has progressed lately. The first listing of a large bucket lasts as long as its objects are read.
@@ -89,7 +94,10 @@ impl Inner {
                 && last.at.elapsed().is_ok_and(|ago| ago < ALTERED_WINDOW)
         };
         conditions.extend(self.report.last_error.as_ref().filter(is_altered).map(|last| last.diagnostic.clone()));
-        if self.report.state == State::Starting && now.saturating_duration_since(self.made) >= REPEAT && !self.gets_on()
+        if !self.is_paused
+            && self.report.state == State::Starting
+            && now.saturating_duration_since(self.made) >= REPEAT
+            && !self.gets_on()
         {
             conditions.push(not_started());
         }
@@ -150,6 +158,8 @@ impl EntryStatus {
         let made = Instant::now();
         let inner = Inner {
             report,
+            label: None,
+            is_paused: false,
             whole: None,
             missing: None,
             newest: None,
@@ -182,6 +192,30 @@ impl EntryStatus {
         &self.id
     }
 
+    /// Names the entry's records in the state stream: one subject token.
+    pub fn state_key(&self) -> String {
+        blake3::hash(self.id.as_bytes()).to_hex()[..32].to_owned()
+    }
+
+    /// The name that the configuration gives it.
+    pub fn label(&self) -> Option<String> {
+        self.with(|inner| inner.label.clone())
+    }
+
+    pub fn set_label(&self, label: Option<String>) {
+        self.with(|inner| inner.label = label);
+    }
+
+    pub fn set_paused(&self, is_paused: bool) {
+        match (self.with(|inner| std::mem::replace(&mut inner.is_paused, is_paused)), is_paused) {
+            (false, true) => {
+                info!(parent: self.span(), code = "subscription_paused", "subscription is paused; `rhio resume` continues it");
+            }
+            (true, false) => info!(parent: self.span(), code = "subscription_resumed", "subscription is resumed"),
+            _ => {}
+        }
+    }
+
     /// The entry's name.
     pub fn name(&self) -> &str {
         &self.name
@@ -199,7 +233,7 @@ impl EntryStatus {
             (before, inner.changes.map_or(0, |(_, changes)| changes))
         });
         match before {
-            State::Active => {}
+            State::Active | State::Paused => {}
             State::Waiting(_) if changes > MAX_CHANGES => debug!(parent: self.span(), "replication is active"),
             State::Waiting(_) | State::Starting => {
                 info!(parent: self.span(), code = "replication_active", "replication is active")
@@ -219,7 +253,7 @@ impl EntryStatus {
         let log = self.with(|inner| {
             let before = match &inner.report.state {
                 State::Waiting(before) => Some(before),
-                State::Starting | State::Active => None,
+                State::Starting | State::Active | State::Paused => None,
             };
             let new = before.is_none_or(|before| !before.is_like(&diagnostic));
             if before.is_some_and(|before| before.cause() == diagnostic.cause()) {
@@ -233,7 +267,7 @@ impl EntryStatus {
             if due {
                 inner.logged = Some(Instant::now());
             }
-            due
+            due && !inner.is_paused
         });
         if log {
             self.log_waiting(&diagnostic);
@@ -300,7 +334,8 @@ impl EntryStatus {
     fn due(&self, now: Instant) -> Option<Diagnostic> {
         self.with(|inner| {
             let diagnostic = match &inner.report.state {
-                State::Active => return None,
+                _ if inner.is_paused => return None,
+                State::Active | State::Paused => return None,
                 State::Waiting(diagnostic) => diagnostic.clone(),
                 State::Starting if inner.gets_on() => return None,
                 State::Starting => not_started(),

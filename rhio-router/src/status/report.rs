@@ -18,6 +18,8 @@ pub enum State {
     Active,
     /// It can't go on by itself; what must happen is said. It is tried again all the time.
     Waiting(Diagnostic),
+    /// An operator has paused it.
+    Paused,
 }
 
 /// What is known of a subscription's lag.
@@ -31,6 +33,13 @@ pub struct Lag {
 }
 
 impl Lag {
+    /// The lag of several logs; unknown if there is none, or if that of any is.
+    pub fn sum(lags: impl Iterator<Item = Self>) -> Self {
+        let add = |one: Option<u64>, other: Option<u64>| Some(one?.saturating_add(other?));
+        lags.reduce(|sum, lag| Self { messages: add(sum.messages, lag.messages), bytes: add(sum.bytes, lag.bytes) })
+            .unwrap_or_default()
+    }
+
     /// What is missing of what the author has signed, and how many it has still to sign, whose bytes nobody knows.
     pub fn new(messages: u64, bytes: u64, pending: Option<u64>) -> Self {
         let Some(pending) = pending else { return Self::default() };

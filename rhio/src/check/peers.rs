@@ -48,8 +48,8 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 /// Everybody that is listed, and authors that are not.
 fn known(world: &World) -> Vec<Known> {
     let config = &world.config;
-    let subjects = config.subscribe.nats_subjects.iter().map(|entry| entry.public_key);
-    let buckets = config.subscribe.s3_buckets.iter().map(|entry| entry.public_key);
+    let subjects = config.subscribe.nats_subjects.iter().filter_map(|entry| entry.author.resolve(&config.nodes));
+    let buckets = config.subscribe.s3_buckets.iter().filter_map(|entry| entry.author.resolve(&config.nodes));
     let authors: BTreeSet<_> = subjects.chain(buckets).collect();
     let listed = config.nodes.iter().map(|node| Known {
         key: node.public_key,

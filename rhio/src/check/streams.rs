@@ -8,9 +8,12 @@ use tokio::time::timeout;
 
 use crate::config::{Publish, PublishSubject, SubscribeSubject};
 use crate::control::render::numbers::{bytes, counted, duration};
+use p2panda_core::SigningKey;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::survey::{Retention, StreamFacts};
+use rhio_policy::stream::Contention;
+use rhio_router::settings::PeerRef;
 use rhio_router::{Diagnostic, ErrorCode};
 
 use super::finding::quoted;
@@ -126,8 +129,17 @@ fn limits(config: &StreamFacts) -> String {
 
 async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let about = format!("receives '{}' from {}", entry.subject, entry.public_key.short());
-    match timeout(OPEN, Sink::open(client, &entry.stream, &entry.subject, entry.public_key)).await {
+    let author = match &entry.author {
+        PeerRef::Key(key) => key.short().to_string(),
+        PeerRef::Name(name) => name.clone(),
+    };
+    let about = format!("receives '{}' from {}", entry.subject, author);
+    // Nothing is written, so the author's key does not matter.
+    let (any_key, entry) = (
+        SigningKey::from_bytes(&[0; 32]).verifying_key().into(),
+        &SubscribeSubject { subject: entry.local_subject(), ..entry.clone() },
+    );
+    match timeout(OPEN, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
         Ok(Ok(sink)) => {
             let swallowed = world
                 .config
@@ -135,6 +147,8 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
                 .nats_subjects
                 .iter()
                 .find(|published| published.stream == entry.stream && published.subject.overlaps(&entry.subject));
+            let capabilities = sink.capabilities();
+            let about = format!("{about} (writes: {}; {capabilities})", capabilities.strategy(Contention::default()));
             sink_remarks(&about, entry, &sink.info(), swallowed)
         }
         Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
@@ -235,7 +249,15 @@ mod tests {
     fn entry(subject: &str) -> SubscribeSubject {
         let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
         let (subject, missing) = (Filter::parse(subject).unwrap(), Missing::default());
-        SubscribeSubject { subject, stream: "S".into(), public_key: author, missing }
+        SubscribeSubject {
+            subject,
+            stream: "S".into(),
+            author: PeerRef::Key(author),
+            missing,
+            name: None,
+            start: Default::default(),
+            subjects: Default::default(),
+        }
     }
 
     #[test]
@@ -269,6 +291,7 @@ mod tests {
         let queue = seen("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, None);
         assert_eq!(queue.outcome, Outcome::Ok);
         let published = PublishSubject {
+            name: None,
             subject: Filter::parse("s.a").unwrap(),
             stream: "S".into(),
             allow: None,
@@ -293,6 +316,7 @@ mod tests {
     #[test]
     fn publications_of_two_streams_that_overlap() {
         let entry = |subject: &str, stream: &str| PublishSubject {
+            name: None,
             subject: Filter::parse(subject).unwrap(),
             stream: stream.into(),
             allow: None,

@@ -146,9 +146,9 @@ pub(super) fn subscribed_subjects(notes: &Notes, entries: Located<SubscribeSubje
     each_pair(
         notes,
         &entries,
-        |entry| (format!("{} {}", entry.public_key, entry.stream), entry.subject.as_str()),
+        |entry| (format!("{} {}", entry.author, entry.stream), entry.subject.as_str()),
         |entry, other, before| {
-            let same = entry.public_key == other.public_key && entry.stream == other.stream;
+            let same = entry.author == other.author && entry.stream == other.stream;
             (same && entry.subject.overlaps(&other.subject)).then(|| {
                 format!(
                     "\"{}\" overlaps with \"{}\" from the same author into the same stream \"{}\" ({}), \

@@ -10,6 +10,7 @@ use rhio_core::subject::Filter;
 use rhio_nats::address;
 
 use crate::otlp;
+use rhio_router::settings::PeerRef;
 use rhio_router::traces::Sample;
 
 use super::network::parse_node_endpoint;
@@ -397,7 +398,7 @@ fn node(item: &Item) -> Option<(At, Node)> {
     let endpoints = endpoints.iter().filter_map(|item| item.parse(NODE_ADDRESS, parse_node_endpoint)).collect();
     let max_rate = table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate));
     table.done();
-    Some((item.at().clone(), Node { public_key: public_key?, endpoints, max_rate }))
+    Some((item.at().clone(), Node { name: None, public_key: public_key?, endpoints, max_rate }))
 }
 
 fn publish(notes: &Notes, table: Table, state_stream: &str) -> Publish {
@@ -415,13 +416,16 @@ fn publish(notes: &Notes, table: Table, state_stream: &str) -> Publish {
 fn publish_bucket(item: &Item) -> Option<(At, PublishBucket)> {
     if item.is_text() {
         let bucket = item.parse(BUCKET, bucket_name)?;
-        return Some((item.at().clone(), PublishBucket { bucket, allow: None, max_direct: DEFAULT_MAX_DIRECT }));
+        return Some((
+            item.at().clone(),
+            PublishBucket { name: None, bucket, allow: None, max_direct: DEFAULT_MAX_DIRECT },
+        ));
     }
     let table = item.table("the name of a bucket, or bucket and allow")?;
     let bucket = table.require("bucket", BUCKET).and_then(|item| item.parse(BUCKET, bucket_name));
     let (allow, max_direct) = (allow(&table), max_direct(&table));
     table.done();
-    Some((item.at().clone(), PublishBucket { bucket: bucket?, allow, max_direct }))
+    Some((item.at().clone(), PublishBucket { name: None, bucket: bucket?, allow, max_direct }))
 }
 
 fn publish_subject(item: &Item, state_stream: &str) -> Option<(At, PublishSubject)> {
@@ -434,7 +438,7 @@ fn publish_subject(item: &Item, state_stream: &str) -> Option<(At, PublishSubjec
     let demands = [("check", Signatures::Check), ("require", Signatures::Require), ("ignore", Signatures::Ignore)];
     let signatures = table.get("signatures").and_then(|item| choice(&item, &demands)).unwrap_or_default();
     table.done();
-    Some((at, PublishSubject { subject: subject?, stream: stream?, allow, max_direct, signatures }))
+    Some((at, PublishSubject { name: None, subject: subject?, stream: stream?, allow, max_direct, signatures }))
 }
 
 fn max_direct(table: &Table) -> u32 {
@@ -442,9 +446,9 @@ fn max_direct(table: &Table) -> u32 {
     max.map_or(DEFAULT_MAX_DIRECT, |max| max as u32)
 }
 
-fn allow(table: &Table) -> Option<Vec<PublicKey>> {
+fn allow(table: &Table) -> Option<Vec<PeerRef>> {
     let keys = table.get("allow")?.list("a list of public keys");
-    Some(keys.iter().filter_map(public_key).collect())
+    Some(keys.iter().filter_map(public_key).map(PeerRef::Key).collect())
 }
 
 fn subscribe(notes: &Notes, table: Table, state_stream: &str) -> Subscribe {
@@ -469,7 +473,16 @@ fn subscribe_bucket(item: &Item) -> Option<(At, SubscribeBucket)> {
     let choices = [("keep", Deletes::Keep), ("follow", Deletes::Follow)];
     let deletes = table.get("deletes").and_then(|item| choice(&item, &choices)).unwrap_or_default();
     table.done();
-    Some((at, SubscribeBucket { remote_bucket: remote?, local_bucket: local?, public_key: public_key?, deletes }))
+    Some((
+        at,
+        SubscribeBucket {
+            remote_bucket: remote?,
+            local_bucket: local?,
+            name: None,
+            author: PeerRef::Key(public_key?),
+            deletes,
+        },
+    ))
 }
 
 fn subscribe_subject(item: &Item, state_stream: &str) -> Option<(At, SubscribeSubject)> {
@@ -482,7 +495,18 @@ fn subscribe_subject(item: &Item, state_stream: &str) -> Option<(At, SubscribeSu
     let choices = [("wait", Missing::Wait), ("skip", Missing::Skip)];
     let missing = table.get("missing").and_then(|item| choice(&item, &choices)).unwrap_or_default();
     table.done();
-    Some((at, SubscribeSubject { subject: subject?, stream: stream?, public_key: public_key?, missing }))
+    Some((
+        at,
+        SubscribeSubject {
+            subject: subject?,
+            stream: stream?,
+            name: None,
+            start: Default::default(),
+            subjects: Default::default(),
+            author: PeerRef::Key(public_key?),
+            missing,
+        },
+    ))
 }
 
 fn stream(table: &Table, state_stream: &str) -> Option<String> {

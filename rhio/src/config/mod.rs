@@ -33,8 +33,8 @@ pub use rhio_core::signed::Signatures;
 pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};
 pub use rhio_net::settings::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 pub use rhio_router::settings::{
-    DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, Node, Publish, PublishBucket,
-    PublishSubject, S3, S3Credentials, S3Endpoint, Subscribe, SubscribeBucket, SubscribeSubject,
+    DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, Node, PeerRef, Publish,
+    PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket, SubscribeSubject,
 };
 pub use source::{Loaded, load, load_from, read_file};
 pub use units::parse_rate;

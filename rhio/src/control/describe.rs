@@ -87,7 +87,7 @@ fn totals(count: Count) -> model::Totals {
 fn state(report: &Report) -> (EntryState, Option<&Diagnostic>) {
     match &report.state {
         State::Starting => (EntryState::Starting, None),
-        State::Active => (EntryState::Active, None),
+        State::Active | State::Paused => (EntryState::Active, None),
         State::Waiting(trouble) => (EntryState::Waiting, Some(trouble)),
     }
 }

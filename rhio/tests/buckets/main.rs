@@ -9,6 +9,8 @@
 )]
 
 mod access;
+mod capabilities;
+mod control;
 mod folders;
 mod formats;
 mod imports;

@@ -170,14 +170,17 @@ subscribe:
     let addresses: Vec<String> = config.nodes[0].endpoints.iter().map(ToString::to_string).collect();
     assert_eq!(addresses, ["rhio.example.org:9102", "192.168.178.100:1", "[2a02::1]:9103"]);
     assert_eq!(config.nodes[0].max_rate, Some(8000));
-    assert_eq!(config.publish.s3_buckets[0], PublishBucket { bucket: "one".into(), allow: None, max_direct: 8 });
+    assert_eq!(
+        config.publish.s3_buckets[0],
+        PublishBucket { name: None, bucket: "one".into(), allow: None, max_direct: 8 }
+    );
     assert_eq!(config.publish.s3_buckets[1].allow.as_ref().unwrap()[0].to_string(), KEY_B);
     assert_eq!(config.publish.nats_subjects[0].subject.as_str(), "w.*.e");
     assert_eq!(config.publish.nats_subjects[0].max_direct, 3);
     assert_eq!(config.publish.nats_subjects[0].allow, Some(vec![]), "an empty list is a list: nobody");
     assert_eq!(config.publish.nats_subjects[0].signatures, Signatures::Require);
     assert_eq!(config.subscribe.s3_buckets[0].deletes, Deletes::Follow);
-    assert_eq!(config.subscribe.nats_subjects[0].public_key.to_string(), KEY_B);
+    assert_eq!(config.subscribe.nats_subjects[0].author.to_string(), KEY_B);
     assert_eq!(config.subscribe.nats_subjects[0].missing, Missing::Skip);
 }
 

@@ -10,13 +10,17 @@
 
 mod check;
 mod cli;
+mod commands;
 mod config;
 mod config_limits;
 mod config_notations;
+mod credentials;
 mod dashboard;
 mod escaping;
 mod http;
+mod init;
 mod lifecycle;
+mod names;
 mod panics;
 mod relay;
 mod reload;

@@ -17,6 +17,7 @@ mod fan_out;
 mod forks;
 mod forwarding;
 mod holders;
+mod join;
 mod negotiation;
 mod partitions;
 mod parts;

@@ -10,15 +10,18 @@
 )]
 
 mod altered;
+mod control;
 mod formats;
 mod headers;
 mod identity;
 mod keys;
+mod local_subject;
 mod recovery;
 mod removal;
 mod replication;
 mod signed;
 mod sizes;
 mod source;
+mod start;
 mod stores;
 mod troubles;

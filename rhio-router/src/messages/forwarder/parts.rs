@@ -39,8 +39,10 @@ impl Part {
         covered: &Filter,
     ) -> Result<Option<Self>, SourceError> {
         let about = (held.descriptor.life(), covered.clone());
-        match Replicas::open(&cx.client, &subscription.stream, &subscription.filter, about).await {
-            Ok(replicas) => Ok(Some(Self { subscription, held, replicas })),
+        match Replicas::open(&cx.client, &subscription.stream, &subscription.local_filter, about).await {
+            Ok(replicas) => {
+                Ok(Some(Self { replicas: replicas.mapped(subscription.subjects.clone()), subscription, held }))
+            }
             Err(SourceError::Missing(_)) => Ok(None),
             Err(error) => Err(error),
         }

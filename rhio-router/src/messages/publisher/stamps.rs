@@ -79,8 +79,8 @@ impl Stamps {
             return Ok(true);
         }
         let subscriptions = cx.registry.subscriptions();
-        let added = subscriptions.iter().find(|added| added.stream == stream && added.filter.matches(subject));
-        subscribed.extend(added.map(|added| added.filter.clone()));
+        let added = subscriptions.iter().find(|added| added.stream == stream && added.local_filter.matches(subject));
+        subscribed.extend(added.map(|added| added.local_filter.clone()));
         Ok(added.is_some())
     }
 

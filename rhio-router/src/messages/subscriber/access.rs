@@ -6,17 +6,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use rhio_core::id::LogId;
-use rhio_core::log::descriptor::LogDescriptor;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::error::{ApplyError, Retry};
-use super::identity::Destination;
-use super::session::{self, Attempt, Known};
+use super::error::{ApplyError, Recheck};
+use super::retry::RetryState;
+use super::session::{self, Assignment};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
-use crate::replication::source_selection::Provider;
 
 /// How often a subscription logs that it is still waiting for access.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -28,31 +25,26 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub async fn apply(
     cx: &Context,
     subscription: &Subscription,
-    destination: Destination,
-    descriptor: LogDescriptor,
-    known: Known,
-    provider: Provider,
-) -> Result<LogId, ApplyError> {
-    let mut retry = Retry::default();
+    assignment: &Assignment,
+    retry: &mut RetryState,
+) -> Result<(), ApplyError> {
+    let mut recheck = Recheck::default();
     loop {
         let stream = subscription.stream.clone();
-        let (preempted, _shared, _exclusive) = if retry.exclusive {
+        let (preempted, _shared, _exclusive) = if recheck.exclusive {
             info!(
                 parent: subscription.status.span(),
                 code = "copied_history_replicating",
                 "replicating history that the author copied from another stream; other subscriptions into this \
-                 stream are paused until it completes"
+                 stream wait until it completes"
             );
             (CancellationToken::new(), None, Some(wait(subscription, cx.writers.hold(stream)).await))
         } else {
             let (preempted, guard) = wait(subscription, cx.writers.enter(stream)).await;
             (preempted, Some(guard), None)
         };
-        let attempt = Attempt { destination, retry, preempted: preempted.clone() };
-        match Box::pin(session::apply(cx, subscription, attempt, descriptor.clone(), known.clone(), provider.clone()))
-            .await
-        {
-            Err(ApplyError::Retry(next)) => retry = next,
+        match Box::pin(session::run(cx, subscription, assignment, retry, recheck, preempted.clone())).await {
+            Err(ApplyError::Recheck(next)) => recheck = next,
             Err(ApplyError::Recalled) if preempted.is_cancelled() => {}
             outcome => return outcome,
         }
@@ -60,7 +52,7 @@ pub async fn apply(
 }
 
 /// The holder of exclusive access gives it up when it has caught up, and at any timeout of its own.
-async fn wait<T>(subscription: &Subscription, access: impl Future<Output = T>) -> T {
+pub async fn wait<T>(subscription: &Subscription, access: impl Future<Output = T>) -> T {
     let mut access = pin!(access);
     loop {
         match tokio::time::timeout(REPORT_INTERVAL, &mut access).await {
@@ -68,7 +60,7 @@ async fn wait<T>(subscription: &Subscription, access: impl Future<Output = T>) -
             Err(_) => {
                 info!(
                     parent: subscription.status.span(),
-                    code = "subscription_paused",
+                    code = "copied_history_waiting",
                     "waiting for another subscription into the same stream to catch up; no action needed"
                 )
             }

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use super::error::ApplyError;
 use super::identity::Destination;
+use super::retry::RetryState;
 use crate::messages::context::Context;
 use crate::messages::records::{self, Mark};
 use crate::messages::subscription::Subscription;
@@ -26,14 +27,14 @@ use crate::runtime::clock::now_millis;
 use rhio_nats::sink::{Look, Presence, Sink};
 
 /// How long servers of a cluster may take to hand on to each other what they have read.
-const SETTLE: Duration = Duration::from_millis(150);
+const SETTLE_DELAY: Duration = Duration::from_millis(150);
 /// Filters that a subscription had before, the latest, whose copies are looked at.
 const MAX_EARLIER: usize = 16;
 /// What was stored so long ago no power cut takes back: NATS syncs every two minutes, and systems write sooner.
-const CERTAIN: Duration = Duration::from_secs(600);
+const DURABLE_AFTER: Duration = Duration::from_secs(600);
 
 /// What is applied.
-pub struct Of<'a> {
+pub struct Recovery<'a> {
     /// The node.
     pub cx: &'a Context,
     /// The subscription.
@@ -48,15 +49,17 @@ pub struct Of<'a> {
     pub sink: &'a Sink,
     /// Its identity.
     pub destination: Destination,
+    /// What earlier sessions have learned.
+    pub retry: &'a RetryState,
 }
 
-impl Of<'_> {
+impl Recovery<'_> {
     fn subject(&self, log: &LogDescriptor) -> LogSubject {
         self.cx.state.applied(self.subscription.author, log.id(), self.id)
     }
 }
 
-impl Copies for Of<'_> {
+impl Copies for Recovery<'_> {
     type Error = ApplyError;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, ApplyError> {
@@ -103,7 +106,7 @@ impl Copies for Of<'_> {
 
     async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
         let (state, subject) = (&self.cx.state, self.subject(log));
-        if state.last(&subject).await?.is_some_and(|last| is_certain(&last))
+        if state.last(&subject).await?.is_some_and(|last| is_durable(&last))
             && state.first(&subject, 1).await?.is_some_and(|first| first.seq <= end)
         {
             state.prune(&subject, end + 1).await?;
@@ -112,7 +115,7 @@ impl Copies for Of<'_> {
     }
 }
 
-impl LocalStream for Of<'_> {
+impl LocalStream for Recovery<'_> {
     type Error = ApplyError;
 
     async fn holds(
@@ -127,7 +130,7 @@ impl LocalStream for Of<'_> {
             return Ok(committed > self.destination.since);
         }
         // A commit after an overwritten message looks intact, and hides the gap before it.
-        if self.subscription.overwritten(log.id()).is_some_and(|overwritten| local > overwritten) {
+        if self.retry.overwritten.is_some_and(|(of, overwritten)| of == log.id() && local > overwritten) {
             return Ok(false);
         }
         Ok(self.sink.holds(local, &log.life(), through, committed).await? == Presence::Held)
@@ -139,20 +142,26 @@ impl LocalStream for Of<'_> {
         after: LocalSeq,
         floors: &[Floor],
     ) -> Result<(FoundRecords, Option<Position>), ApplyError> {
-        let Some(filter) = log.filter() else { return Ok((FoundRecords::default(), None)) };
-        Ok(self.sink.find((&self.subscription.filter, filter), &log.life(), after, floors).await?)
+        let subscription = self.subscription;
+        let Some(covered) = log.filter().and_then(|filter| subscription.to_local(filter)) else {
+            return Ok((FoundRecords::default(), None));
+        };
+        let to_local =
+            |floor: &Floor| Some(Floor { filter: subscription.to_local(&floor.filter)?, through: floor.through });
+        let floors: Vec<Floor> = floors.iter().filter_map(to_local).collect();
+        Ok(self.sink.find((&subscription.local_filter, &covered), &log.life(), after, &floors).await?)
     }
 
     async fn rest(&self) -> Result<(), ApplyError> {
-        tokio::time::sleep(SETTLE).await;
-        Ok(self.sink.settle(&self.subscription.filter).await?)
+        tokio::time::sleep(SETTLE_DELAY).await;
+        Ok(self.sink.settle(&self.subscription.local_filter).await?)
     }
 
     async fn drops_soon(&self, after: LocalSeq) -> Result<bool, ApplyError> {
         // What was dropped or forbidden was never there.
-        let is_sure = !self.sink.may_drop() && !self.subscription.is_forbidden();
-        let keeps_few = is_sure && self.sink.is_short_lived();
-        Ok(self.sink.drops_consumed() || keeps_few && self.sink.first().await? > after.next())
+        let is_sure = !self.sink.capabilities().may_drop && !self.retry.is_denied();
+        let keeps_few = is_sure && self.sink.capabilities().is_short_lived;
+        Ok(self.sink.capabilities().is_queue || keeps_few && self.sink.first().await? > after.next())
     }
 
     async fn is_whole(&self) -> Result<bool, ApplyError> {
@@ -176,13 +185,13 @@ pub async fn earlier(
     Ok(latest.into_iter().map(|filter| (subscription.cursor_id_under(&filter, local_created), filter)).collect())
 }
 
-impl<'a> Of<'a> {
+impl<'a> Recovery<'a> {
     /// The copies that it has under its earlier names.
-    fn before(&self) -> Vec<Earlier<Of<'a>>> {
+    fn before(&self) -> Vec<Earlier<Recovery<'a>>> {
         let wanted = &self.subscription.filter;
         let earlier = self.earlier.iter().filter_map(|(id, filter)| {
             let (is_wider, is_narrower) = (!wanted.covers(filter), !filter.covers(wanted));
-            let (filter, copies) = (filter.intersection(wanted)?, Of { id, ..*self });
+            let (filter, copies) = (filter.intersection(wanted)?, Recovery { id, ..*self });
             Some(Earlier { filter, is_wider, is_narrower, copies })
         });
         earlier.collect()
@@ -216,7 +225,7 @@ pub async fn succeed(
                 let (peaks, _) = cx.state.record::<Vec<Mark>>(&records::peaks(copy.log, id)).await?;
                 cx.state.forget(&copy.descriptor, &copy.subject, Some(&peaks)).await?;
             }
-        } else if cx.state.last(&copy.subject).await?.is_some_and(|last| is_certain(&last)) {
+        } else if cx.state.last(&copy.subject).await?.is_some_and(|last| is_durable(&last)) {
             certain = Some(through);
         }
     }
@@ -227,26 +236,25 @@ pub async fn succeed(
 ///
 /// # Errors
 /// When NATS does not answer.
-pub async fn is_done(of: &Of<'_>, state: &LogState) -> Result<bool, ApplyError> {
+pub async fn is_done(recovery: &Recovery<'_>, state: &LogState) -> Result<bool, ApplyError> {
     if !state.closed {
         return Ok(false);
     }
-    Ok(standing::is_done(state, &standing::end(of, &of.before(), of, of.descriptor).await?))
+    Ok(standing::is_done(state, &standing::end(recovery, &recovery.before(), recovery, recovery.descriptor).await?))
 }
 
 /// Where to go on with a log: see [`standing::load`].
 ///
 /// # Errors
 /// When NATS does not answer.
-pub async fn load(of: &Of<'_>, disturbed: bool) -> Result<Standing, ApplyError> {
+pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<Standing, ApplyError> {
     // A stream that grows may still be storing what its server has read from an earlier connection.
-    let disturbed = disturbed || of.sink.last().await? > of.sink.end_when_opened();
-    let standing = standing::load(of, &of.before(), of, of.descriptor, disturbed).await?;
-    of.subscription.set_overwritten(of.descriptor.id(), None);
-    format1::drop_passed(&of.cx.state, of.descriptor, of.id, is_certain).await?;
+    let disturbed = disturbed || recovery.sink.last().await? > recovery.sink.end_when_opened();
+    let standing = standing::load(recovery, &recovery.before(), recovery, recovery.descriptor, disturbed).await?;
+    format1::drop_passed(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
     if !standing.found.is_empty() {
         info!(
-            parent: of.subscription.status.span(),
+            parent: recovery.subscription.status.span(),
             code = "uncommitted_messages_found",
             messages = standing.found.len(),
             "found messages in the destination stream that were written after the last checkpoint; no action needed"
@@ -255,13 +263,13 @@ pub async fn load(of: &Of<'_>, disturbed: bool) -> Result<Standing, ApplyError> 
     if standing.bygone > 0 {
         let count = standing.bygone;
         warn!(
-            parent: of.subscription.status.span(),
+            parent: recovery.subscription.status.span(),
             code = "destination_loss_unrecoverable",
             at_most = count,
             "destination stream lost messages that cannot be replicated again, because the author no longer has \
              their source stream; restore the destination from a backup if you need them"
         );
-        of.subscription.status.may_have_lost(Lost { unfetched: count, ..Lost::default() });
+        recovery.subscription.status.may_have_lost(Lost { unfetched: count, ..Lost::default() });
     }
     Ok(standing)
 }
@@ -279,8 +287,8 @@ fn read(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyError> {
 }
 
 /// Whether no power cut takes it back any more.
-fn is_certain(stored: &Stored) -> bool {
-    let certain = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(CERTAIN, Duration::from_secs);
+fn is_durable(stored: &Stored) -> bool {
+    let certain = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(DURABLE_AFTER, Duration::from_secs);
     Duration::from_millis(now_millis()).saturating_sub(Duration::from_nanos(stored.time)) >= certain
 }
 
@@ -289,12 +297,12 @@ fn is_certain(stored: &Stored) -> bool {
 ///
 /// # Errors
 /// When NATS does not answer.
-pub async fn make_room(of: &Of<'_>, subject: &LogSubject, last: (u64, u64)) -> Result<(), ApplyError> {
-    if !of.subscription.status.lacks_room() {
+pub async fn make_room(recovery: &Recovery<'_>, last: (u64, u64)) -> Result<(), ApplyError> {
+    if !recovery.subscription.status.lacks_room() {
         return Ok(());
     }
-    match of.sink.look().await {
-        Ok(look) => prune(&of.cx.state, look, subject, last).await,
+    match recovery.sink.look().await {
+        Ok(look) => prune(&recovery.cx.state, look, &recovery.subject(recovery.descriptor), last).await,
         // Whoever writes to it says what is wrong.
         Err(_) => Ok(()),
     }
@@ -318,7 +326,7 @@ pub async fn prune(
         Some(messages) => state.is_outgrown(subject, told, messages).await?,
         None => false,
     };
-    let is_over = |stored: &Stored| stored.commit.local < look.first || is_outgrown && is_certain(stored);
+    let is_over = |stored: &Stored| stored.commit.local < look.first || is_outgrown && is_durable(stored);
     if oldest.seq >= last || !is_over(&oldest) {
         return Ok(());
     }

@@ -18,14 +18,14 @@ use rhio_net::connection::Connection;
 use tokio::sync::watch;
 use tracing::info;
 
-use super::checkpoint::Of;
-use super::error::{ApplyError, Retry};
+use super::checkpoint::Recovery;
+use super::error::{ApplyError, Recheck};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use manifests::Manifests;
 use twins::Twins;
 
-mod manifests;
+pub mod manifests;
 mod twins;
 
 /// How long to wait for more manifests while the author may still be signing history.
@@ -37,7 +37,7 @@ const BACKLOG_GRACE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Guard {
     descriptor: LogDescriptor,
-    retry: Retry,
+    recheck: Recheck,
     /// The first operation that was not compared.
     compared: OpSeq,
     /// The greatest source timestamp that a twin can have.
@@ -51,8 +51,7 @@ fn rivals(cx: &Context, subscription: &Subscription) -> Vec<Arc<Subscription>> {
     let mut all = cx.registry.subscriptions();
     all.retain(|other| {
         other.author != subscription.author
-            && other.stream == subscription.stream
-            && other.filter.overlaps(&subscription.filter)
+            && other.writes_to(&subscription.stream, &subscription.local_filter)
             && !other.stop.is_cancelled()
     });
     all
@@ -68,30 +67,30 @@ fn began(log: &LogDescriptor) -> u64 {
 /// # Errors
 /// When NATS or the provider does not reply.
 pub async fn compare(
-    of: &Of<'_>,
+    recovery: &Recovery<'_>,
     cursor: &Cursor,
     floors: &mut Vec<Floor>,
     (connection, known): (&Connection, &watch::Receiver<Vec<LogState>>),
-    retry: Retry,
+    recheck: Recheck,
 ) -> Result<Option<Guard>, ApplyError> {
-    let (descriptor, wanted) = (of.descriptor, &of.subscription.filter);
+    let (descriptor, wanted) = (recovery.descriptor, &recovery.subscription.filter);
     let is_whole =
         |floor: &&Floor| floor.filter.covers(wanted) || descriptor.filter().is_some_and(|all| floor.filter.covers(all));
     let covered: Vec<Position> =
         floors.iter().filter(is_whole).map(|floor| floor.through).chain([cursor.through]).collect();
     let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
-    let rivals = rivals(of.cx, of.subscription);
+    let rivals = rivals(recovery.cx, recovery.subscription);
     // Copied messages predate the log or the destination that they were copied into.
     let logs = rivals.iter().flat_map(|rival| rival.held.all()).map(|held| began(&held.descriptor));
-    let last_copy = logs.chain([began(descriptor), of.destination.since]).max().unwrap_or_default();
-    if cursor.local > LocalSeq(0) && reached >= last_copy && retry.seen.is_none() {
+    let last_copy = logs.chain([began(descriptor), recovery.destination.since]).max().unwrap_or_default();
+    if cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none() {
         return Ok(None);
     }
 
-    let after = if retry.full_scan || reached < of.destination.since { LocalSeq(0) } else { cursor.local };
-    let mut twins = Twins::survey(of, &rivals, after).await?;
+    let after = if recheck.full_scan || reached < recovery.destination.since { LocalSeq(0) } else { cursor.local };
+    let mut twins = Twins::survey(recovery, &rivals, after).await?;
     let (horizon, scanned_from) = (twins.newest(), (after > LocalSeq(0)).then_some(reached));
-    let mut guard = Guard { descriptor: descriptor.clone(), retry, compared: cursor.next(), horizon, scanned_from };
+    let mut guard = Guard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
         return Ok(Some(Guard { horizon: None, ..guard }));
     };
@@ -100,7 +99,7 @@ pub async fn compare(
     let mut manifests = Manifests::new(connection, descriptor, wanted, cursor.head);
     loop {
         let state = known.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
-        let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(retry.seen);
+        let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(recheck.seen);
         let grace = match state {
             _ if announced >= Some(guard.compared) => None,
             Some(state) if prefix.is_open() && !state.closed => {
@@ -123,7 +122,7 @@ pub async fn compare(
     drop(manifests);
     for floor in twins.floors(prefix).await? {
         info!(
-            parent: of.subscription.status.span(),
+            parent: recovery.subscription.status.span(),
             code = "history_already_present",
             through = floor.through.seq.0,
             "destination stream already contains the author's earlier messages; resuming after them"
@@ -137,7 +136,7 @@ impl Guard {
     /// Checks a batch before it is applied. Returns whether later ones need checking too.
     ///
     /// # Errors
-    /// [`ApplyError::Retry`] when the log has to be compared again first.
+    /// [`ApplyError::Recheck`] when the log has to be compared again first.
     pub fn check(&self, cx: &Context, subscription: &Subscription, batch: &Batch) -> Result<bool, ApplyError> {
         // The applier rejects what does not decode or verify.
         let Ok(operation) = Operation::read_stored(batch.operation.clone()) else { return Ok(true) };
@@ -147,20 +146,24 @@ impl Guard {
         let is_copied = self.copied_before(cx, subscription).is_some_and(|before| time < before);
         let needs_full_scan = self.scanned_from.is_some_and(|from| time < from);
         let is_uncompared = operation.seq() >= self.compared && self.horizon.is_some_and(|horizon| time <= horizon);
-        if is_copied != self.retry.exclusive || needs_full_scan || is_uncompared {
-            let full_scan = self.retry.full_scan || needs_full_scan;
-            return Err(ApplyError::Retry(Retry { exclusive: is_copied, full_scan, seen: Some(operation.seq()) }));
+        if is_copied != self.recheck.exclusive || needs_full_scan || is_uncompared {
+            let full_scan = self.recheck.full_scan || needs_full_scan;
+            return Err(ApplyError::Recheck(Recheck { exclusive: is_copied, full_scan, seen: Some(operation.seq()) }));
         }
-        Ok(self.retry.exclusive || time < began(&self.descriptor).max(self.horizon.unwrap_or_default()))
+        Ok(self.recheck.exclusive || time < began(&self.descriptor).max(self.horizon.unwrap_or_default()))
     }
 
     /// Ends exclusive access once the log is committed up to `next` and has nothing more.
     ///
     /// # Errors
-    /// [`ApplyError::Retry`] to go on with shared access.
+    /// [`ApplyError::Recheck`] to go on with shared access.
     pub fn check_idle(&self, next: OpSeq, state: Option<&LogState>) -> Result<(), ApplyError> {
-        let announced = state.and_then(|state| state.head).map(|head| head.seq).max(self.retry.seen);
-        if self.retry.exclusive && announced < Some(next) { Err(ApplyError::Retry(Retry::default())) } else { Ok(()) }
+        let announced = state.and_then(|state| state.head).map(|head| head.seq).max(self.recheck.seen);
+        if self.recheck.exclusive && announced < Some(next) {
+            Err(ApplyError::Recheck(Recheck::default()))
+        } else {
+            Ok(())
+        }
     }
 
     /// The timestamp before which the log's records may be copies of a rival's. Two subscriptions that wrote those at the same

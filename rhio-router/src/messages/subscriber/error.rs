@@ -8,6 +8,7 @@ use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
 use rhio_core::providers::Gap;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
+use rhio_policy::stream::SessionEnd;
 use thiserror::Error;
 
 use crate::runtime::timeouts::PeerTimeout;
@@ -16,13 +17,13 @@ use crate::status::diagnostic::ErrorCode;
 use rhio_nats::sink::SinkError;
 
 /// Without progress for this long, while the author has more, the connection is closed and made anew.
-pub(super) const STALL: Duration = Duration::from_secs(20);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long after its author a holder must have something, while the author could serve it.
-pub(super) const BEHIND: Duration = Duration::from_secs(15);
+pub(super) const MAX_REPLICA_LAG: Duration = Duration::from_secs(15);
 /// How long the local stream may take to acknowledge a message.
-pub(super) const ACK: Duration = Duration::from_secs(10);
+pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the local stream may be without a leader. An election takes up to 9 s, and the first may fail.
-pub(super) const LEADERLESS: Duration = Duration::from_secs(20);
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why applying stopped.
 #[derive(Debug, Error)]
@@ -43,7 +44,7 @@ pub enum ApplyError {
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
     /// Nothing moves.
-    #[error("replication stalled for {} s although the peer has more messages; reconnecting", STALL.as_secs())]
+    #[error("replication stalled for {} s although the peer has more messages; reconnecting", STALL_TIMEOUT.as_secs())]
     Stalled,
     /// There is no log.
     #[error(
@@ -73,10 +74,10 @@ pub enum ApplyError {
     #[error("replica {0} is falling behind the author; trying another peer")]
     Behind(PublicKey),
     /// The local stream does not answer.
-    #[error("timeout: the destination stream did not acknowledge a message within {} s", ACK.as_secs())]
+    #[error("timeout: the destination stream did not acknowledge a message within {} s", ACK_TIMEOUT.as_secs())]
     Unacknowledged,
     /// The local stream has nobody who takes anything.
-    #[error("the destination stream has had no leader for {} s", LEADERLESS.as_secs())]
+    #[error("the destination stream has had no leader for {} s", ELECTION_TIMEOUT.as_secs())]
     Leaderless,
     /// The local stream took a record and not the one before it.
     #[error(transparent)]
@@ -103,14 +104,17 @@ pub enum ApplyError {
     /// Another message has taken the sequence of a committed one.
     #[error("the destination stream was restored from an older backup; replicating the missing messages again")]
     Overwritten(LocalSeq),
+    /// An operator has paused, resumed or resynced the subscription.
+    #[error("the subscription was paused, resumed or resynced")]
+    Command,
     /// The log has to be compared with the local stream again.
     #[error("the destination stream may already contain the next messages; checking for duplicates")]
-    Retry(Retry),
+    Recheck(Recheck),
 }
 
 /// How the next attempt compares a log with the local stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retry {
+pub struct Recheck {
     /// No other subscription may write to the stream meanwhile.
     pub exclusive: bool,
     /// The whole stream is scanned, not only what follows the checkpoint.
@@ -136,6 +140,16 @@ impl ApplyError {
                 | Self::Overwritten(_)
         )
     }
+
+    /// What it means for the messages that the destination has acknowledged.
+    pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
+        use SinkError::{Denied, Overlap, Refused, TooLarge, TooLong};
+        match self {
+            Self::Sink(Refused { .. } | TooLarge { .. } | TooLong(_) | Denied(_) | Overlap(_)) => SessionEnd::Rejected,
+            _ if self.is_local() => SessionEnd::DestinationLost,
+            _ => SessionEnd::Interrupted { has_uncommitted },
+        }
+    }
 }
 
 impl From<&ApplyError> for ErrorCode {
@@ -154,7 +168,8 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::Dropped => Self::NatsOverrun,
             ApplyError::Shared
             | ApplyError::Changed
-            | ApplyError::Retry(_)
+            | ApplyError::Command
+            | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
             | ApplyError::Recreated
             | ApplyError::OutOfPlace(_) => Self::StreamChanged,

@@ -7,7 +7,7 @@ use rhio_core::wire::Floor;
 use rhio_identity::peaks;
 use rhio_nats::state::{StateError, StateStore};
 
-use super::checkpoint::Of;
+use super::checkpoint::Recovery;
 use super::error::ApplyError;
 use crate::messages::records::{self, Mark};
 
@@ -26,13 +26,14 @@ pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<
 ///
 /// # Errors
 /// When NATS does not reply.
-pub async fn floors(of: &Of<'_>) -> Result<Vec<Floor>, ApplyError> {
+pub async fn floors(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
     let mut floors = Vec::new();
-    for other in of.subscription.held.all() {
-        let is_related = other.descriptor != *of.descriptor && other.descriptor.same_origin(of.descriptor);
+    for other in recovery.subscription.held.all() {
+        let is_related = other.descriptor != *recovery.descriptor && other.descriptor.same_origin(recovery.descriptor);
         let Some(filter) = other.descriptor.filter().filter(|_| is_related) else { continue };
-        if let (_, Some(stored)) = of.cx.state.record::<Vec<Mark>>(&records::peaks(other.log, of.id)).await?
-            && let Some(last) = of.last(&other.descriptor).await?
+        if let (_, Some(stored)) =
+            recovery.cx.state.record::<Vec<Mark>>(&records::peaks(other.log, recovery.id)).await?
+            && let Some(last) = recovery.last(&other.descriptor).await?
         {
             let stored: Vec<Position> = stored.into_iter().map(Position::from).collect();
             let marks = peaks::watermarks(&stored, last.cursor.through);

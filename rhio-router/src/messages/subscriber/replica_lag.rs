@@ -6,23 +6,23 @@ use std::time::Duration;
 use rhio_core::wire::{Interest, LogState};
 use tracing::debug;
 
-use super::error::{ApplyError, BEHIND};
-use super::session::Known;
+use super::error::{ApplyError, MAX_REPLICA_LAG};
+use super::session::LogList;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::log_watch::LogWatch;
 use crate::runtime::supervisor::MAX_BACKOFF;
 
 /// Ends when the holder, whose logs are `held`, falls behind the author. Never while the author is away.
-pub(super) async fn falls_behind(cx: &Context, subscription: &Subscription, mut held: Known) {
+pub(super) async fn falls_behind(cx: &Context, subscription: &Subscription, mut held: LogList) {
     while let Err(error) = compare(cx, subscription, &mut held).await {
         debug!(parent: subscription.status.span(), %error, "failed to get the author's log positions; retrying");
         tokio::time::sleep(MAX_BACKOFF).await;
     }
 }
 
-async fn compare(cx: &Context, subscription: &Subscription, held: &mut Known) -> Result<(), ApplyError> {
-    let patience = failpoint::setting("RHIO_TEST_BEHIND_SECONDS").map_or(BEHIND, Duration::from_secs);
+async fn compare(cx: &Context, subscription: &Subscription, held: &mut LogList) -> Result<(), ApplyError> {
+    let patience = failpoint::setting("RHIO_TEST_BEHIND_SECONDS").map_or(MAX_REPLICA_LAG, Duration::from_secs);
     let (author, interest) = (subscription.author, Interest::Messages(subscription.filter.clone()));
     let connection = cx.replication.links.wait(&author).await;
     let mut watch = LogWatch::listen::<ApplyError>(&cx.replication, &connection, author, interest).await?;

@@ -1,6 +1,6 @@
-//! Follows one subscription: watches what the author publishes under its filter, and applies each log in its turn.
+//! The worker of one subscription: watches the author's logs, and replicates, resyncs or only observes them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,53 +9,100 @@ use rhio_core::apply::Violation;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::Kind;
 use rhio_core::log::start::startable;
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Interest, LogState};
+use rhio_nats::sink::Sink;
+use rhio_net::connection::Connection;
 use rhio_net::stream::StreamError;
+use rhio_policy::start::{Start, StartPosition, is_retention_unknown};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
+use tracing::{info, warn};
 
 use super::error::ApplyError;
 use super::identity::{self, Destination};
-use super::{access, replica_lag};
+use super::retry::RetryState;
+use super::session::{self, Assignment};
+use super::{access, replica_lag, resync, start};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::client::{self, Compared, Fault, LogConsumer, Subscriber};
+use crate::replication::control::{Control, DRAIN_TIMEOUT, Permit, Requests};
 use crate::replication::log_watch::LogWatch;
 use crate::replication::replica::LogReplicas;
 use crate::replication::source_selection::Provider;
+use crate::runtime::clock::now_nanos;
 use crate::runtime::supervisor::{self, Job, Supervised};
+use crate::status::Lag;
 use crate::status::diagnostic::Diagnostic;
 
-use rhio_nats::sink::Sink;
+/// How long the author may list no open log before the subscription counts as waiting.
+const NO_LOG_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long sessions may take to stop, after a pause's drain if there is one.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a paused subscription updates its lag when no new list arrives.
+const LAG_INTERVAL: Duration = Duration::from_secs(1);
+/// A resync blocks replication, so it is abandoned after this many failures.
+const MAX_RESYNC_FAILURES: u32 = 8;
+/// Publications whose retry state is kept.
+const MAX_RETRY_STATES: usize = 256;
 
-/// How long the author may be without a log before that is a state worth a word.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long what is under way may take to come to its end.
-const ENDING: Duration = Duration::from_secs(2);
-
-/// Follows one subscription until stopped.
+/// Runs one subscription until it is stopped.
 pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> Job {
     Box::pin(async move {
-        let tasks = Arc::new(Mutex::new(Tasks::new()));
-        supervisor::run(Subscriber::new(
-            Arc::clone(&cx.replication),
-            Messages { cx, subscription, tasks: Arc::clone(&tasks) },
-        ))
-        .await;
-        // Whoever is stopped leaves them behind.
-        end(&mut *tasks.lock().await).await;
+        let (replication, owned) = (Arc::clone(&cx.replication), Mutex::default());
+        let consumer = MessageSubscriber { cx, subscription, started: now_nanos(), owned: &owned };
+        supervisor::run(Subscriber::new(replication, consumer)).await;
+        owned.into_inner().stop_sessions(STOP_TIMEOUT).await;
     })
 }
 
-/// What is done with logs about messages: each is applied to the local stream.
-struct Messages {
-    cx: Arc<Context>,
-    subscription: Arc<Subscription>,
-    /// Each applies a log.
-    tasks: Arc<Mutex<Tasks>>,
+/// What the worker does while it is connected to a provider.
+enum Mode {
+    /// It only tracks the lag.
+    Paused,
+    /// It restores missing messages from the author, for the request with this id.
+    Resyncing(Permit, u64, Connection),
+    /// It runs a session for each log.
+    Replicating(Permit),
 }
 
-impl LogConsumer for Messages {
+struct MessageSubscriber<'a> {
+    cx: Arc<Context>,
+    subscription: Arc<Subscription>,
+    /// What `start: new` means, unless it was resolved earlier.
+    started: u64,
+    owned: &'a Mutex<Owned>,
+}
+
+/// What outlives an attempt. The running attempt holds the lock.
+#[derive(Default)]
+struct Owned {
+    sessions: JoinSet<Result<LogId, ApplyError>>,
+    /// By source stream and filter. The logs of one publication run one after the other.
+    retries: HashMap<Option<(String, Filter)>, Arc<Mutex<RetryState>>>,
+    start: Option<StartPosition>,
+    resync_failures: u32,
+}
+
+impl Owned {
+    fn retry_state(&mut self, log: &LogState) -> Arc<Mutex<RetryState>> {
+        if self.retries.len() > MAX_RETRY_STATES {
+            self.retries.retain(|_, retry| Arc::strong_count(retry) > 1);
+        }
+        let source = log.descriptor.source().map(|source| (source.stream.clone(), source.filter.clone()));
+        Arc::clone(self.retries.entry(source).or_default())
+    }
+
+    /// Sessions stop when their log list closes. Their writes must have an outcome before anything reads the checkpoint.
+    async fn stop_sessions(&mut self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, async { while self.sessions.join_next().await.is_some() {} }).await;
+        self.sessions.shutdown().await;
+    }
+}
+
+impl LogConsumer for MessageSubscriber<'_> {
     type Failure = ApplyError;
     type Recovered = Destination;
 
@@ -71,8 +118,8 @@ impl LogConsumer for Messages {
         Interest::Messages(self.subscription.filter.clone())
     }
 
-    fn is_forwarded(&self) -> bool {
-        true
+    fn control(&self) -> &Control {
+        &self.subscription.control
     }
 
     fn held(&self) -> &LogReplicas {
@@ -80,15 +127,23 @@ impl LogConsumer for Messages {
     }
 
     async fn prepare(&self) -> Result<Destination, ApplyError> {
-        let cx = &self.cx;
-        let Subscription { stream, filter, author, held, .. } = &*self.subscription;
-        let sink = Sink::open(&cx.client, stream, filter, *author).await?;
-        let destination = identity::resolve(cx, &self.subscription, &sink).await?;
+        let (cx, subscription) = (&self.cx, &*self.subscription);
+        let Subscription { stream, filter, local_filter, author, held, .. } = subscription;
+        let sink = Sink::open(&cx.client, stream, local_filter, *author).await?;
+        let destination = identity::resolve(cx, subscription, &sink).await?;
+        let id = subscription.cursor_id(destination.id);
+        if subscription.start != Start::All {
+            let known = &mut self.owned.lock().await.start;
+            let position = match known {
+                Some(position) => position,
+                None => known.insert(start::resolve(cx, subscription, &id, &sink, self.started).await?),
+            };
+            start::store(&cx.state, subscription, position).await?;
+        }
         drop(sink);
-        let id = self.subscription.cursor_id(destination.id);
-        // When the filter is changed, what came under this one must be known.
+        // A later change of the filter must find what was replicated under this one.
         cx.state.put_filter((stream, destination.id), &id, filter).await?;
-        // Others may ask for it while the author is away.
+        // The forwarder needs the replicas while the author is unreachable.
         held.load(&cx.state, (*author, filter), (destination.id, &id)).await?;
         Ok(destination)
     }
@@ -99,15 +154,21 @@ impl LogConsumer for Messages {
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, ApplyError> {
-        let cx = &self.cx;
-        let subscription = &self.subscription;
-        let mut tasks = self.tasks.lock().await;
-        let logs = watch::Sender::new(next_logs(subscription, watch).await?);
+        let (subscription, owned) = (&self.subscription, &mut *self.owned.lock().await);
+        let logs = next_logs(subscription, watch).await?;
+        let requests = subscription.control.requests();
         subscription.set_provider(Some(provider.peer));
-        let outcome = attend(cx, subscription, provider, (watch, &logs), destination, &mut tasks).await;
+        let outcome = match self.mode(requests) {
+            Mode::Paused => self.observe(provider, watch, logs).await,
+            Mode::Resyncing(_permit, id, author) => self.resync(owned, id, &author, destination, &logs).await,
+            Mode::Replicating(_permit) => {
+                let outcome = self.replicate(owned, provider, (watch, logs), destination, requests).await;
+                let drain = if subscription.control.is_paused() { DRAIN_TIMEOUT } else { Duration::ZERO };
+                owned.stop_sessions(drain + STOP_TIMEOUT).await;
+                outcome
+            }
+        };
         subscription.set_provider(None);
-        drop(logs);
-        end(&mut tasks).await;
         outcome
     }
 
@@ -125,7 +186,8 @@ impl LogConsumer for Messages {
             ApplyError::PeerTimeout(_) => Fault::PeerTimeout,
             ApplyError::Shared
             | ApplyError::Changed
-            | ApplyError::Retry(_)
+            | ApplyError::Command
+            | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
             | ApplyError::OutOfPlace(_) => Fault::Restart,
             ApplyError::Sink(_)
@@ -141,66 +203,178 @@ impl LogConsumer for Messages {
     }
 }
 
-type Tasks = JoinSet<Result<LogId, ApplyError>>;
-
-/// Waits for the tasks, which end when nobody tells them of logs any more. What they have under way must be stored, or not,
-/// before anybody looks where that ends.
-async fn end(tasks: &mut Tasks) {
-    let ending = async { while tasks.join_next().await.is_some() {} };
-    let _ = tokio::time::timeout(ENDING, ending).await;
-    tasks.shutdown().await;
-}
-
-async fn attend(
-    cx: &Arc<Context>,
-    subscription: &Arc<Subscription>,
-    provider: &Provider,
-    (watch, logs): (&mut LogWatch, &watch::Sender<Vec<LogState>>),
-    destination: Destination,
-    tasks: &mut Tasks,
-) -> Result<Infallible, ApplyError> {
-    let mut running: HashSet<LogId> = HashSet::new();
-    let mut done: HashSet<LogId> = HashSet::new();
-    let mut compared = Compared::new();
-    let mut behind = Box::pin(replica_lag::falls_behind(cx, subscription, logs.subscribe()));
-    loop {
-        let list = logs.borrow().clone();
-        client::compare(&cx.replication, &subscription.status, provider, (&subscription.held, &list), &mut compared)
-            .await;
-        let listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
-        if running.iter().any(|log| !done.contains(log) && !listed(log)) {
-            // Its messages may come through another log from now on, which must begin where this one ends.
-            return Err(StreamError::Closed(CloseCode::Done).into());
+impl MessageSubscriber<'_> {
+    fn mode(&self, requests: Requests) -> Mode {
+        let Some(permit) = self.subscription.control.permit() else { return Mode::Paused };
+        match requests.resync.zip(self.cx.replication.links.get(&self.subscription.author)) {
+            Some((id, author)) => Mode::Resyncing(permit, id, author),
+            None => Mode::Replicating(permit),
         }
-        for state in startable(&list, |state| done.contains(&state.descriptor.id())) {
-            let log = state.descriptor.id();
-            if running.insert(log) {
+    }
+
+    /// Shows position and lag until the subscription is resumed.
+    async fn observe(
+        &self,
+        provider: &Provider,
+        watch: &mut LogWatch,
+        mut logs: Vec<LogState>,
+    ) -> Result<Infallible, ApplyError> {
+        let Subscription { control, held, author, status, .. } = &*self.subscription;
+        while let requests @ Requests { paused: true, .. } = control.requests() {
+            let lag = |state: &LogState| {
+                let log = state.descriptor.id();
+                let end = held.find(log).map(|replica| *replica.end().borrow()).unwrap_or_default();
+                self.subscription.show_end(log, end);
+                session::lag(&self.cx, provider, *author, log, Some(state), end.total)
+            };
+            status.set_lag(Lag::sum(logs.iter().map(lag)));
+            tokio::select! {
+                list = next_logs(&self.subscription, watch) => logs = list?,
+                () = control.changed(requests) => {}
+                () = tokio::time::sleep(LAG_INTERVAL) => {}
+            }
+        }
+        Err(ApplyError::Command)
+    }
+
+    async fn resync(
+        &self,
+        owned: &mut Owned,
+        id: u64,
+        connection: &Connection,
+        destination: Destination,
+        logs: &[LogState],
+    ) -> Result<Infallible, ApplyError> {
+        let (cx, subscription) = (&*self.cx, &*self.subscription);
+        if logs.is_empty() || logs.iter().any(|log| is_retention_unknown(log, logs)) {
+            return Err(ApplyError::NothingPublished);
+        }
+        subscription.status.set_lag(Lag::default());
+        let restoring = async {
+            let mut restored = 0;
+            for log in logs {
+                let target =
+                    resync::Target { log, connection, destination, start: self.start(owned, log, logs).await? };
+                restored +=
+                    Box::pin(resync::run(cx, subscription, target, &mut *owned.retry_state(log).lock().await)).await?;
+            }
+            Ok(restored)
+        };
+        let outcome = match restoring.await {
+            Ok(messages) => {
+                info!(parent: subscription.status.span(), code = "stream_resynced", messages, "resync is complete");
+                Ok(messages)
+            }
+            Err(error @ (ApplyError::Command | ApplyError::Recalled)) => return Err(error),
+            Err(error) if owned.resync_failures < MAX_RESYNC_FAILURES => {
+                owned.resync_failures += 1;
+                return Err(error);
+            }
+            Err(error) => {
+                warn!(
+                    parent: subscription.status.span(),
+                    code = "resync_failed",
+                    %error,
+                    "resync failed repeatedly and is abandoned, so that replication continues; fix the cause and resync again"
+                );
+                Err(Diagnostic::from(&error))
+            }
+        };
+        subscription
+            .control
+            .update(&cx.state, |requests| requests.resync = requests.resync.filter(|pending| *pending != id))
+            .await?;
+        owned.resync_failures = 0;
+        subscription.resynced.send_replace(Some((id, outcome)));
+        Err(ApplyError::Command)
+    }
+
+    /// The watermark up to which `start` skips a log.
+    async fn start(
+        &self,
+        owned: &mut Owned,
+        log: &LogState,
+        logs: &[LogState],
+    ) -> Result<Option<Position>, ApplyError> {
+        let Some(position) = &mut owned.start else { return Ok(None) };
+        if position.observe(logs) {
+            start::store(&self.cx.state, &self.subscription, position).await?;
+        }
+        if log.consumed && !log.closed {
+            info!(
+                parent: self.subscription.status.span(),
+                code = "start_ignored",
+                "'start' is ignored because the source is a work-queue or interest stream, which would delete skipped messages"
+            );
+        }
+        Ok(position.watermark(log))
+    }
+
+    /// Starts a session for each log in its turn, until something fails or `requests` change.
+    async fn replicate(
+        &self,
+        owned: &mut Owned,
+        provider: &Provider,
+        (watch, first): (&mut LogWatch, Vec<LogState>),
+        destination: Destination,
+        requests: Requests,
+    ) -> Result<Infallible, ApplyError> {
+        let (cx, subscription, logs) = (&self.cx, &self.subscription, watch::Sender::new(first));
+        let (mut running, mut done, mut compared) = (HashSet::new(), HashSet::new(), Compared::new());
+        let mut behind = Box::pin(replica_lag::falls_behind(cx, subscription, logs.subscribe()));
+        loop {
+            let list = logs.borrow().clone();
+            client::compare(
+                &cx.replication,
+                &subscription.status,
+                provider,
+                (&subscription.held, &list),
+                &mut compared,
+            )
+            .await;
+            let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
+            if running.iter().any(|log| !done.contains(log) && !is_listed(log)) {
+                // Its messages may arrive through another log, which must start where this one ends.
+                return Err(StreamError::Closed(CloseCode::Done).into());
+            }
+            let is_deferred = |log: &LogState| subscription.start != Start::All && is_retention_unknown(log, &list);
+            for log in startable(&list, |state| done.contains(&state.descriptor.id())) {
+                if is_deferred(log) || !running.insert(log.descriptor.id()) {
+                    continue;
+                }
+                let (start, retry) = (self.start(owned, log, &list).await?, owned.retry_state(log));
+                let assignment = Assignment {
+                    log: log.clone(),
+                    logs: logs.subscribe(),
+                    provider: provider.clone(),
+                    destination,
+                    start,
+                };
                 let (cx, subscription) = (Arc::clone(cx), Arc::clone(subscription));
-                let (known, provider, descriptor) = (logs.subscribe(), provider.clone(), state.descriptor.clone());
-                tasks.spawn(async move {
-                    access::apply(&cx, &subscription, destination, descriptor, known, provider).await
+                owned.sessions.spawn(async move {
+                    access::apply(&cx, &subscription, &assignment, &mut *retry.lock().await).await?;
+                    Ok(assignment.log.descriptor.id())
                 });
             }
-        }
-        // An author that works has a log that it writes to.
-        let is_over = |state: &LogState| state.closed && done.contains(&state.descriptor.id());
-        let is_idle = list.is_empty() || !provider.is_holder() && list.iter().all(is_over);
-        tokio::select! {
-            list = next_logs(subscription, watch) => {
-                logs.send_replace(list?);
-            }
-            // A panic ends the process, so a task fails to join only while the runtime shuts down.
-            Some(Ok(applied)) = tasks.join_next() => {
-                done.insert(applied?);
-            }
-            () = &mut behind, if provider.spares_author() => return Err(ApplyError::Behind(provider.peer)),
-            // An author that has just started has its logs in a moment.
-            () = tokio::time::sleep(PATIENCE), if is_idle => {
-                if provider.has_others {
-                    // Perhaps its NATS is away. Whoever holds its logs may have more.
-                    return Err(ApplyError::NothingPublished);
+            let is_over = |log: &LogState| log.closed && (done.contains(&log.descriptor.id()) || is_deferred(log));
+            let has_no_log = list.is_empty() || !provider.is_holder() && list.iter().all(is_over);
+            tokio::select! {
+                list = next_logs(subscription, watch) => {
+                    logs.send_replace(list?);
                 }
-                subscription.status.waiting(Diagnostic::from(&ApplyError::NothingPublished));
+                // A panic ends the process, so a task fails to join only while the runtime shuts down.
+                Some(Ok(completed)) = owned.sessions.join_next() => {
+                    done.insert(completed?);
+                }
+                () = subscription.control.changed(requests) => return Err(ApplyError::Command),
+                () = &mut behind, if provider.spares_author() => return Err(ApplyError::Behind(provider.peer)),
+                () = tokio::time::sleep(NO_LOG_TIMEOUT), if has_no_log => {
+                    if provider.has_others {
+                        // The author's NATS may be down, and a replica may have more.
+                        return Err(ApplyError::NothingPublished);
+                    }
+                    subscription.status.waiting(Diagnostic::from(&ApplyError::NothingPublished));
+                }
             }
         }
     }

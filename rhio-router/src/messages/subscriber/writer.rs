@@ -9,24 +9,28 @@ use rhio_core::headers::Stamp;
 use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
+use rhio_core::wire::LogState;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::{Intake, StateStore};
+use rhio_policy::stream::{Contention, WriteStrategy};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::error::{ACK, ApplyError};
+use super::error::{ACK_TIMEOUT, ApplyError};
+use super::retry::RetryState;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use bursts::Bursts;
 use removal::Removal;
 
-mod bursts;
-pub use keys::Keys;
+pub use keys::KeyPolicy;
 
+mod bursts;
 mod keys;
 mod markers;
 mod metadata;
 mod objects;
+mod oversize;
 mod purger;
 mod removal;
 mod uploads;
@@ -41,12 +45,10 @@ pub(super) fn writers(cx: &Context, subscription: &Subscription) -> u64 {
     cx.registry.subscriptions().iter().filter(|other| other.stream == subscription.stream).count().max(1) as u64
 }
 
-/// So long a connection knows how much its server allows.
-const NEW: Duration = Duration::from_secs(10);
 /// So many records may be under way before it is tried how many the server lets wait.
-const UNTRIED: u64 = 32;
+const UNPROBED_IN_FLIGHT: u64 = 32;
 /// No operation is begun while so many are under way. They all may have to wait in the queue of the server.
-const MAX_WAITING: u64 = 8192;
+const MAX_IN_FLIGHT: u64 = 8192;
 
 /// The records of one operation, on their way.
 struct InFlight {
@@ -67,6 +69,8 @@ struct InFlight {
 pub struct StreamWriter<'a> {
     /// The stream.
     pub sink: Sink,
+    /// What this session learns for the next.
+    pub retry: &'a mut RetryState,
     subscription: &'a Subscription,
     /// The life of the author's stream.
     life: String,
@@ -76,15 +80,14 @@ pub struct StreamWriter<'a> {
     here: PublicKey,
     /// Subscriptions that share the stream, and the server's queue for it.
     writers: u64,
-    log_filter: Filter,
+    /// The local subjects of the log's messages.
+    local_filter: Filter,
     in_flight: VecDeque<InFlight>,
     next_mark: u64,
     /// Records that were sent and not answered for. Answers come in the order of sending.
     waiting: u64,
-    /// One answer per operation is enough, as long as nobody else writes to the stream.
-    sparse: bool,
-    /// The stream may drop a record and take the next one, so they go out in bursts.
-    in_bursts: bool,
+    /// Conditional writes have been made, after which sequences do not count this writer's messages.
+    has_written_keys: bool,
     /// How many messages the server lets wait, once that has mattered.
     intake: Option<Intake>,
     /// The sequence number of the last answer, when it was about the last record sent before those now in flight.
@@ -104,28 +107,29 @@ pub struct StreamWriter<'a> {
 }
 
 impl<'a> StreamWriter<'a> {
-    /// Begins behind a place in the local stream that is known to be taken.
+    /// Starts after `local`, a sequence that the stream is known to have used.
     pub fn new(
-        sink: Sink,
-        subscription: &'a Subscription,
-        (life, log_filter, is_consumed): (String, Filter, bool),
         cx: &Context,
+        subscription: &'a Subscription,
+        log: &LogState,
+        sink: Sink,
+        retry: &'a mut RetryState,
         local: LocalSeq,
     ) -> Self {
-        let writers = writers(cx, subscription);
+        let local_filter = log.descriptor.filter().and_then(|filter| subscription.to_local(filter));
         Self {
-            sparse: sink.answers_for_all() && !sink.is_short_lived() && !subscription.is_shared() && writers == 1,
-            in_bursts: !sink.answers_for_all(),
+            retry,
+            has_written_keys: false,
             last_local: local.max(sink.end_when_opened()),
-            removal: Removal::new(&sink, subscription, (&life, &log_filter, is_consumed), cx),
+            removal: None,
             rollups: Vec::new(),
             sink,
             subscription,
-            life,
-            is_consumed,
+            life: log.descriptor.life(),
+            is_consumed: log.consumed,
             here: cx.me,
-            writers,
-            log_filter,
+            writers: writers(cx, subscription),
+            local_filter: local_filter.unwrap_or_else(|| subscription.local_filter.clone()),
             intake: None,
             in_flight: VecDeque::new(),
             next_mark: 0,
@@ -135,6 +139,25 @@ impl<'a> StreamWriter<'a> {
             answered: Instant::now(),
             written: None,
         }
+    }
+
+    /// Also applies the author's rollups, KV deletes and object purges, where the stream allows that.
+    pub fn applying_removals(self, cx: &Context, log: &LogState) -> Self {
+        Self { removal: Removal::new(cx, self.subscription, log, &self.sink), ..self }
+    }
+
+    fn strategy(&self) -> WriteStrategy {
+        let has_short_queue = self.intake.is_some_and(|intake| intake != Intake::Wide);
+        self.sink.capabilities().strategy(Contention {
+            has_other_writers: self.retry.has_other_writers || self.writers > 1 || self.has_written_keys,
+            is_throttled: has_short_queue || self.retry.throttle.is_active(self.retry.now()),
+        })
+    }
+
+    /// How many more messages the throttle allows in flight.
+    fn capacity(&mut self, in_flight: u64) -> u64 {
+        let now = self.retry.now();
+        self.retry.throttle.capacity(in_flight, now)
     }
 
     /// Records that were sent since this began.
@@ -149,12 +172,12 @@ impl<'a> StreamWriter<'a> {
 
     /// Whether another operation may be begun.
     pub fn has_room(&self) -> bool {
-        self.waiting < MAX_WAITING
+        self.waiting < MAX_IN_FLIGHT
     }
 
     /// Whether what is written is to be committed at once: after a crash it might not be found here, or a queue waits for it.
-    pub fn hurries_commits(&self) -> bool {
-        self.is_consumed || self.sink.drops_consumed() || self.sink.is_short_lived()
+    pub fn commits_eagerly(&self) -> bool {
+        self.is_consumed || self.sink.capabilities().forgets_writes()
     }
 
     /// Operations whose records are under way.
@@ -182,81 +205,33 @@ impl<'a> StreamWriter<'a> {
             Box::pin(self.note_gaps(write)).await?;
         }
         let at_once = (self.waiting + write.records.len() as u64) * self.writers;
-        if self.intake.is_none() && at_once > UNTRIED && !self.sink.may_drop() {
+        if self.intake.is_none() && at_once > UNPROBED_IN_FLIGHT && !self.sink.capabilities().may_drop {
             // In doubt bursts, until the next attempt.
             let intake = Box::pin(state.intake()).await.unwrap_or(Intake::Narrow(burst::MAX_RECORDS));
-            self.in_bursts |= intake != Intake::Wide;
             self.intake = Some(intake);
         }
         let stamp = self.sink.stamp(&self.life, write.operation.hash());
         Ok(self.sink.try_lines(&stamp, &write.records).await?)
     }
 
-    /// Leaves out what NATS takes nowhere, and after a while what is too large here: it would hold up everything behind it for
-    /// ever. `is_passed` tells whether what is behind a record is here already.
-    pub fn leave_out(&self, write: &mut Write, keys: Keys, is_passed: impl Fn(Position) -> bool) {
-        let stamp = self.sink.stamp(&self.life, write.operation.hash());
-        let (sink, subscription, largest) = (&self.sink, self.subscription, self.sink.largest());
-        let is_new = self.begun.elapsed() < NEW;
-        // What is behind one that is still waited for is judged when that is.
-        let mut waits = false;
-        let mut why = |record: &Outgoing| {
-            let is_conditional = keys.decide(record) || metadata::is_metadata(&record.parts.subject);
-            if !sink.has_room_for_headers(&stamp, record, is_conditional) {
-                return Some(
-                    "exceeds the NATS header size limit once rhio's headers are added; republish it with \
-                     smaller headers"
-                        .to_owned(),
-                );
-            }
-            let position = record.position;
-            if let Some(len) = sink.long_line(&stamp, record).filter(|_| !self.is_consumed) {
-                waits = waits || !(is_passed(position) || subscription.gives_up_on_subject(position, is_new));
-                return (!waits).then(|| {
-                    format!(
-                        "needs a control line of {len} bytes for its subject; raise max_control_line on the \
-                         destination NATS servers, then republish it"
-                    )
-                });
-            }
-            let len = sink.excess(&stamp, record, is_conditional, largest).filter(|_| !self.is_consumed)?;
-            waits = waits || !(is_passed(position) || subscription.gives_up_above(largest, position, is_new));
-            (!waits).then(|| {
-                format!(
-                    "is {len} bytes including headers, over the limit of {largest}; raise max_payload on the \
-                     destination NATS servers and max_msg_size on the stream, then republish it"
-                )
-            })
-        };
-        write.records.retain(|record| {
-            let Some(why) = why(record) else { return true };
-            let (seq, subject) = (record.position.seq.0, String::from_utf8_lossy(&record.parts.subject));
-            // Of a long subject the beginning, so that the remedy is seen.
-            let words = format!("skipped source message {seq} ('{subject:.200}'): it {why}");
-            if subscription.leaves_out(&self.log_filter, record.position) {
-                subscription.status.unreplicable(&words);
-            }
-            false
-        });
-    }
-
     /// Sends an operation's records, after what is out of place was taken out.
     ///
     /// # Errors
     /// When the stream refuses one, or does not answer in time.
-    pub async fn write(&mut self, write: &Write, keys: Keys) -> Result<(), ApplyError> {
-        self.take_out(write).await?;
+    pub async fn write(&mut self, write: &Write, keys: KeyPolicy) -> Result<(), ApplyError> {
+        self.delete_out_of_order(write).await?;
         if self.removal.is_some() && Box::pin(self.write_removing(write, keys)).await? {
             return Ok(());
         }
         if write.records.iter().any(|record| keys.decide(record)) {
             return self.write_in_parts(write, keys).await;
         }
-        if self.in_bursts || self.subscription.is_limited() {
+        let strategy = self.strategy();
+        if strategy == WriteStrategy::Bursts {
             return self.write_in_bursts(write).await;
         }
         let count = write.records.len() as u64;
-        let for_all = self.sparse && count > 1 && self.next_mark > 0;
+        let for_all = strategy == WriteStrategy::AckLast && count > 1 && self.next_mark > 0;
         self.in_flight.push_back(InFlight {
             first: self.next_mark,
             count,
@@ -269,15 +244,16 @@ impl<'a> StreamWriter<'a> {
         let mut sent = 0;
         while sent < write.records.len() {
             let room = match self.sink.is_proven() {
-                true => usize::try_from(self.subscription.room(self.waiting).min(self.room_among_others()))
-                    .unwrap_or(usize::MAX),
+                true => {
+                    usize::try_from(self.capacity(self.waiting).min(self.room_among_others())).unwrap_or(usize::MAX)
+                }
                 false => usize::from(self.waiting == 0),
             };
             // A server that takes nothing would hold this loop, which is what notices that it does not answer.
             let next = sent.saturating_add(room).min(write.records.len());
             let step =
-                async { if room > 0 { self.send(write, sent..next, for_all).await } else { self.answer().await } };
-            tokio::time::timeout(ACK, step).await.map_err(|_| ApplyError::Unacknowledged)??;
+                async { if room > 0 { self.send(write, sent..next, for_all).await } else { self.next_ack().await } };
+            tokio::time::timeout(ACK_TIMEOUT, step).await.map_err(|_| ApplyError::Unacknowledged)??;
             sent = next;
         }
         Ok(())
@@ -286,7 +262,7 @@ impl<'a> StreamWriter<'a> {
     /// How many more records may be sent where several write. With a batch of each in the server's queue, the last one would not
     /// be answered in time.
     fn room_among_others(&self) -> u64 {
-        let part = MAX_WAITING.div_ceil(self.writers);
+        let part = MAX_IN_FLIGHT.div_ceil(self.writers);
         match self.writers {
             1 => u64::MAX,
             // Not one for each answer.
@@ -295,7 +271,7 @@ impl<'a> StreamWriter<'a> {
         }
     }
 
-    async fn take_out(&self, write: &Write) -> Result<(), ApplyError> {
+    async fn delete_out_of_order(&self, write: &Write) -> Result<(), ApplyError> {
         let status = &self.subscription.status;
         if let (Some(first), Some(last)) = (write.delete.last(), write.delete.first()) {
             let (records, first, last) = (write.delete.len(), first.0, last.0);
@@ -315,7 +291,7 @@ impl<'a> StreamWriter<'a> {
         }
         if write.late > 0 {
             let records = write.late;
-            if self.sink.denies_deletes() {
+            if !self.sink.capabilities().deletes {
                 warn!(
                     parent: status.span(),
                     code = "out_of_order_deny_delete",
@@ -323,7 +299,7 @@ impl<'a> StreamWriter<'a> {
                     "writing missing messages after newer ones, because deny_delete on the destination stream \
                      prevents reordering"
                 );
-            } else if self.subscription.is_forbidden() {
+            } else if self.retry.is_denied() {
                 warn!(
                     parent: status.span(),
                     code = "out_of_order_permission",
@@ -351,16 +327,16 @@ impl<'a> StreamWriter<'a> {
     }
 
     /// Takes the answers that are still to come: a burst would pass them over.
-    async fn drain(&mut self) -> Result<(), ApplyError> {
+    pub async fn drain(&mut self) -> Result<(), ApplyError> {
         while self.in_flight.iter().any(|flight| flight.left > 0) {
-            tokio::time::timeout(ACK, self.answer()).await.map_err(|_| ApplyError::Unacknowledged)??;
+            tokio::time::timeout(ACK_TIMEOUT, self.next_ack()).await.map_err(|_| ApplyError::Unacknowledged)??;
         }
         Ok(())
     }
 
     /// How many records a burst may have. Half of a short queue is left to apps.
-    fn most_at_once(&self) -> usize {
-        let room = usize::try_from(self.subscription.room(0)).unwrap_or(usize::MAX);
+    fn max_burst(&mut self) -> usize {
+        let room = usize::try_from(self.capacity(0)).unwrap_or(usize::MAX);
         let share = if let Some(Intake::Narrow(most)) = self.intake { most / 2 } else { usize::MAX };
         room.min(share / self.writers as usize).clamp(1, burst::MAX_RECORDS)
     }
@@ -378,14 +354,16 @@ impl<'a> StreamWriter<'a> {
         let before = records.first().map_or(usize::MAX, |record| record.index);
         let there = write.operation.records().iter().take(before).next_back();
         self.written = there.map(|entry| entry.position).or(self.written);
-        let most = self.most_at_once();
+        let most = self.max_burst();
         let stamp = self.stamp(write);
         self.waiting = most as u64;
         let mut bursts =
-            Bursts::new(&mut self.sink, subscription, (stamp, &self.life), &self.log_filter, self.last_local);
+            Bursts::new(&mut self.sink, subscription, (stamp, &self.life), &self.local_filter, self.last_local);
+        bursts.has_other_writers = self.retry.has_other_writers;
         (bursts.most, bursts.next_mark, bursts.written) = (most, first, self.written);
         let outcome = burst::write(&mut bursts, records, self.last_local).await;
         (self.next_mark, self.written) = (bursts.next_mark, bursts.written);
+        self.retry.has_other_writers = bursts.has_other_writers;
         self.last_local = outcome?;
         self.waiting = 0;
         Ok(())
@@ -413,7 +391,7 @@ impl<'a> StreamWriter<'a> {
     ///
     /// # Errors
     /// When the stream refused a record, dropped one, or is another one than before.
-    pub async fn answer(&mut self) -> Result<(), ApplyError> {
+    pub async fn next_ack(&mut self) -> Result<(), ApplyError> {
         let (mark, told) = self.sink.told().await?;
         self.answered = Instant::now();
         let index = self.in_flight.partition_point(|flight| flight.first + flight.count <= mark);
@@ -432,7 +410,7 @@ impl<'a> StreamWriter<'a> {
             if self.previous.is_some_and(|previous| local.0 < previous.0 + flight.count) {
                 return Err(ApplyError::Dropped);
             }
-            self.subscription.set_shared();
+            self.retry.has_other_writers = true;
             return Err(ApplyError::Shared);
         }
         flight.left = flight.left.saturating_sub(1);

@@ -28,6 +28,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::multipart_checkpoint;
 use crate::replication::client::{Fault, LogConsumer, Subscriber};
+use crate::replication::control::Control;
 use crate::replication::log_watch::LogWatch;
 use crate::replication::replica::LogReplicas;
 use crate::replication::source_selection::Provider;
@@ -82,8 +83,8 @@ impl LogConsumer for Objects {
         Interest::Bucket(self.subscription.remote.clone())
     }
 
-    fn is_forwarded(&self) -> bool {
-        true
+    fn control(&self) -> &Control {
+        &self.subscription.control
     }
 
     fn held(&self) -> &LogReplicas {

@@ -8,11 +8,11 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{CloseCode, Floor, Frame, Pull, Want};
+use rhio_core::wire::{Batch, CloseCode, Floor, Frame, Pull, Want};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 
-use crate::messages::subscriber::error::{ApplyError, STALL};
+use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::replication::client;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 
@@ -23,7 +23,7 @@ const PAGE_BYTES: u64 = 4 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A reader of one log.
-pub(super) struct Manifests<'a> {
+pub struct Manifests<'a> {
     connection: &'a Connection,
     descriptor: &'a LogDescriptor,
     filter: &'a Filter,
@@ -52,20 +52,7 @@ impl<'a> Manifests<'a> {
             Some(page) => page,
             None => client::pull::<ApplyError>(self.connection, self.pull(next), None).await?,
         };
-        let (mut patience, mut is_pruned) = (IdleTimeout::new(STALL, FRAME_TIMEOUT), false);
-        let batch = loop {
-            match tokio::time::timeout(grace.unwrap_or(POLL_INTERVAL), reader.next()).await {
-                Ok(frame) => match frame? {
-                    Some(Frame::Batch(batch)) => break batch,
-                    Some(Frame::Pruned { .. }) if !is_pruned => is_pruned = true,
-                    Some(_) => return Err(StreamError::Unexpected.into()),
-                    None => return Err(StreamError::Closed(CloseCode::Done).into()),
-                },
-                Err(_) if grace.is_some() => return Ok(None),
-                Err(_) if patience.is_over(self.connection) => return Err(ApplyError::Stalled),
-                Err(_) => {}
-            }
-        };
+        let Some(batch) = next_batch(&mut reader, self.connection, grace).await? else { return Ok(None) };
         let operation = Operation::verify(batch.operation).map_err(Violation::from)?;
         if operation.author() != self.descriptor.author
             || operation.log() != self.descriptor.id()
@@ -82,5 +69,27 @@ impl<'a> Manifests<'a> {
         let floors = vec![Floor { filter: self.filter.clone(), through: everything }];
         let want = Want::Messages { filter: self.filter.clone(), floors };
         Pull { log: self.descriptor.id(), next, held: self.head.map(|head| head.hash), want }
+    }
+}
+
+/// The next batch of a pull, past a notice of pruned operations. With a `grace` period, `None` when none arrives within it.
+pub async fn next_batch(
+    reader: &mut FrameReader,
+    connection: &Connection,
+    grace: Option<Duration>,
+) -> Result<Option<Batch>, ApplyError> {
+    let (mut idle, mut is_pruned) = (IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT), false);
+    loop {
+        match tokio::time::timeout(grace.unwrap_or(POLL_INTERVAL), reader.next()).await {
+            Ok(frame) => match frame? {
+                Some(Frame::Batch(batch)) => return Ok(Some(batch)),
+                Some(Frame::Pruned { .. }) if !is_pruned => is_pruned = true,
+                Some(_) => return Err(StreamError::Unexpected.into()),
+                None => return Err(StreamError::Closed(CloseCode::Done).into()),
+            },
+            Err(_) if grace.is_some() => return Ok(None),
+            Err(_) if idle.is_over(connection) => return Err(ApplyError::Stalled),
+            Err(_) => {}
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Looks for a log's records among the destination's messages and checkpoints of other origins.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use rhio_identity::prefix::{Prefix, Writer};
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::{Presence, SinkError};
 
-use crate::messages::subscriber::checkpoint::Of;
+use crate::messages::subscriber::checkpoint::Recovery;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
 use crate::replication::format1;
@@ -43,7 +44,7 @@ struct OtherLog {
 
 /// The twins that one destination may hold for one log.
 pub(super) struct Twins<'a> {
-    of: &'a Of<'a>,
+    recovery: &'a Recovery<'a>,
     life: String,
     /// The keys of the subscription's rivals, as headers have them.
     rivals: Vec<String>,
@@ -59,25 +60,29 @@ impl<'a> Twins<'a> {
     ///
     /// # Errors
     /// When NATS does not reply.
-    pub async fn survey(of: &'a Of<'a>, rivals: &[Arc<Subscription>], after: LocalSeq) -> Result<Self, ApplyError> {
+    pub async fn survey(
+        recovery: &'a Recovery<'a>,
+        rivals: &[Arc<Subscription>],
+        after: LocalSeq,
+    ) -> Result<Self, ApplyError> {
         let mut twins = Self {
-            of,
-            life: of.descriptor.life(),
+            recovery,
+            life: recovery.descriptor.life(),
             rivals: rivals.iter().map(|rival| rival.author.to_string()).collect(),
             logs: Vec::new(),
             anchors: BTreeMap::new(),
             origins: Vec::new(),
             index: Index::default(),
         };
-        let last = of.sink.last().await?;
+        let last = recovery.sink.last().await?;
         if last == LocalSeq(0) {
             return Ok(twins);
         }
-        twins.read_checkpoints(of.id, &of.subscription.filter).await?;
-        for (id, filter) in of.earlier {
+        twins.read_checkpoints(recovery.id, &recovery.subscription.filter).await?;
+        for (id, filter) in recovery.earlier {
             twins.read_checkpoints(id, filter).await?;
         }
-        let mut walk = of.sink.walk(&of.subscription.filter, after.next(), last);
+        let mut walk = recovery.sink.walk(&recovery.subscription.local_filter, after.next(), last);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if let Some(position) = twins.position(&message) {
                 twins.index.survey(LocalSeq(message.seq), position);
@@ -87,7 +92,7 @@ impl<'a> Twins<'a> {
     }
 
     async fn read_checkpoints(&mut self, id: &str, subscribed: &Filter) -> Result<(), ApplyError> {
-        let state = &self.of.cx.state;
+        let state = &self.recovery.cx.state;
         for checkpoint in state.checkpoints(id).await? {
             let Some(log) = checkpoint.descriptor else { continue };
             let Some(filter) = log.filter().and_then(|published| published.intersection(subscribed)) else { continue };
@@ -130,12 +135,16 @@ impl<'a> Twins<'a> {
         })
     }
 
+    fn source_subject<'m>(&self, message: &'m Scanned) -> Cow<'m, [u8]> {
+        self.recovery.subscription.subjects.to_source(&message.subject).unwrap_or_default()
+    }
+
     /// A message vouches only for the subjects that its log replicated.
     fn origin_of(&mut self, message: &Scanned) -> usize {
         let life = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source).map(|(life, _)| life);
-        let log =
-            self.logs.iter().find(|log| Some(log.life.as_bytes()) == life && log.filter.matches(&message.subject));
-        let filter = log.map_or(&self.of.subscription.filter, |log| &log.filter).clone();
+        let subject = self.source_subject(message);
+        let log = self.logs.iter().find(|log| Some(log.life.as_bytes()) == life && log.filter.matches(&subject));
+        let filter = log.map_or(&self.recovery.subscription.filter, |log| &log.filter).clone();
         self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
     }
 
@@ -152,7 +161,7 @@ impl<'a> Twins<'a> {
                 Lookup::Absent => return Ok(None),
                 Lookup::Load(first, last) => (first, last),
             };
-            let mut walk = self.of.sink.walk(&self.of.subscription.filter, first, last);
+            let mut walk = self.recovery.sink.walk(&self.recovery.subscription.local_filter, first, last);
             while let Some(message) = walk.next().await.map_err(SinkError::from)? {
                 if let Some(position) = self.position(&message) {
                     let origin = self.origin_of(&message);
@@ -184,10 +193,11 @@ impl<'a> Twins<'a> {
             Twin::Checkpoint(_, listed) => return Ok(listed == digest),
             Twin::Message(local) => local,
         };
-        let Some(message) = self.of.sink.message(local).await? else { return Ok(false) };
+        let Some(message) = self.recovery.sink.message(local).await? else { return Ok(false) };
         let restored = headers::restore(&message.headers).map(|(block, _)| block);
         let block = restored.as_deref().unwrap_or(&message.headers);
-        Ok(CanonicalRecord::encode(&message.subject, block, &message.payload).is_ok_and(|twin| twin.digest() == digest))
+        Ok(CanonicalRecord::encode(self.source_subject(&message), block, &message.payload)
+            .is_ok_and(|twin| twin.digest() == digest))
     }
 
     /// Whether the destination has not lost what a twin stands for.
@@ -195,7 +205,7 @@ impl<'a> Twins<'a> {
         let Twin::Checkpoint(index, _) = twin else { return Ok(true) };
         let Some(log) = self.logs.get(index) else { return Ok(false) };
         let any = Position { seq: rhio_core::id::SourceSeq(u64::MAX), time: u64::MAX };
-        Ok(self.of.sink.holds(log.local, &log.life, any, log.committed).await? == Presence::Held)
+        Ok(self.recovery.sink.holds(log.local, &log.life, any, log.committed).await? == Presence::Held)
     }
 
     /// The watermark of each origin.

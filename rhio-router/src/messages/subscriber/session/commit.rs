@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::OptionFuture;
-use rhio_core::apply::Cursor;
 use rhio_core::id::OpSeq;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Head;
@@ -14,11 +13,11 @@ use tokio::time::Instant;
 
 use super::{Committing, Session, end_of};
 use crate::messages::subscriber::error::ApplyError;
-use crate::status::{Count, LogEnd};
+use crate::status::Count;
 
 /// Time between two small commits. Consumers do not wait for a commit, and one for each message would cost the local server
 /// as much as the messages.
-const LINGER: Duration = Duration::from_millis(10);
+const COMMIT_LINGER: Duration = Duration::from_millis(10);
 
 impl Session<'_> {
     /// Has what is written committed, and takes the next answer of the state stream or the local stream. Returns what the
@@ -40,8 +39,8 @@ impl Session<'_> {
                 failpoint::hit("commit-stored");
                 Ok(self.committed())
             }
-            answer = self.local.answer() => {
-                answer?;
+            next_ack = self.local.next_ack() => {
+                next_ack?;
                 self.settle_written();
                 Ok(None)
             }
@@ -51,8 +50,8 @@ impl Session<'_> {
 
     /// Until when the next commit waits for more operations, if it does.
     fn lingers(&self) -> Option<Instant> {
-        let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.local.hurries_commits();
-        Some(self.committing + LINGER).filter(|until| may_wait && *until > Instant::now())
+        let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.local.commits_eagerly();
+        Some(self.committing + COMMIT_LINGER).filter(|until| may_wait && *until > Instant::now())
     }
 
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
@@ -85,15 +84,7 @@ impl Session<'_> {
 
     /// Shows how far the log is durably applied.
     pub(super) fn show_end(&self) {
-        let Cursor { head, through, total, .. } = self.applier.durable();
-        let end = LogEnd {
-            log: self.log,
-            head,
-            total: Count { messages: total.items, bytes: total.bytes },
-            source: head.map(|_| through.seq.0),
-        };
-        let newest = head.map(|_| UNIX_EPOCH + Duration::from_nanos(through.time));
-        self.subscription.status.set_end(end, newest);
+        self.subscription.show_end(self.log, end_of(&self.applier.durable()));
     }
 
     /// Everything up to this operation is committed.

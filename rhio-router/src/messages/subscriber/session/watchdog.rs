@@ -2,26 +2,28 @@
 
 use std::time::Duration;
 
-use rhio_core::id::OpSeq;
+use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::total::Total;
 use rhio_core::wire::LogState;
 use rhio_net::stream::FrameReader;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{HEARD, Session, is_short};
-use crate::messages::subscriber::error::{ACK, ApplyError, STALL};
+use super::{ADVERTISEMENT_TTL, Session, is_short};
+use crate::messages::context::Context;
+use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, STALL_TIMEOUT};
+use crate::replication::source_selection::Provider;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::Lag;
 
 /// How often the local stream is looked at.
-const LOOK: Duration = Duration::from_secs(2);
+const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the copy of the log is pruned.
-const PRUNE: Duration = Duration::from_secs(30);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a lag is logged.
-const LAG_LOG: Duration = Duration::from_secs(30);
+const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A lag below this is not worth a line.
-const LAG_WORTH: u64 = 10_000;
+const MIN_LOGGED_LAG: u64 = 10_000;
 
 /// Notices when nothing moves.
 pub(super) struct Watchdog {
@@ -42,14 +44,14 @@ impl Watchdog {
     /// Begins when `next` is the first operation that is not committed.
     pub(super) fn new(next: OpSeq) -> Self {
         let now = Instant::now();
-        let prune = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE, Duration::from_secs);
-        let patience = IdleTimeout::new(STALL, FRAME_TIMEOUT);
+        let prune = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
+        let patience = IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT);
         Self { moved: (0, 0, 0), patience, next, fed: now, logged: now, lag: 0, looked: now, pruned: now, prune }
     }
 
     /// Whether it is time to look at the local stream; and then, whether the copy of the log is to be pruned too.
     pub(super) fn looks(&mut self, is_stored: bool) -> Option<bool> {
-        if self.looked.elapsed() < LOOK.min(self.prune) {
+        if self.looked.elapsed() < STREAM_POLL_INTERVAL.min(self.prune) {
             return None;
         }
         self.looked = Instant::now();
@@ -61,6 +63,28 @@ impl Watchdog {
     }
 }
 
+/// How far `applied` is behind the author's log, which the provider lists as `state`.
+pub fn lag(
+    cx: &Context,
+    provider: &Provider,
+    author: PublicKey,
+    log: LogId,
+    state: Option<&LogState>,
+    applied: Total,
+) -> Lag {
+    let end = if provider.is_holder() {
+        // A replica may be behind itself, so only the author's advertisement counts.
+        let advertised =
+            cx.replication.gossip.claiming().and_then(|claims| claims.end(&author, log, ADVERTISEMENT_TTL));
+        advertised.map(|total| (total, Some(0)))
+    } else {
+        state.map(|state| (state.total, state.pending))
+    };
+    end.map_or_else(Lag::default, |(total, pending)| {
+        Lag::new(total.items.saturating_sub(applied.items), total.bytes.saturating_sub(applied.bytes), pending)
+    })
+}
+
 impl Session<'_> {
     /// A closed log whose end is applied.
     pub(super) fn is_complete(&self, state: Option<&LogState>) -> bool {
@@ -69,29 +93,18 @@ impl Session<'_> {
     }
 
     pub(super) fn note_lag(&self, state: Option<&LogState>) {
-        let applied = self.applier.durable().total;
-        let lag_behind = |total: Total, pending| {
-            Lag::new(total.items.saturating_sub(applied.items), total.bytes.saturating_sub(applied.bytes), pending)
-        };
-        let lag = if self.provider.is_holder() {
-            // A holder may be behind itself. How much there is, the author says, as long as it is heard.
-            let claiming = self.cx.replication.gossip.claiming();
-            let end = claiming.and_then(|claiming| claiming.end(&self.subscription.author, self.log, HEARD));
-            end.map_or_else(Lag::default, |total| lag_behind(total, Some(0)))
-        } else {
-            state.map_or_else(Lag::default, |state| lag_behind(state.total, state.pending))
-        };
-        self.subscription.set_lag(self.log, lag);
+        let lag = lag(self.cx, self.provider, self.subscription.author, self.log, state, self.applier.durable().total);
+        self.subscription.set_lag(self.log, Some(lag));
     }
 
     pub(super) fn check(
-        &self,
+        &mut self,
         watchdog: &mut Watchdog,
         reader: &FrameReader,
         state: Option<&LogState>,
     ) -> Result<(), ApplyError> {
         self.note_lag(state);
-        if self.local.is_overdue(ACK) {
+        if self.local.is_overdue(ACK_TIMEOUT) {
             return Err(ApplyError::Unacknowledged);
         }
         let durable = self.applier.durable();
@@ -108,9 +121,9 @@ impl Session<'_> {
             return Err(ApplyError::Stalled);
         }
         let lag = state.map_or(0, |s| s.total.items.saturating_sub(durable.total.items));
-        if watchdog.logged.elapsed() > LAG_LOG {
+        if watchdog.logged.elapsed() > LAG_LOG_INTERVAL {
             watchdog.logged = Instant::now();
-            if lag > LAG_WORTH {
+            if lag > MIN_LOGGED_LAG {
                 let trend = if lag > watchdog.lag { "growing" } else { "shrinking" };
                 info!(
                     parent: self.subscription.status.span(),
@@ -127,21 +140,21 @@ impl Session<'_> {
 
     /// Whether a holder is to be left for another one. Only what is committed counts: anybody can say to have more, and send
     /// bytes that never become an operation.
-    fn check_holder(&self, watchdog: &mut Watchdog, behind: bool) -> Result<(), ApplyError> {
+    fn check_holder(&mut self, watchdog: &mut Watchdog, behind: bool) -> Result<(), ApplyError> {
         let Some(turn) = self.provider.turn() else { return Ok(()) };
         let (durable, peer) = (self.applier.durable(), self.provider.peer);
         let is_fed = durable.next() > watchdog.next;
         if is_fed {
-            self.subscription.note_fed(self.log);
+            self.local.retry.replica_delivered();
         }
-        if is_fed || !is_short(self.cx, &self.provider, self.subscription.author, self.log, durable.total) {
+        if is_fed || !is_short(self.cx, self.provider, self.subscription.author, self.log, durable.total) {
             (watchdog.next, watchdog.fed) = (durable.next(), Instant::now());
         }
         let waited = watchdog.fed.elapsed();
         if !behind && waited > turn {
             return Err(ApplyError::Exhausted(peer));
         }
-        if behind && self.provider.has_others && self.subscription.loses_patience(self.log, waited) {
+        if behind && self.provider.has_others && self.local.retry.is_replica_overdue(waited) {
             return Err(ApplyError::Slow(peer));
         }
         Ok(())

@@ -12,13 +12,13 @@ use rhio_nats::fault::ServerFault;
 use rhio_nats::sink::{Sink, SinkError};
 use tokio::time::{Instant, timeout};
 
-use crate::messages::subscriber::error::{ApplyError, LEADERLESS};
+use crate::messages::subscriber::error::{ApplyError, ELECTION_TIMEOUT};
 use crate::messages::subscription::Subscription;
 
 /// How long nothing may be answered before the stream is asked what became of a burst.
-const SILENCE: Duration = Duration::from_millis(300);
+const PROBE_AFTER: Duration = Duration::from_millis(300);
 /// Between two looks at a stream that has no leader.
-const PAUSE: Duration = Duration::from_millis(25);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// A local stream, and what the records that are written to it have in common.
 pub struct Bursts<'a> {
@@ -28,9 +28,11 @@ pub struct Bursts<'a> {
     stamp: Stamp,
     /// The life of the author's stream.
     life: &'a str,
-    log_filter: &'a Filter,
+    local_filter: &'a Filter,
     /// How many records a burst may have, if the server has shown that it takes few.
     pub most: usize,
+    /// Whether others write to the stream too.
+    pub has_other_writers: bool,
     /// The next mark; none is ever used again.
     pub next_mark: u64,
     /// The last record that the stream has acknowledged.
@@ -63,12 +65,25 @@ impl<'a> Bursts<'a> {
         sink: &'a mut Sink,
         subscription: &'a Subscription,
         (stamp, life): (Stamp, &'a str),
-        log_filter: &'a Filter,
+        local_filter: &'a Filter,
         last: LocalSeq,
     ) -> Self {
         let (burst, stored) = (Burst::default(), Instant::now());
         let (most, next_mark, written) = (burst::MAX_RECORDS, 0, None);
-        Self { sink, subscription, stamp, life, log_filter, most, next_mark, written, last, burst, stored }
+        Self {
+            sink,
+            subscription,
+            stamp,
+            life,
+            local_filter,
+            most,
+            has_other_writers: false,
+            next_mark,
+            written,
+            last,
+            burst,
+            stored,
+        }
     }
 
     fn mark(&mut self) -> u64 {
@@ -78,7 +93,7 @@ impl<'a> Bursts<'a> {
 
     /// Which of these records the stream has behind a number, and others that belong behind the first of them.
     async fn find(&self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
-        let filters = (&self.subscription.filter, self.log_filter);
+        let filters = (&self.subscription.local_filter, self.local_filter);
         let (found, _) = self.sink.find(filters, self.life, after, &[]).await?;
         Ok(found.among(records))
     }
@@ -88,7 +103,7 @@ impl<'a> Bursts<'a> {
             return Err(ApplyError::Recreated);
         }
         if local.0 > self.last.0 + 1 {
-            self.subscription.set_shared();
+            self.has_other_writers = true;
         }
         (self.last, self.stored) = (self.last.max(local), Instant::now());
         if index == self.burst.acknowledged {
@@ -122,11 +137,11 @@ impl Target for Bursts<'_> {
     }
 
     async fn answer(&mut self) -> Result<Option<(usize, Fate)>, ApplyError> {
-        if self.sink.is_silent() {
+        if !self.sink.capabilities().acks {
             return Ok(None);
         }
         loop {
-            let Ok(told) = timeout(SILENCE, self.sink.told()).await else { return Ok(None) };
+            let Ok(told) = timeout(PROBE_AFTER, self.sink.told()).await else { return Ok(None) };
             let (mark, told) = told?;
             // What is left over from the burst before is known already.
             let Some(index) = mark.checked_sub(self.burst.first).and_then(|index| usize::try_from(index).ok()) else {
@@ -148,7 +163,7 @@ impl Target for Bursts<'_> {
     }
 
     async fn end(&mut self) -> Result<Option<StreamEnd>, ApplyError> {
-        if self.sink.is_silent() {
+        if !self.sink.capabilities().acks {
             let wanted = self.burst.before.0 + self.burst.positions.len() as u64;
             let end = self.sink.grown(LocalSeq(wanted)).await?;
             self.last = self.last.max(end);
@@ -165,15 +180,15 @@ impl Target for Bursts<'_> {
         end: LocalSeq,
     ) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
         let given = usize::try_from(end.0.saturating_sub(after.0)).unwrap_or(usize::MAX);
-        if self.sink.drops_consumed() && given <= records.len() && !self.subscription.is_shared() {
+        if self.sink.capabilities().is_queue && given <= records.len() && !self.has_other_writers {
             // They may be consumed already, but their numbers are given, and nobody else writes.
             let numbers = (after.0 + 1..).map(LocalSeq);
             return Ok(records.iter().take(given).map(|record| record.position).zip(numbers).collect());
         }
         let mut found = self.find(records, after).await?;
         // Of a stream that says nothing, what lacks may still be on its way.
-        while self.sink.is_silent() && found.len() < records.len() {
-            tokio::time::sleep(SILENCE).await;
+        while !self.sink.capabilities().acks && found.len() < records.len() {
+            tokio::time::sleep(PROBE_AFTER).await;
             let again = self.find(records, after).await?;
             if again.len() == found.len() {
                 break;
@@ -184,13 +199,13 @@ impl Target for Bursts<'_> {
     }
 
     async fn rest(&mut self) -> Result<(), ApplyError> {
-        if self.stored.elapsed() > LEADERLESS {
+        if self.stored.elapsed() > ELECTION_TIMEOUT {
             return Err(ApplyError::Leaderless);
         }
         if std::mem::take(&mut self.burst.dropped) {
             self.sink.check(&self.burst.subject).await?;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         Ok(())
     }
 }

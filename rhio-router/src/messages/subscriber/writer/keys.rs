@@ -19,31 +19,34 @@ use tracing::debug;
 
 use super::StreamWriter;
 use super::metadata::is_metadata;
-use crate::messages::subscriber::error::{ACK, ApplyError, LEADERLESS};
+use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, ELECTION_TIMEOUT};
 use crate::runtime::clock::now_nanos;
 
 /// How long a stream that may have lost its leader may take for the next answer, before the keys are looked at again.
-const SILENCE: Duration = Duration::from_secs(1);
+const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// Between two looks when nobody took anything.
-const PAUSE: Duration = Duration::from_millis(25);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// So far the clock of the author's server may be ahead: see [`wait_for_clock`].
-const AHEAD: Duration = Duration::from_secs(2);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 /// Which records are written only if they are newer than what their subject has.
 #[derive(Clone, Copy, Debug)]
-pub struct Keys {
+pub struct KeyPolicy {
     /// Others write to the same keys.
     contested: bool,
     /// What the author's stream gives is work, and gone there once it is here.
     is_consumed: bool,
+    /// Every subject counts as a key.
+    is_every_subject: bool,
 }
 
-impl Keys {
+impl KeyPolicy {
     /// Whether a record is one of them: a value, where others write values too; and everywhere the end that the author's server
     /// has put to a key for its age, which is about the author's value alone.
     pub fn decide(self, record: &Outgoing) -> bool {
         let subject = &record.parts.subject;
-        (self.ends(record) || self.contested && is_newest_alone(subject)) && can_be_asked_for(subject)
+        (self.ends(record) || self.is_every_subject || self.contested && is_newest_alone(subject))
+            && can_be_asked_for(subject)
     }
 
     pub(super) fn is_contested(self) -> bool {
@@ -93,13 +96,31 @@ fn together<'a>(records: &[&'a Outgoing], most: usize) -> Vec<&'a Outgoing> {
 
 impl StreamWriter<'_> {
     /// The rule for records that come now. `contested`: others write to the same keys.
-    pub fn keys(&self, contested: bool) -> Keys {
-        Keys { contested, is_consumed: self.is_consumed }
+    pub fn keys(&self, contested: bool) -> KeyPolicy {
+        KeyPolicy { contested, is_consumed: self.is_consumed, is_every_subject: false }
+    }
+
+    /// The rule for old records: none may replace a newer value.
+    pub fn backfill_keys(&self) -> KeyPolicy {
+        KeyPolicy { is_every_subject: self.sink.info().replaces, ..self.keys(true) }
+    }
+
+    /// Removes the records whose key already has a newer value.
+    pub async fn skip_superseded(&self, records: &mut Vec<Outgoing>, keys: KeyPolicy) -> Result<(), ApplyError> {
+        let subjects: HashSet<_> =
+            records.iter().filter(|record| keys.decide(record)).map(|record| record.parts.subject.clone()).collect();
+        let stored =
+            self.sink.last_under(subjects.iter().map(|subject| &**subject).collect::<Vec<_>>(), self.here).await?;
+        records.retain(|record| {
+            let last = stored.get(&*record.parts.subject);
+            last.is_none_or(|(_, last)| keys.judge(*last, self.subscription.author, record) == Verdict::Write)
+        });
+        Ok(())
     }
 
     /// Writes an operation of which some records are written only if they are newer than what their subject has. Everything is
     /// decided when this returns.
-    pub(super) async fn write_in_parts(&mut self, write: &Write, keys: Keys) -> Result<(), ApplyError> {
+    pub(super) async fn write_in_parts(&mut self, write: &Write, keys: KeyPolicy) -> Result<(), ApplyError> {
         self.drain().await?;
         let first = self.next_mark;
         let last = self.write_parts(write, &write.records, keys).await?;
@@ -112,7 +133,7 @@ impl StreamWriter<'_> {
         &mut self,
         write: &Write,
         records: &[Outgoing],
-        keys: Keys,
+        keys: KeyPolicy,
     ) -> Result<Option<LocalSeq>, ApplyError> {
         let mut last = None::<LocalSeq>;
         for part in records.chunk_by(|one, next| keys.decide(one) == keys.decide(next)) {
@@ -129,7 +150,7 @@ impl StreamWriter<'_> {
     /// Notes that all parts of an operation are decided: those with marks from `first` on.
     pub(super) fn note_parts_stored(&mut self, write: &Write, first: u64, last: Option<LocalSeq>) {
         // The numbers tell nothing where others write.
-        (self.sparse, self.previous) = (false, None);
+        (self.has_written_keys, self.previous) = (true, None);
         self.note_stored(first, last, Some(write.operation.through()));
     }
 
@@ -138,14 +159,14 @@ impl StreamWriter<'_> {
         &mut self,
         write: &Write,
         records: &[Outgoing],
-        keys: Keys,
+        keys: KeyPolicy,
     ) -> Result<Option<LocalSeq>, ApplyError> {
         let stamp = self.stamp(write);
         let mut there: HashMap<&[u8], (LocalSeq, Last)> = HashMap::new();
         let mut rest: Vec<&Outgoing> = records.iter().collect();
         let (mut last, mut passed, mut moved) = (None::<LocalSeq>, 0_usize, Instant::now());
         while !rest.is_empty() {
-            let next = together(&rest, if self.sink.is_proven() { self.most_at_once() } else { 1 });
+            let next = together(&rest, if self.sink.is_proven() { self.max_burst() } else { 1 });
             if keys.contested {
                 wait_for_clock(&next).await;
             }
@@ -155,13 +176,13 @@ impl StreamWriter<'_> {
             match self.sink.last_under(unseen, self.here).await {
                 Ok(seen) => there.extend(seen),
                 // A stream without a leader answers to nothing.
-                Err(SinkError::Read(ReadError::Ask(error))) if moved.elapsed() < LEADERLESS => {
+                Err(SinkError::Read(ReadError::Ask(error))) if moved.elapsed() < ELECTION_TIMEOUT => {
                     debug!(
                         parent: self.subscription.status.span(),
                         %error,
                         "failed to read the current values of keys; retrying"
                     );
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
                 Err(error) => return Err(error.into()),
@@ -197,11 +218,11 @@ impl StreamWriter<'_> {
             if !decided.is_empty() {
                 moved = Instant::now();
                 rest.retain(|record| !decided.contains(&record.index));
-            } else if moved.elapsed() > LEADERLESS {
+            } else if moved.elapsed() > ELECTION_TIMEOUT {
                 return Err(if is_taken { ApplyError::Unacknowledged } else { ApplyError::Leaderless });
             }
             if !is_taken {
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         if passed > 0 {
@@ -224,18 +245,18 @@ impl StreamWriter<'_> {
         self.waiting = records.len() as u64;
         for (record, last) in records {
             let sending = self.sink.publish_behind(stamp, record, Some(self.next_mark), Some(*last));
-            timeout(ACK, sending).await.map_err(|_| ApplyError::Unacknowledged)??;
+            timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??;
             self.next_mark += 1;
             failpoint::hit("record-published");
         }
-        if self.sink.is_silent() {
+        if !self.sink.capabilities().acks {
             self.sink.grown(LocalSeq(before.0 + self.waiting)).await?;
             self.waiting = 0;
             return Ok(fates);
         }
-        let (may_drop, mut nobody) = (self.sink.may_drop(), None);
+        let (may_drop, mut nobody) = (self.sink.capabilities().may_drop, None);
         while self.waiting > 0 {
-            let told = match timeout(if may_drop { SILENCE } else { ACK }, self.sink.told()).await {
+            let told = match timeout(if may_drop { PROBE_AFTER } else { ACK_TIMEOUT }, self.sink.told()).await {
                 Ok(told) => told?,
                 Err(_) if may_drop => break,
                 Err(_) => return Err(ApplyError::Unacknowledged),
@@ -271,7 +292,7 @@ impl StreamWriter<'_> {
 async fn wait_for_clock(records: &[&Outgoing]) {
     let newest = records.iter().map(|record| record.position.time).max().unwrap_or_default();
     let ahead = Duration::from_nanos(newest.saturating_sub(now_nanos()));
-    if !ahead.is_zero() && ahead <= AHEAD {
+    if !ahead.is_zero() && ahead <= MAX_CLOCK_SKEW {
         sleep(ahead).await;
     }
 }
@@ -290,7 +311,7 @@ mod tests {
     #[test]
     fn values_are_compared_where_others_write_too_and_ends_by_age_everywhere() {
         let decides = |contested, is_consumed, subject, headers| {
-            Keys { contested, is_consumed }.decide(&record(0, subject, headers))
+            KeyPolicy { contested, is_consumed, is_every_subject: false }.decide(&record(0, subject, headers))
         };
         for (subject, is_value) in [
             ("$KV.K.key", true),

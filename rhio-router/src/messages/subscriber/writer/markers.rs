@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use rhio_core::id::Digest;
 use rhio_core::record::{CanonicalRecord, RecordParts, SubjectProof};
+use rhio_core::subject_map::SubjectMap;
 
 /// Most keys that are indexed, at about 250 bytes each.
 pub(super) const MAX_KEYS: usize = 100_000;
@@ -25,7 +26,9 @@ const BLOCKS: [&str; 6] = [
 /// The possible markers of a set of keys, by digest.
 pub(super) struct Markers {
     proofs: Vec<(&'static str, SubjectProof)>,
+    /// In local subjects. Digests cover the author's.
     keys: Vec<Bytes>,
+    subjects: SubjectMap,
     /// From the first bytes of a digest to an index of `keys`.
     index: HashMap<u64, usize>,
 }
@@ -35,15 +38,21 @@ fn prefix(digest: &Digest) -> u64 {
 }
 
 impl Markers {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(subjects: SubjectMap) -> Self {
         // A proof does not depend on the subject.
         let proof =
             |block: &'static str| Some((block, CanonicalRecord::encode("k", block.as_bytes(), b"").ok()?.proof()));
-        Self { proofs: BLOCKS.into_iter().filter_map(proof).collect(), keys: Vec::new(), index: HashMap::new() }
+        Self {
+            proofs: BLOCKS.into_iter().filter_map(proof).collect(),
+            keys: Vec::new(),
+            subjects,
+            index: HashMap::new(),
+        }
     }
 
     pub(super) fn add(&mut self, key: &[u8]) {
-        let mut digests = self.proofs.iter().map(|(_, proof)| prefix(&proof.digest(key))).peekable();
+        let Some(source) = self.subjects.to_source(key) else { return };
+        let mut digests = self.proofs.iter().map(|(_, proof)| prefix(&proof.digest(&source))).peekable();
         if self.keys.len() < MAX_KEYS && digests.peek().is_some_and(|first| !self.index.contains_key(first)) {
             self.index.extend(digests.map(|digest| (digest, self.keys.len())));
             self.keys.push(Bytes::copy_from_slice(key));
@@ -53,7 +62,8 @@ impl Markers {
     /// The marker with this digest.
     pub(super) fn find(&self, digest: &Digest) -> Option<RecordParts> {
         let key = self.keys.get(*self.index.get(&prefix(digest))?)?;
-        let (block, _) = self.proofs.iter().find(|(_, proof)| proof.digest(key) == *digest)?;
+        let source = self.subjects.to_source(key)?;
+        let (block, _) = self.proofs.iter().find(|(_, proof)| proof.digest(&source) == *digest)?;
         Some(RecordParts { subject: key.clone(), headers: Bytes::from_static(block.as_bytes()), payload: Bytes::new() })
     }
 }
@@ -64,7 +74,7 @@ mod tests {
 
     #[test]
     fn only_a_marker_of_a_known_key_is_recovered() {
-        let mut markers = Markers::new();
+        let mut markers = Markers::new(SubjectMap::default());
         markers.add(b"$KV.K.a");
         let find = |key: &str, block: &str, payload: &str| {
             markers.find(&CanonicalRecord::encode(key, block.as_bytes(), payload.as_bytes()).unwrap().digest())

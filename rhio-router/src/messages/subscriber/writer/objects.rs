@@ -26,7 +26,7 @@ use crate::status::EntryStatus;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often the background task looks for work.
-const TICK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest backoff between failed sweeps.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// How long probes may delay one operation.
@@ -72,7 +72,7 @@ impl Objects {
 
 /// Sweeps until that succeeds, and probes uploads when they are due.
 async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<Store>>) {
-    let mut backoff = TICK;
+    let mut backoff = POLL_INTERVAL;
     loop {
         let mut store = match first.take() {
             Some(store) => store,
@@ -88,7 +88,7 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
                 continue;
             }
             store.status.set_cleanup_failure(None);
-            backoff = TICK;
+            backoff = POLL_INTERVAL;
         }
         let (due, prober) = (store.uploads.next_due(Instant::now()), Arc::clone(&store.prober));
         drop(store);
@@ -97,7 +97,7 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
                 shared.lock().await.discard(&subject, last).await;
             }
             Some(_) => {}
-            None => sleep(TICK).await,
+            None => sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -27,10 +27,6 @@ impl Purger {
         Self { client, stream, scope }
     }
 
-    pub(super) fn scope(&self) -> &Filter {
-        &self.scope
-    }
-
     /// Whether it may purge this subject.
     pub(super) fn covers(&self, subject: &str) -> bool {
         literal(&self.scope, subject).is_some()

@@ -13,6 +13,7 @@ use rhio_core::headers;
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::subject::Filter;
+use rhio_core::wire::LogState;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Sink, SinkError, can_be_asked_for};
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use super::metadata::is_metadata;
 use super::objects::{Objects, Store};
 use super::purger::Purger;
 use super::uploads::Prober;
-use super::{Keys, StreamWriter};
+use super::{KeyPolicy, StreamWriter};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
@@ -35,6 +36,8 @@ const INDEX_AGE: Duration = Duration::from_secs(60);
 /// The removal state of one session.
 pub(super) struct Removal {
     purger: Purger,
+    /// The subscription covers the whole log.
+    is_whole: bool,
     objects: Option<Objects>,
     /// The KV subjects in scope, if the destination has any.
     kv: Option<Filter>,
@@ -76,17 +79,13 @@ impl Gaps {
 
 impl Removal {
     /// `None` when the destination lets nothing be removed.
-    pub(super) fn new(
-        sink: &Sink,
-        subscription: &Subscription,
-        (life, log_filter, is_consumed): (&str, &Filter, bool),
-        cx: &Context,
-    ) -> Option<Self> {
-        let scope = subscription.filter.intersection(log_filter).filter(|_| sink.allows_rollups())?;
+    pub(super) fn new(cx: &Context, subscription: &Subscription, log: &LogState, sink: &Sink) -> Option<Self> {
+        let (life, log_filter, is_consumed) = (log.descriptor.life(), log.descriptor.filter()?, log.consumed);
+        let scope = subscription.to_local(log_filter).filter(|_| sink.allows_rollups())?;
         // In a queue, a missing message was consumed and says nothing about keys or objects.
         let part = |subjects: &str| {
             let part = scope.intersection(&Filter::parse(subjects).ok()?)?;
-            (sink.captures_any(&part) && !is_consumed && !sink.drops_consumed()).then_some(part)
+            (sink.captures_any(&part) && !is_consumed && !sink.capabilities().is_queue).then_some(part)
         };
         let (kv, has_objects) = (part("$KV.>"), part("$O.*.M.>").is_some());
         let purger = Purger::new(cx.client.clone(), subscription.stream.clone(), scope);
@@ -95,15 +94,31 @@ impl Removal {
             copies.filter(|copy| copy.descriptor.life() == life && copy.descriptor.filter() == Some(log_filter));
         let objects = copies.max_by_key(|copy| copy.descriptor.epoch).filter(|_| has_objects).map(|copy| {
             let (links, state) = (cx.replication.links.clone(), Arc::clone(&cx.state));
-            let prober =
-                Prober { links, state, author: subscription.author, log: copy.log, copy: copy.subject.clone() };
-            Objects::start(purger.clone(), prober, subscription.status.clone(), life.to_owned())
+            let prober = Prober {
+                links,
+                state,
+                author: subscription.author,
+                log: copy.log,
+                copy: copy.subject.clone(),
+                subjects: subscription.subjects.clone(),
+            };
+            Objects::start(purger.clone(), prober, subscription.status.clone(), life.clone())
         });
-        Some(Self { purger, objects, kv, markers: None, through: None, away_until: None, gaps: Gaps::default() })
+        let is_whole = subscription.filter.covers(log_filter);
+        Some(Self {
+            is_whole,
+            purger,
+            objects,
+            kv,
+            markers: None,
+            through: None,
+            away_until: None,
+            gaps: Gaps::default(),
+        })
     }
 
     /// Whether NATS is to apply a record's `Nats-Rollup: sub`, if it has one.
-    fn applies_rollup(&self, record: &Outgoing, keys: Keys) -> bool {
+    fn applies_rollup(&self, record: &Outgoing, keys: KeyPolicy) -> bool {
         let subject = &record.parts.subject;
         !record.parts.headers.is_empty()
             && can_be_asked_for(subject)
@@ -153,7 +168,7 @@ impl StreamWriter<'_> {
     async fn index_keys(&mut self) -> Result<(), ApplyError> {
         self.drain().await?;
         let Some(Removal { purger, kv: Some(kv), markers: index, .. }) = &mut self.removal else { return Ok(()) };
-        let mut markers = Markers::new();
+        let mut markers = Markers::new(self.subscription.subjects.clone());
         for key in purger.subjects(kv.as_str(), MAX_KEYS).await? {
             markers.add(key.as_bytes());
         }
@@ -162,10 +177,10 @@ impl StreamWriter<'_> {
     }
 
     /// Reports the gaps from while this node was away that may hide a KV delete.
-    fn report_gaps(&self, removal: &Removal, operation: &Operation, keys: Keys) {
+    fn report_gaps(&self, removal: &Removal, operation: &Operation, keys: KeyPolicy) {
         let was_away = removal.away_until.is_some_and(|until| operation.first().time <= until);
         // Under a narrower filter most gaps are other subjects.
-        if removal.kv.is_none() || !was_away || !removal.purger.scope().covers(&self.log_filter) {
+        if removal.kv.is_none() || !was_away || !removal.is_whole {
             return;
         }
         // What a source has from other nodes is never signed.
@@ -177,7 +192,7 @@ impl StreamWriter<'_> {
 
     /// Writes an operation of which some record needs more than a rollup header. Returns `false`, with nothing written, for
     /// any other.
-    pub(super) async fn write_removing(&mut self, write: &Write, keys: Keys) -> Result<bool, ApplyError> {
+    pub(super) async fn write_removing(&mut self, write: &Write, keys: KeyPolicy) -> Result<bool, ApplyError> {
         let Some(removal) = &self.removal else { return Ok(false) };
         self.report_gaps(removal, &write.operation, keys);
         let Some(removal) = &mut self.removal else { return Ok(false) };
@@ -252,7 +267,7 @@ impl StreamWriter<'_> {
         &mut self,
         write: &Write,
         marker: &Outgoing,
-        keys: Keys,
+        keys: KeyPolicy,
         purger: &Purger,
     ) -> Result<Option<LocalSeq>, ApplyError> {
         if self.sink.keeps_history() && !is_rollup(marker) {
@@ -271,7 +286,7 @@ impl StreamWriter<'_> {
         &mut self,
         write: &Write,
         record: &Outgoing,
-        keys: Keys,
+        keys: KeyPolicy,
         purger: &Purger,
     ) -> Result<Option<LocalSeq>, ApplyError> {
         let outcome = self.write_parts(write, slice::from_ref(record), keys).await;

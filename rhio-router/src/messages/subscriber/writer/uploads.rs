@@ -11,6 +11,7 @@ use rhio_core::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
+use rhio_core::subject_map::SubjectMap;
 use rhio_core::wire::{Floor, Frame, Pull, Slot, Want};
 use rhio_nats::state::{LogSubject, StateStore};
 use rhio_net::links::Links;
@@ -97,6 +98,7 @@ pub(super) struct Prober {
     pub log: LogId,
     /// This node's copy of the log.
     pub copy: LogSubject,
+    pub subjects: SubjectMap,
 }
 
 impl Prober {
@@ -111,7 +113,7 @@ impl Prober {
             Some(operation) => operation,
             None => self.operation_of(position).await?,
         };
-        let filter = Filter::parse(subject).ok()?;
+        let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
         // The floor keeps the earlier chunks from being sent too.
         let through = Position { seq: SourceSeq(position.seq.0.saturating_sub(1)), time: position.time };
         let want = Want::Messages { floors: vec![Floor { filter: filter.clone(), through }], filter };

@@ -1,0 +1,1 @@
+//! How an object is written to a destination bucket.

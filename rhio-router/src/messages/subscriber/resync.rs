@@ -1,0 +1,254 @@
+//! Appends the messages that the source holds and the destination has lost, up to the checkpoint.
+//!
+//! A resync deletes nothing and moves no checkpoint. It compares the log's manifests with the destination each time it starts,
+//! so it can be interrupted anywhere and writes no message twice.
+
+use rhio_core::apply::{Applier, Cursor, FoundRecords, Write};
+use rhio_core::headers;
+use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
+use rhio_core::log::operation::{Head, Operation};
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_core::wire::{Floor, LogState};
+use rhio_identity::index::{Entry, Index, Lookup};
+use rhio_identity::source::precedes;
+use rhio_nats::reader::Scanned;
+use rhio_nats::sink::{Sink, SinkError};
+use rhio_net::connection::Connection;
+use rhio_policy::backfill::{Backfill, Retained, Usage};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::access;
+use super::dedup::manifests::{Manifests, next_batch};
+use super::error::ApplyError;
+use super::identity::Destination;
+use super::retry::RetryState;
+use super::session;
+use super::writer::StreamWriter;
+use crate::messages::context::Context;
+use crate::messages::subscription::Subscription;
+use crate::replication::client;
+use crate::runtime::clock::now_nanos;
+use crate::status::Count;
+
+/// After this many payload bytes without a missing message, the resync returns to reading manifests only.
+const MAX_UNNEEDED_BYTES: u64 = 8 << 20;
+
+/// One log to resync.
+pub struct Target<'a> {
+    pub log: &'a LogState,
+    /// The connection to its author.
+    pub connection: &'a Connection,
+    pub destination: Destination,
+    /// The subscription's `start` skips the messages up to here.
+    pub start: Option<Position>,
+}
+
+struct Resync<'a> {
+    cx: &'a Context,
+    subscription: &'a Subscription,
+    target: Target<'a>,
+    /// The last operation to compare.
+    end: OpSeq,
+    writer: StreamWriter<'a>,
+    /// The destination's messages when the resync started.
+    index: Index,
+    budget: Backfill,
+    /// What `start` and the destination's limits exclude.
+    floors: Vec<Floor>,
+    preempted: CancellationToken,
+    restored: u64,
+    over_budget: u64,
+}
+
+/// Returns how many messages were restored.
+pub async fn run(
+    cx: &Context,
+    subscription: &Subscription,
+    target: Target<'_>,
+    retry: &mut RetryState,
+) -> Result<u64, ApplyError> {
+    let log = target.log;
+    // A queue deletes what this node has committed.
+    let Some(replica) = subscription.held.find(log.descriptor.id()).filter(|_| !log.consumed) else { return Ok(0) };
+    let committed = replica.end().borrow().head;
+    let Some(end) = committed.zip(log.head).map(|(committed, listed)| committed.seq.min(listed.seq)) else {
+        return Ok(0);
+    };
+    let (preempted, _access) = access::wait(subscription, cx.writers.enter(subscription.stream.clone())).await;
+    let mut sink = session::connect(cx, subscription, &log.descriptor, target.destination, retry).await?;
+    if sink.capabilities().is_queue {
+        return Ok(0);
+    }
+    sink.claim(replica.subject.as_str()).await?;
+    sink.settle(&subscription.local_filter).await?;
+    let (index, retained) = survey(&sink, &subscription.local_filter).await?;
+    let budget = Backfill::new(retained, now_nanos());
+    let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
+    let floor = |through| Floor { filter: subscription.filter.clone(), through };
+    let floors = target.start.into_iter().chain(expired).map(floor).collect();
+    let writer = StreamWriter::new(cx, subscription, log, sink, retry, LocalSeq(0));
+    let mut resync =
+        Resync { cx, subscription, target, end, writer, index, budget, floors, preempted, restored: 0, over_budget: 0 };
+    if let Err(error) = resync.complete().await {
+        let in_flight = resync.writer.waiting();
+        resync.writer.retry.failed(&error, &resync.writer.sink, in_flight);
+        return Err(error);
+    }
+    if resync.over_budget > 0 {
+        warn!(
+            parent: subscription.status.span(),
+            code = "resync_limited",
+            messages = resync.over_budget,
+            "resync left out old messages that would evict newer ones; raise the destination stream's limits and resync again"
+        );
+    }
+    Ok(resync.restored)
+}
+
+/// Where the source has a message. A seeded message has no header, and keeps the source's sequence and timestamp.
+fn source_position(message: &Scanned) -> Position {
+    let stamped = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);
+    stamped.map_or_else(|| message.position(), |(_, position)| position)
+}
+
+async fn survey(sink: &Sink, filter: &Filter) -> Result<(Index, Retained), SinkError> {
+    let (mut index, mut oldest) = (Index::default(), None);
+    let mut walk = sink.walk(filter, LocalSeq(1), sink.last().await?);
+    while let Some(message) = walk.next().await? {
+        let position = source_position(&message);
+        index.survey(LocalSeq(message.seq), position);
+        oldest = Some(position.time.min(oldest.unwrap_or(u64::MAX)));
+    }
+    let stream = sink.info();
+    let retained = Retained {
+        messages: Usage { used: stream.messages, max: stream.max_messages },
+        bytes: Usage { used: stream.bytes, max: stream.max_bytes },
+        max_age: stream.max_age.map(|age| u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)),
+        oldest,
+    };
+    Ok((index, retained))
+}
+
+impl Resync<'_> {
+    async fn complete(&mut self) -> Result<(), ApplyError> {
+        let mut head = None;
+        while let Some(gap) = self.next_gap(head).await? {
+            head = Some(self.fill(&gap).await?);
+        }
+        Ok(())
+    }
+
+    fn check_interrupted(&self) -> Result<(), ApplyError> {
+        match (self.subscription.control.is_paused(), self.preempted.is_cancelled()) {
+            (true, _) => Err(ApplyError::Command),
+            (_, true) => Err(ApplyError::Recalled),
+            _ => Ok(()),
+        }
+    }
+
+    /// The first operation after `head` that lists a missing message.
+    async fn next_gap(&mut self, mut head: Option<Head>) -> Result<Option<Operation>, ApplyError> {
+        let Target { log, connection, .. } = self.target;
+        let mut manifests = Manifests::new(connection, &log.descriptor, &self.subscription.filter, head);
+        while head.is_none_or(|head| head.seq < self.end) {
+            self.check_interrupted()?;
+            let Some(operation) = manifests.next(None).await?.filter(|next| next.seq() <= self.end) else { break };
+            if !self.missing(&operation).await?.is_empty() {
+                return Ok(Some(operation));
+            }
+            head = Some(operation.head());
+        }
+        Ok(None)
+    }
+
+    /// The indexes of the operation's records that the destination lacks, in order.
+    async fn missing(&mut self, operation: &Operation) -> Result<Vec<usize>, SinkError> {
+        let mut missing = Vec::new();
+        for (index, record) in operation.records().iter().enumerate() {
+            let is_excluded = self.floors.iter().any(|floor| precedes(record.position, floor.through));
+            if !is_excluded && !self.is_stored(record.position).await? {
+                missing.push(index);
+            }
+        }
+        Ok(missing)
+    }
+
+    async fn is_stored(&mut self, position: Position) -> Result<bool, SinkError> {
+        loop {
+            let mut walk = match self.index.lookup(position) {
+                Lookup::Load(first, last) => self.writer.sink.walk(&self.subscription.local_filter, first, last),
+                lookup => return Ok(lookup != Lookup::Absent),
+            };
+            while let Some(message) = walk.next().await? {
+                self.index.insert(source_position(&message), Entry { local: LocalSeq(message.seq), origin: 0 });
+            }
+        }
+    }
+
+    /// Pulls payloads from `gap` on while messages are missing. Returns the last operation that it has handled.
+    async fn fill(&mut self, gap: &Operation) -> Result<Head, ApplyError> {
+        let (Target { log, connection, .. }, subscription) = (&self.target, self.subscription);
+        let (connection, filter) = (*connection, log.descriptor.filter().unwrap_or(&subscription.filter).clone());
+        let head = gap.seq().0.checked_sub(1).zip(gap.backlink()).map(|(seq, hash)| Head { seq: OpSeq(seq), hash });
+        let cursor = Cursor { head, total: gap.before(), ..Cursor::default() };
+        let (chain, floors) = ((subscription.author, gap.log(), filter), self.floors.clone());
+        let mut applier = Applier::new(chain, subscription.filter.clone(), floors, cursor, FoundRecords::default());
+        let (mut acks, mut reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
+        let mut needed_at = 0;
+        loop {
+            self.check_interrupted()?;
+            let batch = next_batch(&mut reader, connection, None).await?.ok_or(ApplyError::Stalled)?;
+            let next = Operation::read_stored(batch.operation.clone()).ok().map(|operation| operation.seq());
+            // The author may have pruned operations since it sent their manifests.
+            if let Some(next) = next.filter(|next| *next > applier.durable().next()) {
+                applier.pruned(next)?;
+            }
+            let mut write = applier.accept(batch)?;
+            let head = write.operation.head();
+            let missing = if head.seq <= self.end { self.missing(&write.operation).await? } else { Vec::new() };
+            write.records.retain(|record| missing.binary_search(&record.index).is_ok());
+            self.write(write).await?;
+            applier.written(None);
+            applier.commit();
+            applier.committed();
+            if !missing.is_empty() {
+                needed_at = reader.received();
+            }
+            if head.seq >= self.end || reader.received() - needed_at > MAX_UNNEEDED_BYTES {
+                return Ok(head);
+            }
+            // Only for flow control: the source is no queue.
+            client::tell::<ApplyError>(&mut acks, head).await?;
+        }
+    }
+
+    async fn write(&mut self, mut write: Write) -> Result<(), ApplyError> {
+        let keys = self.writer.backfill_keys();
+        self.subscription.map_records(&mut write.records);
+        self.writer.skip_superseded(&mut write.records, keys).await?;
+        self.writer.sink.check_route(&write.records).await?;
+        self.writer.prepare(&write, &self.cx.state).await?;
+        self.writer.skip_oversized(&mut write, keys, |_| true);
+        let mut count = Count::default();
+        write.records.retain(|record| {
+            let len = (record.parts.subject.len() + record.parts.headers.len() + record.parts.payload.len()) as u64;
+            let fits = self.budget.admit(len);
+            match fits {
+                true => count += Count { messages: 1, bytes: len },
+                false => self.over_budget += 1,
+            }
+            fits
+        });
+        if count.messages > 0 {
+            self.writer.write(&write, keys).await?;
+            self.writer.drain().await?;
+            self.writer.stored();
+            self.restored += count.messages;
+            self.subscription.status.progress(count);
+            failpoint::hit("resync-written");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! What a failed session teaches the next one.
+
+use std::time::Duration;
+
+use rhio_core::apply::Pieces;
+use rhio_core::id::{LocalSeq, LogId};
+use rhio_core::record::Position;
+use rhio_nats::fault::{Limit, ServerFault};
+use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
+use rhio_policy::stream::{OversizePolicy, SessionEnd, Throttle};
+use tokio::time::Instant;
+
+use super::error::ApplyError;
+
+/// Backoff after the account has mapped a subject: each attempt leaves a stray message.
+const MAPPED_BACKOFF: Duration = Duration::from_secs(300);
+/// Backoff while a full stream does not change: each attempt costs the link some MiB.
+const FULL_BACKOFF: Duration = Duration::from_secs(120);
+/// How long a replica that advertises more may deliver nothing, at first.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why the destination took no more. The next session checks it before it pulls.
+#[derive(Debug)]
+enum Blocked {
+    /// The stream was at a limit.
+    Full { filling: Box<Filling>, fault: ServerFault, reason: String },
+    /// The account maps `subject` to `other`.
+    Mapped { subject: String, other: String },
+    /// A second stream captures the subjects.
+    Overlap(Box<Overlap>),
+}
+
+/// Messages that the destination acknowledged and no checkpoint covers. Once they are consumed, nothing else shows them.
+#[derive(Debug)]
+struct Acknowledged {
+    log: LogId,
+    /// The stream and the run of its server: a restarted server may have lost them.
+    keeper: String,
+    through: Position,
+}
+
+/// The state that outlives the sessions of one of the author's publications. The running session owns it.
+#[derive(Debug)]
+pub struct RetryState {
+    created: Instant,
+    blocked: Option<(Blocked, Instant)>,
+    acknowledged: Option<Acknowledged>,
+    /// The last message that was reported as skipped.
+    skipped: Position,
+    replica_timeout: Option<Duration>,
+    pub throttle: Throttle,
+    pub large_payloads: OversizePolicy,
+    pub long_subjects: OversizePolicy,
+    pub has_other_writers: bool,
+    /// A committed message that a restore has replaced, until recovery has rewound to before it.
+    pub overwritten: Option<(LogId, LocalSeq)>,
+    /// Parts of operations that no replica has whole.
+    pub pieces: Option<(LogId, Pieces)>,
+}
+
+impl Default for RetryState {
+    fn default() -> Self {
+        Self {
+            created: Instant::now(),
+            blocked: None,
+            acknowledged: None,
+            skipped: Position::default(),
+            replica_timeout: None,
+            throttle: Throttle::default(),
+            large_payloads: OversizePolicy::default(),
+            long_subjects: OversizePolicy::default(),
+            has_other_writers: false,
+            overwritten: None,
+            pieces: None,
+        }
+    }
+}
+
+fn keeper(sink: &Sink) -> String {
+    format!("{} {}", sink.keeper(), sink.created())
+}
+
+impl RetryState {
+    /// The clock of the policies, in milliseconds.
+    pub fn now(&self) -> u64 {
+        u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Whether NATS has recently denied a publish.
+    pub fn is_denied(&self) -> bool {
+        self.throttle.is_denied(self.now())
+    }
+
+    /// Repeats the last error while its cause lasts. Otherwise returns the overlapping stream that has to be checked again.
+    pub fn check_blocked(&self, stream: &str, sink: &Sink) -> Result<Option<Overlap>, SinkError> {
+        match &self.blocked {
+            Some((Blocked::Mapped { subject, other }, at)) if at.elapsed() < MAPPED_BACKOFF => {
+                Err(SinkError::Mapped { stream: stream.to_owned(), subject: subject.clone(), other: other.clone() })
+            }
+            Some((Blocked::Full { filling, fault, reason }, at))
+                if at.elapsed() < FULL_BACKOFF && **filling == sink.filling() =>
+            {
+                Err(SinkError::Refused { stream: stream.to_owned(), fault: *fault, reason: reason.clone() })
+            }
+            Some((Blocked::Overlap(overlap), _)) => Ok(Some((**overlap).clone())),
+            _ => Ok(None),
+        }
+    }
+
+    pub fn unblock(&mut self) {
+        self.blocked = None;
+    }
+
+    /// Records why a write failed, with `in_flight` messages unacknowledged.
+    pub fn failed(&mut self, error: &ApplyError, sink: &Sink, in_flight: u64) {
+        let now = self.now();
+        let is_overrun = |fault| {
+            matches!(fault, ServerFault::Overrun | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes))
+        };
+        match error {
+            ApplyError::Dropped => self.throttle.overrun(in_flight, now),
+            ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => {
+                self.throttle.overrun(in_flight, now)
+            }
+            ApplyError::Sink(SinkError::Denied(_)) => self.throttle.denied(now),
+            _ => {}
+        }
+        let blocked = match error {
+            ApplyError::Sink(SinkError::Refused {
+                fault: fault @ ServerFault::Full(Limit::Messages | Limit::Bytes | Limit::PerSubject),
+                reason,
+                ..
+            }) => Blocked::Full { filling: Box::new(sink.filling()), fault: *fault, reason: reason.clone() },
+            ApplyError::Sink(SinkError::Mapped { subject, other, .. }) => {
+                Blocked::Mapped { subject: subject.clone(), other: other.clone() }
+            }
+            ApplyError::Sink(SinkError::Overlap(overlap)) => Blocked::Overlap(overlap.clone()),
+            _ => return,
+        };
+        self.blocked = Some((blocked, Instant::now()));
+    }
+
+    /// Keeps the last acknowledged message of a session, if the way it ended lets the next one rely on that.
+    pub fn keep_acknowledged(&mut self, log: LogId, sink: &Sink, end: SessionEnd, through: Position) {
+        if sink.capabilities().trusts_acks_after(end) {
+            self.acknowledged = Some(Acknowledged { log, keeper: keeper(sink), through });
+        }
+    }
+
+    /// What [`keep_acknowledged`](Self::keep_acknowledged) has kept of this log and stream.
+    pub fn acknowledged(&self, log: LogId, sink: &Sink) -> Option<Position> {
+        self.acknowledged
+            .as_ref()
+            .filter(|kept| kept.log == log && kept.keeper == keeper(sink))
+            .map(|kept| kept.through)
+    }
+
+    /// Records a skipped message. Returns `false` for one that an earlier session has reported.
+    pub fn skip(&mut self, position: Position) -> bool {
+        let is_new = (position.time, position.seq) > (self.skipped.time, self.skipped.seq);
+        if is_new {
+            self.skipped = position;
+        }
+        is_new
+    }
+
+    pub fn replica_delivered(&mut self) {
+        self.replica_timeout = None;
+    }
+
+    /// Whether a replica has delivered nothing for too long. The next one gets twice the time, so that a large operation gets
+    /// through a slow link in the end.
+    pub fn is_replica_overdue(&mut self, waited: Duration) -> bool {
+        let first = || failpoint::setting("RHIO_TEST_HOLDER_SECONDS").map_or(REPLICA_TIMEOUT, Duration::from_secs);
+        let timeout = self.replica_timeout.get_or_insert_with(first);
+        let is_overdue = waited > *timeout;
+        if is_overdue {
+            *timeout = timeout.saturating_mul(2);
+        }
+        is_overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rhio_core::id::SourceSeq;
+
+    use super::*;
+
+    #[test]
+    fn each_slow_replica_doubles_the_timeout_until_one_delivers() {
+        let (mut retry, waited) = (RetryState::default(), REPLICA_TIMEOUT + Duration::from_secs(1));
+        assert!(retry.is_replica_overdue(waited) && !retry.is_replica_overdue(waited));
+        retry.replica_delivered();
+        assert!(retry.is_replica_overdue(waited));
+    }
+
+    #[test]
+    fn a_skipped_message_is_reported_once() {
+        let mut retry = RetryState::default();
+        let reported =
+            [(5, 50), (5, 50), (4, 40), (1, 60)].map(|(seq, time)| retry.skip(Position { seq: SourceSeq(seq), time }));
+        assert_eq!(reported, [true, false, false, true]);
+    }
+}

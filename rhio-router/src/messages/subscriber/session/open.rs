@@ -1,0 +1,236 @@
+//! Opens a session: fences earlier writers, recovers the checkpoint, and pulls from there.
+
+use std::collections::VecDeque;
+
+use rhio_core::apply::standing::Standing;
+use rhio_core::apply::{Applier, Conceded, Violation};
+use rhio_core::charter::{Admission, Offer, Trimmed};
+use rhio_core::id::{LogId, OpSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_core::wire::{CloseCode, Floor, LogState};
+use rhio_nats::sink::{Renamed, Sink};
+use rhio_net::stream::StreamError;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::debug;
+
+use super::{LogList, Session, end_of, is_short};
+use crate::messages::context::Context;
+use crate::messages::subscriber::checkpoint::{self, Recovery};
+use crate::messages::subscriber::error::{ApplyError, Recheck, STALL_TIMEOUT};
+use crate::messages::subscriber::identity::Destination;
+use crate::messages::subscriber::retry::RetryState;
+use crate::messages::subscriber::writer::{StreamWriter, writers};
+use crate::messages::subscriber::{dedup, peaks};
+use crate::messages::subscription::Subscription;
+use crate::replication::client;
+use crate::replication::source_selection::Provider;
+use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT};
+use crate::status::AbsenceRule;
+
+/// One log to replicate.
+pub struct Assignment {
+    /// The log, as the provider listed it when it was assigned.
+    pub log: LogState,
+    /// The provider's latest list.
+    pub logs: LogList,
+    pub provider: Provider,
+    pub destination: Destination,
+    /// The subscription's `start` skips the messages up to here.
+    pub start: Option<Position>,
+}
+
+/// Connects to the destination, unless what blocked the last session still does.
+pub async fn connect(
+    cx: &Context,
+    subscription: &Subscription,
+    log: &LogDescriptor,
+    destination: Destination,
+    retry: &mut RetryState,
+) -> Result<Sink, ApplyError> {
+    let mut sink =
+        Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author).await?;
+    if sink.created() != destination.created {
+        return Err(ApplyError::Changed);
+    }
+    let overlap = retry.check_blocked(&subscription.stream, &sink)?;
+    Box::pin(sink.guard(log.source(), overlap)).await?;
+    retry.unblock();
+    Ok(sink)
+}
+
+/// Waits until no earlier connection can write this log's messages. Returns whether there was one.
+async fn fence(
+    cx: &Context,
+    subscription: &Subscription,
+    assignment: &Assignment,
+    earlier: &[(String, Filter)],
+    sink: &mut Sink,
+) -> Result<bool, ApplyError> {
+    let (log, id) = (&assignment.log.descriptor, subscription.cursor_id(assignment.destination.id));
+    let subject = |id| cx.state.applied(subscription.author, log.id(), id);
+    let mut fenced = sink.claim(subject(&id).as_str()).await?;
+    for (id, _) in earlier {
+        fenced |= sink.outlive(subject(id).as_str()).await?;
+    }
+    let listed = assignment.logs.borrow().clone();
+    Ok(checkpoint::succeed((cx, subscription), (log, &id), &listed, sink).await? || fenced)
+}
+
+/// The checkpoint and the watermarks to resume from, and the messages that a subject transform has moved.
+async fn recover(recovery: &Recovery<'_>, filter: &Filter, fenced: bool) -> Result<(Standing, Renamed), ApplyError> {
+    let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
+    let mut standing = checkpoint::load(recovery, fenced).await?;
+    let renamed = match writers(cx, subscription) {
+        1 => Box::pin(sink.renamed(&descriptor.life(), standing.cursor.local, standing.found.len())).await?,
+        // Each would read what all the others have written.
+        _ => Renamed::default(),
+    };
+    checkpoint::make_room(recovery, (standing.state_seq, standing.cursor.total.items)).await?;
+    let acknowledged = retry.acknowledged(descriptor.id(), sink);
+    standing.floors.extend(acknowledged.map(|through| Floor { filter: filter.clone(), through }));
+    standing.floors.extend(peaks::floors(recovery).await?);
+    Ok((standing, renamed))
+}
+
+/// Replicates a log until it is closed and complete. `preempted` asks for the destination on behalf of another subscription.
+pub async fn run(
+    cx: &Context,
+    subscription: &Subscription,
+    assignment: &Assignment,
+    retry: &mut RetryState,
+    recheck: Recheck,
+    preempted: CancellationToken,
+) -> Result<(), ApplyError> {
+    let Assignment { log: LogState { descriptor, .. }, provider, destination, start, .. } = assignment;
+    let (log, id, mut logs) = (descriptor.id(), &subscription.cursor_id(destination.id), assignment.logs.clone());
+    let filter =
+        descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
+    let mut sink = connect(cx, subscription, descriptor, *destination, retry).await?;
+    // Nothing may be written while the author recovers its log from this node.
+    let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(subscription.author)).await;
+    let (recalled, _permit) = entering.map_err(|_| PeerTimeout)?;
+    let halt = recalled.child_token();
+    let _preemption = cancel_with(halt.clone(), preempted);
+    let earlier = &checkpoint::earlier(cx, subscription, destination.id).await?;
+    let fenced = fence(cx, subscription, assignment, earlier, &mut sink).await?;
+
+    let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).unwrap_or(&assignment.log).clone();
+    let recovery =
+        Recovery { cx, subscription, id, earlier, descriptor, sink: &sink, destination: *destination, retry };
+    if checkpoint::is_done(&recovery, &state).await? {
+        return Ok(());
+    }
+    let (Standing { cursor, state_seq, found, mut floors, .. }, renamed) = recover(&recovery, &filter, fenced).await?;
+    let comparing = Box::pin(dedup::compare(&recovery, &cursor, &mut floors, (&provider.connection, &logs), recheck));
+    let guard = halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Recalled)??;
+    retry.overwritten.take_if(|(of, _)| *of == log);
+    let removes_by_design = replaces(&sink, descriptor) || state.consumed && is_shared(cx, descriptor);
+    let absence = AbsenceRule::new(cursor.head.is_none() && floors.is_empty(), state.head, removes_by_design);
+    floors.splice(..0, start.map(|through| Floor { filter: subscription.filter.clone(), through }));
+
+    cx.state.put_descriptor(descriptor).await?;
+    failpoint::hit("descriptor-stored");
+    let found = if !sink.capabilities().deletes || retry.is_denied() { found.fixed() } else { found };
+    let mut applier =
+        Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found);
+    let subject = cx.state.applied(subscription.author, log, id);
+    let held = subscription.held.hold(descriptor, &subject, end_of(&cursor));
+    if let Some(conceded) = conceded(cx, subscription, provider, descriptor) {
+        applier = applier.fed_by_holder(conceded);
+        let is_short = || is_short(cx, provider, subscription.author, log, cursor.total);
+        wait_for_more(provider, &mut logs, (log, cursor.next()), is_short, &halt).await?;
+    }
+    let (writer, reader) = client::pull::<ApplyError>(&provider.connection, applier.pull(), cursor.head).await?;
+    debug!(parent: subscription.status.span(), log = %log.short(), from = cursor.next().0, "pulling log");
+    let pieces = retry.pieces.take_if(|(of, _)| *of == log).map(|(_, pieces)| pieces).unwrap_or_default();
+    let mut session = Session {
+        subscription,
+        cx,
+        local: StreamWriter::new(cx, subscription, &state, sink, retry, cursor.local).applying_removals(cx, &state),
+        subject,
+        log,
+        applier: applier.with_pieces(pieces),
+        absence,
+        renamed,
+        guard,
+        id,
+        committed_at: Instant::now(),
+        pause: None,
+        accepted: cursor.through,
+        state_seq,
+        timed: VecDeque::new(),
+        committing: Instant::now(),
+        writer,
+        provider,
+        held,
+    };
+    session.complete(reader, logs, &halt).await
+}
+
+/// Cancels `token` when `cause` is cancelled, as long as the handle is held.
+fn cancel_with(token: CancellationToken, cause: CancellationToken) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        cause.cancelled().await;
+        token.cancel();
+    }))
+}
+
+/// Whether newer messages replace older ones at the source. The author does not say: the local stream's settings do, or the
+/// name that NATS gives the stream of a KV bucket or an object store.
+fn replaces(sink: &Sink, descriptor: &LogDescriptor) -> bool {
+    let is_store = |stream: &str| stream.starts_with("KV_") || stream.starts_with("OBJ_");
+    sink.info().replaces || descriptor.source().is_some_and(|source| is_store(&source.stream))
+}
+
+/// Whether the author lets more than one node read a log.
+fn is_shared(cx: &Context, descriptor: &LogDescriptor) -> bool {
+    let charter = cx.replication.grants.get(descriptor.author, Offer::of(descriptor).name());
+    charter.is_some_and(
+        |charter| !matches!(&charter.said().admission, Admission::Marked { marks, .. } if marks.len() <= 1),
+    )
+}
+
+/// What counts as gone of a log that comes from a holder.
+fn conceded(
+    cx: &Context,
+    subscription: &Subscription,
+    provider: &Provider,
+    descriptor: &LogDescriptor,
+) -> Option<Conceded> {
+    let mut conceded = provider.conceded(descriptor)?;
+    // An author that answers is not gone for good.
+    if subscription.skips_missing() && cx.replication.links.get(&subscription.author).is_none() {
+        conceded.trimmed = Trimmed::ALL;
+    }
+    Some(conceded)
+}
+
+/// Waits until a holder has more of a log than is here.
+async fn wait_for_more(
+    provider: &Provider,
+    known: &mut LogList,
+    (log, next): (LogId, OpSeq),
+    is_short: impl Fn() -> bool,
+    halt: &CancellationToken,
+) -> Result<(), ApplyError> {
+    let has_more = |logs: &Vec<LogState>| {
+        let state = logs.iter().find(|state| state.descriptor.id() == log);
+        state.and_then(|state| state.head).is_some_and(|head| head.seq >= next)
+    };
+    loop {
+        let waiting = async { known.wait_for(has_more).await.map(|_| ()) };
+        tokio::select! {
+            outcome = tokio::time::timeout(provider.turn().unwrap_or(STALL_TIMEOUT), waiting) => match outcome {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(_)) => return Err(StreamError::Closed(CloseCode::Done).into()),
+                Err(_) if is_short() => return Err(ApplyError::Exhausted(provider.peer)),
+                Err(_) => {}
+            },
+            () = halt.cancelled() => return Err(ApplyError::Recalled),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Resolves a subscription's `start` once, and keeps it in the state stream. [`StartPosition`] decides what it skips.
+
+use rhio_core::headers;
+use rhio_core::id::LocalSeq;
+use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{StateError, StateStore};
+use rhio_policy::start::StartPosition;
+
+use super::error::ApplyError;
+use crate::messages::context::Context;
+use crate::messages::subscription::Subscription;
+use crate::replication::format1;
+
+fn subject(subscription: &Subscription) -> StateSubject {
+    StateSubject::Start(subscription.status.state_key())
+}
+
+/// The stored position; else one that is resolved at `now`. `id` names the subscription's checkpoints.
+pub async fn resolve(
+    cx: &Context,
+    subscription: &Subscription,
+    id: &str,
+    sink: &Sink,
+    now: u64,
+) -> Result<StartPosition, ApplyError> {
+    let stored = cx.state.inherited_record::<StartPosition>(&subject(subscription)).await?;
+    if let Some(stored) = stored.filter(|stored| stored.setting == subscription.start) {
+        return Ok(stored);
+    }
+    let replicated = match oldest_checkpoint(cx, subscription, id).await? {
+        None => first_replicated(subscription, sink).await?,
+        checkpoint => checkpoint,
+    };
+    Ok(StartPosition::resolve(subscription.start, now, replicated))
+}
+
+/// Stores a position, unless it is stored already.
+pub async fn store(
+    state: &StateStore,
+    subscription: &Subscription,
+    position: &StartPosition,
+) -> Result<(), StateError> {
+    let (note, stored) = state.record::<StartPosition>(&subject(subscription)).await?;
+    if stored.as_ref() != Some(position) {
+        state.write_record(note, position).await?;
+        failpoint::hit("start-stored");
+    }
+    Ok(())
+}
+
+/// The source timestamp of the oldest checkpoint. An author that no subscription names any more may be this one's former key.
+async fn oldest_checkpoint(cx: &Context, subscription: &Subscription, id: &str) -> Result<Option<u64>, StateError> {
+    let others = cx.registry.subscriptions();
+    let is_other = |author| author != subscription.author && others.iter().any(|other| other.author == author);
+    let mut times = Vec::new();
+    for checkpoint in cx.state.checkpoints(id).await?.iter().filter(|checkpoint| !is_other(checkpoint.author)) {
+        times.extend(format1::last_operation(&cx.state, &checkpoint.stored)?.map(|last| last.through().time));
+    }
+    Ok(times.into_iter().min())
+}
+
+/// The source timestamp of the author's first message in the destination. Recovery finds those after it.
+async fn first_replicated(subscription: &Subscription, sink: &Sink) -> Result<Option<u64>, SinkError> {
+    let author = subscription.author.to_string();
+    let mut walk = sink.walk(&subscription.local_filter, LocalSeq(1), sink.end_when_opened());
+    while let Some(message) = walk.next().await? {
+        if headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes())
+            && let Some((_, position)) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)
+        {
+            return Ok(Some(position.time));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,80 @@
+//! Skips the messages that exceed a limit of the destination. [`OversizePolicy`](rhio_policy::stream::OversizePolicy) says when.
+
+use std::time::Duration;
+
+use rhio_core::apply::{Outgoing, Write};
+use rhio_core::headers::Stamp;
+use rhio_core::record::Position;
+use rhio_policy::stream::Oversized;
+
+use super::metadata::is_metadata;
+use super::{KeyPolicy, StreamWriter};
+
+/// How long the limits that the server reported at connect count as current.
+const FRESH_CONNECTION: Duration = Duration::from_secs(10);
+/// How long an oversized message blocks the rest, so that an operator or another server of the cluster can admit it.
+const GRACE_SECONDS: u64 = 15;
+
+impl StreamWriter<'_> {
+    /// Removes such records from `write`, and reports each once. `is_passed` says whether later messages are already stored.
+    pub fn skip_oversized(&mut self, write: &mut Write, keys: KeyPolicy, is_passed: impl Fn(Position) -> bool) {
+        let stamp = self.sink.stamp(&self.life, write.operation.hash());
+        let mut is_blocked = false;
+        write.records.retain(|record| {
+            let Some(reason) = self.reason_to_skip(&stamp, record, keys, &is_passed, &mut is_blocked) else {
+                return true;
+            };
+            if self.retry.skip(record.position) {
+                let (seq, subject) = (record.position.seq.0, String::from_utf8_lossy(&record.parts.subject));
+                self.subscription
+                    .status
+                    .unreplicable(&format!("skipped source message {seq} ('{subject:.200}'): it {reason}"));
+            }
+            false
+        });
+    }
+
+    /// `is_blocked` is set by the first message that is retried. Those after it are decided once that one is.
+    fn reason_to_skip(
+        &mut self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        keys: KeyPolicy,
+        is_passed: impl Fn(Position) -> bool,
+        is_blocked: &mut bool,
+    ) -> Option<String> {
+        let is_conditional = keys.decide(record) || is_metadata(&record.parts.subject);
+        if !self.sink.has_room_for_headers(stamp, record, is_conditional) {
+            let reason =
+                "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";
+            return Some(reason.to_owned());
+        }
+        let (limit, reason) = if let Some(len) = self.sink.long_line(stamp, record) {
+            let reason = format!(
+                "needs a control line of {len} bytes for its subject; raise max_control_line on the destination NATS \
+                 servers, then republish it"
+            );
+            (None, reason)
+        } else {
+            let limit = self.sink.largest();
+            let len = self.sink.excess(stamp, record, is_conditional, limit)?;
+            let reason = format!(
+                "is {len} bytes including headers, over the limit of {limit}; raise max_payload on the destination NATS \
+                 servers and max_msg_size on the stream, then republish it"
+            );
+            (Some(limit), reason)
+        };
+        let message = Oversized {
+            position: record.position,
+            limit: limit.unwrap_or(0),
+            is_from_queue: self.is_consumed,
+            is_passed: is_passed(record.position),
+            is_limit_current: self.begun.elapsed() < FRESH_CONNECTION,
+        };
+        let (now, grace) =
+            (self.retry.now(), failpoint::setting("RHIO_TEST_TOO_LARGE_SECONDS").unwrap_or(GRACE_SECONDS));
+        let policy = if limit.is_some() { &mut self.retry.large_payloads } else { &mut self.retry.long_subjects };
+        *is_blocked = *is_blocked || !policy.skips(message, grace * 1_000, now);
+        (!*is_blocked).then_some(reason)
+    }
+}

@@ -1,0 +1,110 @@
+//! An operator's durable requests to a subscription: pause, and resync.
+
+use std::time::Duration;
+
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{StateError, StateStore};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+
+use crate::status::EntryStatus;
+
+/// How long a paused worker may take to finish its writes in flight before it aborts them.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What is stored in the state stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Requests {
+    pub paused: bool,
+    /// Identifies the pending resync.
+    pub resync: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    requests: Requests,
+    /// Permits that are held.
+    writers: usize,
+}
+
+/// Connects commands with a subscription's worker.
+#[derive(Debug)]
+pub struct Control {
+    subject: StateSubject,
+    status: EntryStatus,
+    state: watch::Sender<State>,
+    /// Whether the stored requests have been read. The lock serialises updates.
+    is_loaded: Mutex<bool>,
+}
+
+/// The right to write to the destination. A pause has drained when none is held.
+#[derive(Debug)]
+pub struct Permit(watch::Sender<State>);
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.send_modify(|state| state.writers -= 1);
+    }
+}
+
+impl Control {
+    pub fn new(status: EntryStatus) -> Self {
+        let subject = StateSubject::Control(status.state_key());
+        Self { subject, status, state: watch::Sender::default(), is_loaded: Mutex::new(false) }
+    }
+
+    pub fn requests(&self) -> Requests {
+        self.state.borrow().requests
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.requests().paused
+    }
+
+    /// Reads the stored requests, and stores them again if the state stream has lost them.
+    pub async fn load(&self, state: &StateStore) -> Result<(), StateError> {
+        self.update(state, |_| {}).await
+    }
+
+    /// Changes the requests. They take effect once they are durable.
+    pub async fn update(&self, state: &StateStore, change: impl FnOnce(&mut Requests)) -> Result<(), StateError> {
+        let mut is_loaded = self.is_loaded.lock().await;
+        let (note, stored) = state.record::<Requests>(&self.subject).await?;
+        let current = match stored {
+            _ if *is_loaded => self.requests(),
+            Some(stored) => stored,
+            None => state.inherited_record(&self.subject).await?.unwrap_or_default(),
+        };
+        let mut requests = current;
+        change(&mut requests);
+        // An inherited record has to be shadowed by one under this key, even by the default.
+        if requests != current || requests != stored.unwrap_or_default() {
+            state.write_record(note, &requests).await?;
+        }
+        *is_loaded = true;
+        self.status.set_paused(requests.paused);
+        self.state.send_if_modified(|state| std::mem::replace(&mut state.requests, requests) != requests);
+        Ok(())
+    }
+
+    /// `None` while the subscription is paused.
+    pub fn permit(&self) -> Option<Permit> {
+        let is_granted = self.state.send_if_modified(|state| {
+            state.writers += usize::from(!state.requests.paused);
+            !state.requests.paused
+        });
+        is_granted.then(|| Permit(self.state.clone()))
+    }
+
+    /// Waits until the requests differ from `seen`.
+    pub async fn changed(&self, seen: Requests) {
+        // It cannot fail while `self` holds the sender.
+        let _ = self.state.subscribe().wait_for(|state| state.requests != seen).await;
+    }
+
+    /// Waits until no permit is held.
+    pub async fn drained(&self) {
+        let _ = self.state.subscribe().wait_for(|state| state.writers == 0).await;
+    }
+}

@@ -1,0 +1,135 @@
+//! Pause, resume and resync.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use rhio_nats::state::StateError;
+use rhio_nats::survey::{Retention, Survey};
+use tokio::time::timeout;
+
+use super::layers::Layers;
+use crate::messages::subscription::Subscription;
+use crate::objects::subscription::BucketSubscription;
+use crate::replication::control::{Control, DRAIN_TIMEOUT};
+use crate::runtime::clock::now_nanos;
+use crate::status::EntryStatus;
+use crate::status::command_error::CommandError;
+
+/// How long a resync is awaited for its result. It continues after that.
+const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a worker may take to stop after its drain timeout.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A subscription of either kind.
+enum Target {
+    Stream(Arc<Subscription>),
+    Bucket(Arc<BucketSubscription>),
+}
+
+impl Target {
+    fn parts(&self) -> (&EntryStatus, &Control, &str) {
+        match self {
+            Self::Stream(entry) => (&entry.status, &entry.control, &entry.stream),
+            Self::Bucket(entry) => (&entry.status, &entry.control, entry.bucket.name()),
+        }
+    }
+
+    /// How replies refer to it.
+    fn title(&self) -> String {
+        let (status, ..) = self.parts();
+        status.label().map_or_else(|| status.name().to_owned(), |label| format!("subscription '{label}'"))
+    }
+}
+
+/// The subscription with this id or name; else all that write to this bucket; else all that write to this stream.
+fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
+    let rank = |target: &Target| match target.parts() {
+        (status, ..) if status.id() == name || status.label().as_deref() == Some(name) => Some(0),
+        (.., local) if local == name => Some(if matches!(target, Target::Bucket(_)) { 1 } else { 2 }),
+        _ => None,
+    };
+    let streams = layers.messages.registry.subscriptions().into_iter().map(Target::Stream);
+    let mut all: Vec<_> =
+        streams.chain(layers.objects.registry.subscriptions().into_iter().map(Target::Bucket)).collect();
+    let Some(best) = all.iter().filter_map(rank).min() else {
+        let reason = format!(
+            "no running subscription matches '{name}'; give its name or id, or its destination stream or bucket, as \
+             `rhio status` shows them"
+        );
+        return Err(CommandError::new(404, reason));
+    };
+    all.retain(|target| rank(target) == Some(best));
+    Ok(all)
+}
+
+fn not_stored(error: StateError) -> CommandError {
+    CommandError::new(503, format!("failed to store the request in the state stream: {error}"))
+}
+
+/// Replies once nothing more is written to the destination.
+pub async fn pause(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let pause = async |target: Target| {
+        let (_, control, _) = target.parts();
+        control.update(&layers.replication.state, |requests| requests.paused = true).await.map_err(not_stored)?;
+        failpoint::hit("pause-stored");
+        Ok(match timeout(DRAIN_TIMEOUT + STOP_TIMEOUT, control.drained()).await {
+            Ok(()) => format!("{} is paused", target.title()),
+            Err(_) => format!("{} is paused; its last writes are still in flight", target.title()),
+        })
+    };
+    Ok(try_join_all(find(layers, name)?.into_iter().map(pause)).await?.join("\n"))
+}
+
+pub async fn resume(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let resume = async |target: Target| {
+        let (_, control, _) = target.parts();
+        control.update(&layers.replication.state, |requests| requests.paused = false).await.map_err(not_stored)?;
+        Ok(format!("{} is resumed", target.title()))
+    };
+    Ok(try_join_all(find(layers, name)?.into_iter().map(resume)).await?.join("\n"))
+}
+
+pub async fn resync(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let resync = async |target: Target| match &target {
+        Target::Stream(subscription) => resync_stream(layers, subscription, &target.title()).await,
+        Target::Bucket(subscription) => Ok(resync_bucket(subscription).await),
+    };
+    Ok(try_join_all(find(layers, name)?.into_iter().map(resync)).await?.join("\n"))
+}
+
+async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
+    let Subscription { stream, control, resynced, .. } = subscription;
+    let facts = Survey::new(&layers.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
+    if facts.is_ok_and(|facts| facts.retention != Retention::Limits) {
+        let reason = format!(
+            "cannot resync stream '{stream}': it deletes consumed messages, so they would be delivered again; to replay \
+             the source into it, delete and re-create it"
+        );
+        return Err(CommandError::new(409, reason));
+    }
+    let (id, mut results) = (now_nanos(), resynced.subscribe());
+    control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(not_stored)?;
+    if control.is_paused() {
+        return Ok(format!("resync of {title} is queued; it starts after `rhio resume`"));
+    }
+    let result = results.wait_for(|result| result.as_ref().is_some_and(|(ended, _)| *ended >= id));
+    match timeout(RESYNC_REPLY_TIMEOUT, result).await.ok().and_then(|result| result.ok()?.clone()) {
+        None => Ok(format!("resync of {title} is running; the log event stream_resynced reports its end")),
+        Some((_, Ok(0))) => Ok(format!("{title} is up to date; no messages are missing")),
+        Some((_, Ok(1))) => Ok(format!("restored 1 missing message of {title}")),
+        Some((_, Ok(count))) => Ok(format!("restored {count} missing messages of {title}")),
+        Some((_, Err(failure))) => Err(CommandError::new(503, format!("resync of {title} failed: {failure}"))),
+    }
+}
+
+async fn resync_bucket(subscription: &BucketSubscription) -> String {
+    let bucket = subscription.bucket.name();
+    let when = if subscription.control.is_paused() { " after `rhio resume`" } else { "" };
+    match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
+        Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
+        Some(1) => format!("1 object is missing from bucket '{bucket}'; re-fetching it{when}"),
+        Some(missing) => format!("{missing} objects are missing from bucket '{bucket}'; re-fetching them{when}"),
+        None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched{when}"),
+    }
+}
