@@ -26,7 +26,8 @@ pub use objects::store::{ObjectStore, server as s3_server};
 pub use objects::transfers::{Direction, Transfer};
 pub use replication::readership::Reader;
 pub use router::{
-    Command, Kind, ObjectInfo, ObjectPage, PeerStatus, PublicationStatus, Resources, Router, Status, SubscriptionStatus,
+    Command, Kind, ObjectInfo, ObjectPage, PeerStatus, PublicationStatus, Reply, Resources, Router, Status,
+    SubscriptionStatus,
 };
 pub use runtime::supervisor::{MAX_BACKOFF, backoff};
 pub use status::command_error::CommandError;

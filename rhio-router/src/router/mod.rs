@@ -45,7 +45,7 @@ mod subscription_commands;
 mod tasks;
 
 use advertised_logs::AdvertisedLogs;
-pub use commands::Command;
+pub use commands::{Command, Reply};
 use layers::Layers;
 pub use object_listing::{ObjectInfo, ObjectPage};
 pub use snapshot::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
@@ -177,7 +177,7 @@ impl Router {
     ///
     /// # Errors
     /// When the command names nothing that exists, does not apply, or fails.
-    pub async fn command(&self, command: Command) -> Result<String, CommandError> {
+    pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
         commands::run(&self.layers, &self.settings, command).await
     }
 

@@ -57,6 +57,8 @@ pub enum Kind {
 pub struct PublicationStatus {
     /// Its id in the API.
     pub id: String,
+    /// The name that the configuration gives it.
+    pub label: Option<String>,
     /// What it replicates.
     pub kind: Kind,
     /// The subject filter or the bucket.
@@ -88,14 +90,18 @@ pub struct PublicationStatus {
 pub struct SubscriptionStatus {
     /// Its id in the API.
     pub id: String,
+    /// The name that the configuration gives it.
+    pub label: Option<String>,
     /// What it replicates.
     pub kind: Kind,
     /// The author's subject filter or bucket.
     pub source: String,
     /// The destination stream or bucket.
     pub local: String,
-    /// Who publishes it.
-    pub author: PublicKey,
+    /// Who publishes it; `None` while the peer that it names has not joined.
+    pub author: Option<PublicKey>,
+    /// The author's local name.
+    pub author_name: Option<String>,
     /// The peer that it replicates from: the author or a replica.
     pub provider: Option<PublicKey>,
     /// State and counters.
@@ -117,7 +123,11 @@ pub struct SubscriptionStatus {
 /// A peer.
 #[derive(Debug)]
 pub struct PeerStatus {
-    /// Its connection.
+    /// Its local name.
+    pub name: Option<String>,
+    /// Whether it joined by invite and the configuration does not list it.
+    pub is_joined: bool,
+    /// Its connection. `addresses` holds its configured or stored endpoints, each as `host:port`.
     pub link: PeerReport,
     /// The logs that it advertises, each with its subject filter or bucket where that is known.
     pub logs: Vec<(Claim, Option<String>)>,
@@ -160,7 +170,7 @@ fn peers(cx: &Context) -> Vec<PeerStatus> {
     let peer = |link: PeerReport| {
         let advertised = claims.all().filter(|(by, _)| *by == link.peer);
         let logs = advertised.map(|(_, claim)| (*claim, cx.grants.name_of(&claim.author, claim.log))).collect();
-        PeerStatus { link, logs }
+        PeerStatus { name: None, is_joined: false, link, logs }
     };
     cx.links.report().into_iter().map(peer).collect()
 }
@@ -170,6 +180,7 @@ fn stream_publication(publication: &Publication) -> PublicationStatus {
     let progress = live.map(|live| (live.log, *live.progress().borrow()));
     PublicationStatus {
         id: publication.status.id().to_owned(),
+        label: publication.status.label(),
         kind: Kind::Messages,
         source: publication.filter.to_string(),
         local: publication.stream.clone(),
@@ -199,6 +210,7 @@ fn bucket_publication(cx: &Context, publication: &BucketPublication) -> Publicat
     };
     PublicationStatus {
         id: publication.status.id().to_owned(),
+        label: publication.status.label(),
         kind: Kind::Objects,
         source: bucket.to_owned(),
         local: bucket.to_owned(),
@@ -223,10 +235,12 @@ fn stream_subscription(cx: &Context, subscription: &Subscription) -> Subscriptio
     let interest = Interest::Messages(subscription.filter.clone());
     SubscriptionStatus {
         id: subscription.status.id().to_owned(),
+        label: subscription.status.label(),
         kind: Kind::Messages,
         source: subscription.filter.to_string(),
         local: subscription.stream.clone(),
-        author: subscription.author,
+        author: Some(subscription.author),
+        author_name: None,
         provider: subscription.provider(),
         report: subscription.status.report(),
         objects: Count::default(),
@@ -242,10 +256,12 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> Subsc
     let interest = Interest::Bucket(subscription.remote.clone());
     SubscriptionStatus {
         id: subscription.status.id().to_owned(),
+        label: subscription.status.label(),
         kind: Kind::Objects,
         source: subscription.remote.clone(),
         local: subscription.bucket.name().to_owned(),
-        author: subscription.author,
+        author: Some(subscription.author),
+        author_name: None,
         provider: subscription.provider(),
         report: subscription.status.report(),
         objects: subscription.here(),

@@ -40,7 +40,7 @@ fn held((claim, name): (Claim, Option<String>)) -> model::HeldLog {
 }
 
 /// A peer.
-pub fn peer(PeerStatus { link: report, logs }: PeerStatus) -> model::Peer {
+pub fn peer(PeerStatus { link: report, logs, .. }: PeerStatus) -> model::Peer {
     let (live, record) = (report.live, report.record);
     let last_error = record.last_error.filter(|_| live.is_none());
     let cause = match &last_error {
@@ -217,7 +217,7 @@ pub fn subscription(entry: SubscriptionStatus) -> model::Subscription {
         name: entry.source,
         stream: (kind == Kind::Subject).then(|| entry.local.clone()),
         bucket: (kind == Kind::Bucket).then_some(entry.local),
-        author: entry.author.to_string(),
+        author: entry.author.map(|key| key.to_string()).unwrap_or_default(),
         provider: entry.provider.map(|peer| peer.to_string()),
         readers: readers(entry.readers),
         forwardable_until: time_of(entry.forwardable_until),

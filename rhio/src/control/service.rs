@@ -89,7 +89,7 @@ async fn serve(node: &Running, overview: &Arc<Overview>) -> Result<(), ClientErr
                 });
             }
             Some(request) = deletes.next() => {
-                let outcome = node.router.command(Command::ConfirmDeletes(name(&request))).await;
+                let outcome = node.router.command(Command::ConfirmDeletes(name(&request))).await.map(|reply| reply.to_string());
                 answer(&request, outcome).await;
             }
             Some(request) = resyncs.next() => {
@@ -99,7 +99,7 @@ async fn serve(node: &Running, overview: &Arc<Overview>) -> Result<(), ClientErr
                 }
                 let router = Arc::clone(&node.router);
                 running.spawn(async move {
-                    let outcome = router.command(Command::Resync(name(&request))).await;
+                    let outcome = router.command(Command::Resync(name(&request))).await.map(|reply| reply.to_string());
                     answer(&request, outcome).await;
                 });
             }
@@ -158,7 +158,7 @@ async fn import_file(router: &Router, payload: &Bytes) -> Result<String, Command
     let wish = read_wish(payload)?;
     let path = wish.path.clone();
     match router.command(Command::Import(wish)).await {
-        Ok(hash) => Ok(hash),
+        Ok(hash) => Ok(hash.to_string()),
         Err(failure) => {
             info!(
                 code = "import_failed",
