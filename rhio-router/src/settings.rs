@@ -57,6 +57,28 @@ pub struct Desired {
     pub subscribe: Subscribe,
 }
 
+/// Checks the name of a node or an entry. A valid one needs no escaping in URLs, shells, subjects and labels, and is not a
+/// mistyped or shortened public key.
+///
+/// # Errors
+/// What is wrong with it, as the predicate of a sentence: "is empty".
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    let hex_run = name.split(|c: char| !c.is_ascii_hexdigit()).map(str::len).max().unwrap_or_default();
+    if name.is_empty() {
+        Err("is empty")
+    } else if hex_run >= 16 || hex_run >= 8 && hex_run == name.len() {
+        Err("looks like a public key or a part of one")
+    } else if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)) {
+        Err("has a character other than ASCII letters, digits, '-' and '_'")
+    } else if name.starts_with(['-', '_']) {
+        Err("does not start with a letter or a digit")
+    } else if name.len() > 40 {
+        Err("is longer than 40 characters")
+    } else {
+        Ok(())
+    }
+}
+
 /// A peer as an entry refers to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerRef {

@@ -8,6 +8,7 @@ pub mod cli;
 pub mod config;
 pub mod config_file;
 pub mod control;
+pub mod init;
 pub mod logging;
 pub mod otlp;
 pub mod relay;

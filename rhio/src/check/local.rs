@@ -5,21 +5,29 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::config::{Publish, Subscribe};
+use crate::config::{Config, Publish, Subscribe};
 use rhio_key::IdentityError;
 
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, warnings: &[String]) {
+    for (item, seen) in configuration(&world.config, file, warnings) {
+        plan.known(item, seen);
+    }
+    let path = world.config.private_key_path.display().to_string();
+    plan.known(Item::single("private_key", "private key", path), key(world));
+}
+
+/// A summary of the configuration, and its warnings.
+pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[String]) -> Vec<(Item, CheckResult)> {
     let shown = file.map_or_else(|| "defaults".to_owned(), |path| path.display().to_string());
     let item = Item::single("configuration", "configuration", shown.clone());
-    let config = &world.config;
     let idle = config.publish == Publish::default() && config.subscribe == Subscribe::default();
     let seen = match file {
         None => CheckResult::warn(
             "no config.yaml found; using the defaults",
-            "pass the file with --config, or copy config.example.yaml to config.yaml",
+            "pass the file with --config, or create one with `rhio init`",
         ),
         Some(_) if idle => CheckResult::warn(
             format!("{shown}: no publications or subscriptions"),
@@ -33,14 +41,8 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, war
             CheckResult::ok(format!("{shown}: {published}, {subscribed}, {}", number(config.nodes.len(), "node")))
         }
     };
-    plan.known(item.clone(), seen);
-    for warning in warnings {
-        plan.known(
-            item.clone(),
-            CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning"),
-        );
-    }
-    plan.known(Item::single("private_key", "private key", config.private_key_path.display().to_string()), key(world));
+    let warn = |warning| CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning");
+    std::iter::once(seen).chain(warnings.iter().map(warn)).map(|seen| (item.clone(), seen)).collect()
 }
 
 fn key(world: &World) -> CheckResult {

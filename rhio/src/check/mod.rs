@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::Loaded;
+use crate::config::{ConfigError, Loaded, Problem};
+use crate::control::render::numbers::counted;
 use crate::control::show;
 use crate::terminal;
 
@@ -83,24 +84,46 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
         }
         findings.push(finding);
     }
-    let failures = findings.iter().filter(|finding| finding.is_failure()).count();
-    let written = if json {
-        serde_json::to_string_pretty(&findings).map_err(io::Error::from).and_then(|text| print(&terminal::json(&text)))
-    } else if read {
-        print(&summary(findings.len(), failures))
-    } else {
-        Ok(())
-    };
+    if read {
+        // A closed standard output does not change the result.
+        let _ = print_end(&findings, json);
+    }
     world.close().await;
-    // Nobody reads any more: that changes nothing about what was found.
-    let _ = written;
-    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if findings.iter().any(Finding::is_failure) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn summary(all: usize, failures: usize) -> String {
-    match failures {
-        0 => format!("\n{all} checks, none failed"),
-        n => format!("\n{all} checks, {n} failed"),
+/// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not look at the key.
+pub fn run_offline(loaded: Loaded, json: bool) -> ExitCode {
+    print_all(local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings), json);
+    ExitCode::SUCCESS
+}
+
+/// Prints the errors of a configuration that does not load as the findings of `rhio check --json`. The exit status is 2.
+pub fn print_invalid(error: &ConfigError) {
+    let finding = |problem: &Problem| {
+        let item = Item::single("configuration", "configuration", problem.place());
+        (item, CheckResult::fail(problem.to_string(), "correct the configuration; rhio does not start with this error"))
+    };
+    print_all(error.problems().iter().map(finding).collect(), true);
+}
+
+fn print_all(results: Vec<(Item, CheckResult)>, json: bool) {
+    let column = finding::column(results.iter().map(|(item, _)| item));
+    let findings: Vec<_> = results.into_iter().map(|(item, seen)| Finding::new(item, seen)).collect();
+    let lines = findings.iter().filter(|_| !json).try_for_each(|finding| print(&finding.line(column, show::colour())));
+    // A closed standard output does not change the result.
+    let _ = lines.and_then(|()| print_end(&findings, json));
+}
+
+/// Prints what follows the lines: their summary, or the JSON that replaces them.
+fn print_end(findings: &[Finding], json: bool) -> io::Result<()> {
+    if json {
+        return print(&terminal::json(&serde_json::to_string_pretty(findings)?));
+    }
+    let checks = counted(findings.len() as u64, "check");
+    match findings.iter().filter(|finding| finding.is_failure()).count() {
+        0 => print(&format!("\n{checks}, none failed")),
+        n => print(&format!("\n{checks}, {n} failed")),
     }
 }
 

@@ -53,12 +53,16 @@ pub const DEFAULT_BLOBS_DIR: &str = "blobs";
 /// Everything that can be configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
+    /// This node's label in its own status and dashboard. Default: none.
+    pub name: Option<String>,
     /// UDP port for other nodes. 0 picks a free one. Default 9102.
     pub bind_port: u16,
     /// TCP port for HTTP. 0 turns HTTP off. Default 3000.
     pub http_bind_port: u16,
     /// Address that HTTP listens on. Default: all of them.
     pub http_bind_address: Option<IpAddr>,
+    /// Bearer token of the HTTP routes that change something. Default: none, and those routes are disabled.
+    pub api_token: Option<Secret>,
     /// Nodes with another id never talk. Not empty. Default `rhio-default-network-1`.
     pub network_id: String,
     /// File with the node's private key: 64 hex digits. Default `private-key.txt`.
@@ -179,9 +183,11 @@ pub enum Access {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            name: None,
             bind_port: DEFAULT_BIND_PORT,
             http_bind_port: DEFAULT_HTTP_BIND_PORT,
             http_bind_address: None,
+            api_token: None,
             network_id: DEFAULT_NETWORK_ID.into(),
             private_key_path: DEFAULT_PRIVATE_KEY_PATH.into(),
             log_level: crate::logging::DEFAULT_LEVEL.into(),
@@ -232,6 +238,8 @@ impl Config {
     /// `subscribe` and `network.max_rate`.
     pub fn needs_restart(&self, new: &Self) -> Vec<&'static str> {
         let Self {
+            name,
+            api_token,
             bind_port,
             http_bind_port,
             http_bind_address,
@@ -253,6 +261,8 @@ impl Config {
             subscribe: _,
         } = self;
         let differs = [
+            ("name", *name != new.name),
+            ("api", *api_token != new.api_token),
             ("bind_port", *bind_port != new.bind_port),
             ("http_bind_port", *http_bind_port != new.http_bind_port),
             ("http_bind_address", *http_bind_address != new.http_bind_address),

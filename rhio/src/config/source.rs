@@ -30,6 +30,8 @@ pub struct Loaded {
     pub file: Option<PathBuf>,
     /// The BLAKE3 hash of what that file held: another one is a change.
     pub digest: Option<blake3::Hash>,
+    /// Every file that a secret was read from: a change to one is a change to the configuration.
+    pub secret_files: Vec<PathBuf>,
     /// What is odd but harmless, one line each, for the log.
     pub warnings: Vec<String>,
 }
@@ -73,7 +75,7 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
             warnings.extend(misnamed(environment, folder));
         }
         let warnings = warnings.iter().map(ToString::to_string).collect();
-        Ok(Loaded { config, file, digest, warnings })
+        Ok(Loaded { config, file, digest, secret_files: Vec::new(), warnings })
     } else {
         Err(explain(file.as_ref(), &text, problems))
     }

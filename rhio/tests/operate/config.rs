@@ -66,7 +66,7 @@ fn nothing_at_all_gives_the_defaults() {
     assert_eq!(config.access, Access::Known);
     let folder = tempfile::tempdir().unwrap();
     let loaded = config::load_from(&Overrides::default(), &Environment::new(), folder.path()).unwrap();
-    assert_eq!(loaded, Loaded { config: Config::default(), file: None, digest: None, warnings: Vec::new() });
+    assert_eq!(loaded, Loaded { config: Config::default(), file: None, digest: None, secret_files: vec![], warnings: vec![] });
 }
 
 #[test]
