@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use rhio_core::claims::Claim;
 use rhio_core::fork::{Contradiction, Fork};
+use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor;
 use rhio_core::log::operation::Operation;
 
@@ -18,6 +19,20 @@ use rhio_router::{Diagnostic, ErrorCode};
 
 use super::model::{self, EntryState, Kind};
 use super::times::rfc3339;
+
+/// This node's names for its peers.
+pub struct Names(BTreeMap<PublicKey, String>);
+
+impl Names {
+    /// The names of these peers.
+    pub fn new(peers: &[PeerStatus]) -> Self {
+        Self(peers.iter().filter_map(|peer| Some((peer.link.peer, peer.name.clone()?))).collect())
+    }
+
+    fn of(&self, key: Option<PublicKey>) -> Option<String> {
+        self.0.get(&key?).cloned()
+    }
+}
 
 fn learnt((address, origin): (SocketAddr, Origin)) -> model::LearntAddress {
     let origin = match origin {
@@ -40,7 +55,7 @@ fn held((claim, name): (Claim, Option<String>)) -> model::HeldLog {
 }
 
 /// A peer.
-pub fn peer(PeerStatus { link: report, logs, .. }: PeerStatus) -> model::Peer {
+pub fn peer(PeerStatus { name, is_joined, link: report, logs, .. }: PeerStatus) -> model::Peer {
     let (live, record) = (report.live, report.record);
     let last_error = record.last_error.filter(|_| live.is_none());
     let cause = match &last_error {
@@ -52,6 +67,8 @@ pub fn peer(PeerStatus { link: report, logs, .. }: PeerStatus) -> model::Peer {
     let capabilities = live.as_ref().and_then(|live| live.capabilities.as_ref());
     model::Peer {
         public_key: report.peer.to_string(),
+        name,
+        joined: is_joined,
         configured: report.known,
         addresses: report.addresses,
         learnt_addresses: report.learnt.into_iter().map(learnt).collect(),
@@ -87,7 +104,8 @@ fn totals(count: Count) -> model::Totals {
 fn state(report: &Report) -> (EntryState, Option<&Diagnostic>) {
     match &report.state {
         State::Starting => (EntryState::Starting, None),
-        State::Active | State::Paused => (EntryState::Active, None),
+        State::Active => (EntryState::Active, None),
+        State::Paused => (EntryState::Paused, None),
         State::Waiting(trouble) => (EntryState::Waiting, Some(trouble)),
     }
 }
@@ -108,9 +126,10 @@ pub fn obstacles(failures: Vec<ObjectFailure>) -> Vec<model::Obstacle> {
     failures.into_iter().map(obstacle).collect()
 }
 
-fn readers(readers: Vec<Reader>) -> Vec<model::Reader> {
+fn readers(readers: Vec<Reader>, names: &Names) -> Vec<model::Reader> {
     let reader = |reader: Reader| model::Reader {
         public_key: reader.peer.to_string(),
+        name: names.of(Some(reader.peer)),
         since: rfc3339(reader.since),
         applied_operation: reader.applied.map(|seq| seq.0),
     };
@@ -152,13 +171,14 @@ fn position(end: LogEnd) -> model::LogPosition {
 }
 
 /// A publication.
-pub fn publication(entry: PublicationStatus) -> model::Publication {
+pub fn publication(entry: PublicationStatus, names: &Names) -> model::Publication {
     let (kind, report) = (kind(entry.kind), &entry.report);
     let (state, trouble) = state(report);
     let (last, losses) = (report.last_error.as_ref(), losses(report));
     let lag = unsealed(entry.pending, kind);
     model::Publication {
         id: entry.id,
+        label: entry.label,
         kind,
         name: entry.source,
         stream: (kind == Kind::Subject).then(|| entry.local.clone()),
@@ -175,7 +195,7 @@ pub fn publication(entry: PublicationStatus) -> model::Publication {
         unreplicable: losses.not_replicable,
         gone: losses.gone(),
         losses,
-        readers: readers(entry.readers),
+        readers: readers(entry.readers, names),
         forwardable_until: time_of(entry.forwardable_until),
         last_progress: report.last_progress.map(rfc3339),
         last_error: last.map(|last| last.diagnostic.to_string()),
@@ -201,7 +221,7 @@ fn losses(report: &Report) -> model::Losses {
 }
 
 /// A subscription.
-pub fn subscription(entry: SubscriptionStatus) -> model::Subscription {
+pub fn subscription(entry: SubscriptionStatus, names: &Names) -> model::Subscription {
     let (kind, report) = (kind(entry.kind), &entry.report);
     let (state, trouble) = state(report);
     let (last, losses) = (report.last_error.as_ref(), losses(report));
@@ -213,13 +233,19 @@ pub fn subscription(entry: SubscriptionStatus) -> model::Subscription {
     };
     model::Subscription {
         id: entry.id,
+        label: entry.label,
         kind,
         name: entry.source,
         stream: (kind == Kind::Subject).then(|| entry.local.clone()),
         bucket: (kind == Kind::Bucket).then_some(entry.local),
+        local_subject: None,
         author: entry.author.map(|key| key.to_string()).unwrap_or_default(),
+        author_name: entry.author_name.or_else(|| names.of(entry.author)),
+        provider_name: names.of(entry.provider),
+        percent_complete: None,
+        seconds_remaining: None,
         provider: entry.provider.map(|peer| peer.to_string()),
-        readers: readers(entry.readers),
+        readers: readers(entry.readers, names),
         forwardable_until: time_of(entry.forwardable_until),
         state,
         waits_for: trouble.map(ToString::to_string),
@@ -262,7 +288,7 @@ pub fn blob(object: ObjectInfo) -> model::Blob {
 }
 
 /// Content on its way.
-pub fn transfer(transfer: &Transfer) -> model::Transfer {
+pub fn transfer(transfer: &Transfer, names: &Names) -> model::Transfer {
     let left = transfer.size.saturating_sub(transfer.done);
     model::Transfer {
         direction: match transfer.direction {
@@ -277,6 +303,7 @@ pub fn transfer(transfer: &Transfer) -> model::Transfer {
         bytes_per_second: transfer.rate,
         seconds_left: (transfer.rate > 0.0).then(|| left as f64 / transfer.rate),
         peer: transfer.peer.map(|peer| peer.to_string()),
+        peer_name: names.of(transfer.peer),
         begun: rfc3339(transfer.begun),
     }
 }

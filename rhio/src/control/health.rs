@@ -236,6 +236,8 @@ mod tests {
     fn peer(connected: bool) -> Peer {
         Peer {
             public_key: "ab".repeat(32),
+            name: None,
+            joined: false,
             configured: true,
             addresses: vec!["b:9102".to_owned()],
             learnt_addresses: Vec::new(),

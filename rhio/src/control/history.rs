@@ -11,6 +11,8 @@ use super::times::epoch_seconds;
 pub const INTERVAL: Duration = Duration::from_secs(2);
 /// Samples that are kept: five minutes.
 const LENGTH: usize = 150;
+/// Samples over which the time remaining is estimated: 30 seconds.
+const RATE_WINDOW: usize = 15;
 
 /// An entry at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -23,6 +25,8 @@ pub struct Sample {
     pub lag: Option<u64>,
     /// How old the oldest missing one is at most.
     pub lag_seconds: Option<f64>,
+    /// A subscription's [backlog](super::progress::Progress) while it is active.
+    pub backlog: Option<u64>,
 }
 
 /// The samples.
@@ -53,6 +57,15 @@ impl Recorder {
         inner.newest = Some(now);
     }
 
+    /// An entry's recent backlog and its age in seconds: the oldest since the entry was last idle, paused or blocked.
+    pub fn earlier_backlog(&self, id: &str, now: SystemTime) -> Option<(u64, f64)> {
+        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = inner.series.get(id)?.iter().rev().take(RATE_WINDOW);
+        let (age, backlog) = recent.map_while(|sample| sample.backlog.filter(|left| *left > 0)).enumerate().last()?;
+        let since_newest = now.duration_since(inner.newest?).unwrap_or_default();
+        Some((backlog, since_newest.as_secs_f64() + age as f64 * INTERVAL.as_secs_f64()))
+    }
+
     /// All of it.
     pub fn history(&self) -> History {
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -74,6 +87,16 @@ impl Recorder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rate_is_not_taken_across_a_pause() {
+        let (recorder, now) = (Recorder::default(), SystemTime::now());
+        for backlog in [Some(900), None, Some(500), Some(400), Some(300)] {
+            recorder.record(now, [("a".to_owned(), Sample { backlog, ..Sample::default() })]);
+        }
+        assert_eq!(recorder.earlier_backlog("a", now + Duration::from_secs(1)), Some((500, 5.0)));
+        assert_eq!(recorder.earlier_backlog("b", now), None);
+    }
 
     #[test]
     fn five_minutes_are_kept_of_what_is_there() {

@@ -14,6 +14,7 @@ pub mod history;
 pub mod http;
 pub mod model;
 pub mod overview;
+pub mod progress;
 pub mod render;
 pub mod resync;
 pub mod running;

@@ -107,6 +107,9 @@ pub struct Readiness {
 pub struct NodeStatus {
     /// rhio's version.
     pub version: String,
+    /// The node's configured name; `null` without one.
+    #[serde(default)]
+    pub name: Option<String>,
     /// The node's public key, 64 hex digits.
     pub public_key: String,
     /// The network that it belongs to.
@@ -119,6 +122,9 @@ pub struct NodeStatus {
     pub uptime_seconds: f64,
     /// UDP sockets on which other nodes reach it.
     pub listens: Vec<String>,
+    /// Whether an API token is configured, which the HTTP routes for commands require.
+    #[serde(default)]
+    pub commands_enabled: bool,
     /// Node health.
     pub health: Health,
     /// Known peers.

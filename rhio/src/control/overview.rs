@@ -1,6 +1,6 @@
 //! Puts together what the node says of itself.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use rhio_core::fork::Fork;
@@ -14,12 +14,14 @@ use rhio_router::{Metrics, Status};
 
 use super::checks::Checks;
 use super::conditions::{self, ReloadStatus};
-use super::describe;
+use super::describe::{self, Names};
 use super::health::{self, Evidence};
 use super::history::{INTERVAL, Recorder, Sample};
 use super::model;
+use super::progress::Progress;
 use super::running::Running;
 use super::times::rfc3339;
+use crate::config::{Config, PeerRef, Secret, SubscribeSubject};
 
 /// How long the state stream may take to answer what an answer needs.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -40,8 +42,31 @@ pub struct Overview {
     pub recorder: Recorder,
     /// Counters.
     pub metrics: Arc<Metrics>,
-    running: OnceLock<Running>,
+    running: RwLock<Option<Running>>,
+    configured: RwLock<Arc<Configured>>,
     counted: Mutex<Option<(Instant, Option<u64>)>>,
+}
+
+/// The settings that a reload can change.
+#[derive(Default)]
+struct Configured {
+    name: Option<String>,
+    api_token: Option<Secret>,
+    /// The subscriptions that have a `local_subject`.
+    mapped: Vec<SubscribeSubject>,
+}
+
+impl Configured {
+    fn local_subject(&self, entry: &model::Subscription) -> Option<String> {
+        let found = self.mapped.iter().find(|one| {
+            let is_author = match &one.author {
+                PeerRef::Key(key) => key.to_string() == entry.author,
+                PeerRef::Name(name) => Some(name) == entry.author_name.as_ref(),
+            };
+            is_author && Some(&one.stream) == entry.stream.as_ref() && one.subject.to_string() == entry.name
+        });
+        found.map(|one| one.local_subject().to_string())
+    }
 }
 
 /// A page of objects, and where the next one begins.
@@ -64,20 +89,42 @@ impl Overview {
             reload: ReloadStatus::default(),
             recorder: Recorder::default(),
             metrics,
-            running: OnceLock::new(),
+            running: RwLock::default(),
+            configured: RwLock::default(),
             counted: Mutex::default(),
         }
     }
 
-    /// The tasks run.
-    pub fn set_running(&self, running: Running) {
-        // A node starts once.
-        let _ = self.running.set(running);
+    /// Applies the node's name and API token, at startup and after each reload.
+    pub fn configure(&self, config: &Config) {
+        let subjects = config.subscribe.nats_subjects.iter();
+        let mapped = subjects.filter(|entry| entry.local_subject() != entry.subject).cloned().collect();
+        let configured = Configured { name: config.name.clone(), api_token: config.api_token.clone(), mapped };
+        *self.configured.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configured);
     }
 
-    /// The tasks; `None` while the node has not reached NATS for the first time.
-    pub fn running(&self) -> Option<&Running> {
-        self.running.get()
+    fn configured(&self) -> Arc<Configured> {
+        Arc::clone(&self.configured.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The node's configured name.
+    pub fn name(&self) -> Option<String> {
+        self.configured().name.clone()
+    }
+
+    /// The bearer token of the HTTP routes for commands; without one they are disabled.
+    pub fn api_token(&self) -> Option<Secret> {
+        self.configured().api_token.clone()
+    }
+
+    /// Sets the router that requests go to, replacing the previous one. `None` while it restarts.
+    pub fn set_running(&self, running: impl Into<Option<Running>>) {
+        *self.running.write().unwrap_or_else(PoisonError::into_inner) = running.into();
+    }
+
+    /// The current router; `None` until the node has reached NATS, and while the router restarts.
+    pub fn running(&self) -> Option<Running> {
+        self.running.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// When the process started.
@@ -102,12 +149,33 @@ impl Overview {
 
     /// The publications.
     pub fn publications(&self) -> Vec<model::Publication> {
-        self.snapshot().publications.into_iter().map(describe::publication).collect()
+        let Status { peers, publications, .. } = self.snapshot();
+        let names = Names::new(&peers);
+        publications.into_iter().map(|entry| describe::publication(entry, &names)).collect()
     }
 
     /// The subscriptions.
     pub fn subscriptions(&self) -> Vec<model::Subscription> {
-        self.snapshot().subscriptions.into_iter().map(describe::subscription).collect()
+        self.progress().into_iter().map(|(entry, _)| entry).collect()
+    }
+
+    /// The subscriptions, each with its backlog while it is active.
+    fn progress(&self) -> Vec<(model::Subscription, Option<u64>)> {
+        let Status { peers, subscriptions, transfers, .. } = self.snapshot();
+        let (names, configured, now) = (Names::new(&peers), self.configured(), SystemTime::now());
+        let transfers: Vec<_> = transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect();
+        let described = subscriptions.into_iter().map(|entry| {
+            let stored = entry.objects.bytes.saturating_add(entry.objects.messages);
+            let mut entry = describe::subscription(entry, &names);
+            let progress = Progress::of(&entry, stored, &transfers);
+            let moving = progress.filter(|_| entry.state == model::EntryState::Active);
+            entry.local_subject = configured.local_subject(&entry);
+            entry.percent_complete = progress.map(Progress::percent);
+            entry.seconds_remaining =
+                moving.and_then(|moving| moving.seconds_remaining(self.recorder.earlier_backlog(&entry.id, now)));
+            (entry, moving.map(|moving| moving.backlog))
+        });
+        described.collect()
     }
 
     /// The failed objects of a bucket entry, by key, after `after`. `None` when no entry has this id.
@@ -117,7 +185,9 @@ impl Overview {
 
     /// Transfers in flight.
     pub fn transfers(&self) -> Vec<model::Transfer> {
-        self.snapshot().transfers.iter().map(describe::transfer).collect()
+        let Status { peers, transfers, .. } = self.snapshot();
+        let names = Names::new(&peers);
+        transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect()
     }
 
     /// Proofs that authors have signed two versions of a log.
@@ -160,15 +230,17 @@ impl Overview {
     pub async fn status(&self) -> model::NodeStatus {
         let operations = self.operation_count().await;
         let (publications, subscriptions, peers) = (self.publications(), self.subscriptions(), self.peers());
-        let now = SystemTime::now();
+        let (now, configured) = (SystemTime::now(), self.configured());
         model::NodeStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            name: configured.name.clone(),
             public_key: self.me.to_string(),
             network_id: self.network_id.clone(),
             time: rfc3339(now),
             started: rfc3339(self.started),
             uptime_seconds: now.duration_since(self.started).unwrap_or_default().as_secs_f64(),
             listens: self.listens.clone(),
+            commands_enabled: configured.api_token.is_some(),
             health: self.judge(&publications, &subscriptions, &peers),
             peers,
             publications,
@@ -199,7 +271,7 @@ impl Overview {
 
     /// Operations of a log behind operation `after`. `None` while the state stream does not answer.
     pub async fn operations(&self, log: LogId, after: Option<OpSeq>, max: usize) -> Option<Vec<model::Operation>> {
-        let state = &self.running()?.state;
+        let state = self.running()?.state;
         let held = tokio::time::timeout(DEADLINE, state.operations(log, after, max)).await.ok()?.ok()?;
         Some(held.iter().map(describe::operation).collect())
     }
@@ -207,7 +279,7 @@ impl Overview {
     /// The first operations that are held of every log, at most `max` in all. `None` while the state stream does not
     /// answer.
     pub async fn first_operations(&self, max: usize) -> Option<Vec<model::Operation>> {
-        let state = &self.running()?.state;
+        let state = self.running()?.state;
         let read = async {
             let mut held = Vec::new();
             for log in state.logs().await? {
@@ -249,14 +321,16 @@ pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
             () = stop.cancelled() => return,
             _ = tick.tick() => {}
         }
-        let sample = |done: model::Totals, lag: model::Lag| Sample {
+        let sample = |done: model::Totals, lag: model::Lag, backlog| Sample {
             messages: done.messages,
             bytes: done.bytes,
             lag: lag.messages.or(lag.objects),
             lag_seconds: lag.seconds,
+            backlog,
         };
-        let publications = overview.publications().into_iter().map(|p| (p.id, sample(p.sealed, p.lag)));
-        let subscriptions = overview.subscriptions().into_iter().map(|s| (s.id, sample(s.applied, s.lag)));
+        let publications = overview.publications().into_iter().map(|p| (p.id, sample(p.sealed, p.lag, None)));
+        let subscriptions =
+            overview.progress().into_iter().map(|(s, backlog)| (s.id, sample(s.applied, s.lag, backlog)));
         overview.recorder.record(SystemTime::now(), publications.chain(subscriptions));
     }
 }

@@ -34,6 +34,9 @@ pub struct Transfer {
     pub seconds_left: Option<f64>,
     /// The other node; `null` for imports.
     pub peer: Option<String>,
+    /// The other node's name; `null` without one.
+    #[serde(default)]
+    pub peer_name: Option<String>,
     /// Start time.
     pub begun: String,
 }

@@ -25,6 +25,8 @@ pub enum EntryState {
     Active,
     /// Blocked by an error and retrying.
     Waiting,
+    /// Paused by an operator; subscriptions only.
+    Paused,
 }
 
 /// Checkpointed position in a log.
@@ -69,6 +71,9 @@ pub struct Totals {
 pub struct Reader {
     /// Its public key.
     pub public_key: String,
+    /// Its name; `null` without one.
+    #[serde(default)]
+    pub name: Option<String>,
     /// When its subscription started.
     pub since: String,
     /// Last operation that it acknowledged as stored; `null` before the first acknowledgement.
@@ -95,6 +100,9 @@ pub struct Obstacle {
 pub struct Publication {
     /// Identifier, as used in `/api/v1/history`.
     pub id: String,
+    /// The entry's `name` in the configuration; `null` without one.
+    #[serde(default)]
+    pub label: Option<String>,
     /// Subject or bucket.
     pub kind: Kind,
     /// The subject filter, or the bucket.
@@ -182,6 +190,9 @@ impl Losses {
 pub struct Subscription {
     /// Identifier, as used in `/api/v1/history`.
     pub id: String,
+    /// The entry's `name` in the configuration; `null` without one.
+    #[serde(default)]
+    pub label: Option<String>,
     /// Subject or bucket.
     pub kind: Kind,
     /// The subject filter, or the author's bucket.
@@ -190,10 +201,19 @@ pub struct Subscription {
     pub stream: Option<String>,
     /// The local bucket; `null` for subjects.
     pub bucket: Option<String>,
-    /// The author's public key.
+    /// The subject filter in the local stream; `null` unless the entry has a `local_subject`.
+    #[serde(default)]
+    pub local_subject: Option<String>,
+    /// The author's public key; empty while the entry names a peer that has not joined.
     pub author: String,
+    /// The author's name; `null` without one.
+    #[serde(default)]
+    pub author_name: Option<String>,
     /// The peer that currently serves it, either the author or a replica; `null` if there is none.
     pub provider: Option<String>,
+    /// The provider's name; `null` without one.
+    #[serde(default)]
+    pub provider_name: Option<String>,
     /// Subscribers to which this node forwards it.
     #[serde(default)]
     pub readers: Vec<Reader>,
@@ -211,6 +231,12 @@ pub struct Subscription {
     pub position: Option<LogPosition>,
     /// Lag between the author and the data verified and stored here.
     pub lag: Lag,
+    /// Share of the author's data that is replicated, from 0 to 100, and 100 only without lag; `null` while unknown.
+    #[serde(default)]
+    pub percent_complete: Option<f64>,
+    /// Estimated time until the lag is 0, from its decrease in the last 30 seconds; `null` while it does not decrease.
+    #[serde(default)]
+    pub seconds_remaining: Option<f64>,
     /// Totals verified.
     pub verified: Totals,
     /// Totals stored.

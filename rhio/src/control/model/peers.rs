@@ -64,7 +64,13 @@ pub struct LearntAddress {
 pub struct Peer {
     /// Its public key, 64 hex digits.
     pub public_key: String,
-    /// Whether it is configured. Other subscribers of the same author, or any node in an open network, can appear too.
+    /// This node's name for it; `null` without one.
+    #[serde(default)]
+    pub name: Option<String>,
+    /// Whether it was added by `rhio invite` or `rhio join` rather than by the configuration file.
+    #[serde(default)]
+    pub joined: bool,
+    /// Whether it is configured or has joined. Other subscribers of the same author, or any node in an open network, can appear too.
     pub configured: bool,
     /// Configured addresses.
     pub addresses: Vec<String>,

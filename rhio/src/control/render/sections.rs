@@ -36,6 +36,7 @@ fn state(state: EntryState) -> Cell {
         EntryState::Starting => Cell::toned(Tone::Odd, "starting"),
         EntryState::Active => Cell::toned(Tone::Good, "active"),
         EntryState::Waiting => Cell::toned(Tone::Bad, "waiting"),
+        EntryState::Paused => Cell::toned(Tone::Odd, "paused"),
     }
 }
 

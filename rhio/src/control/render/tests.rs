@@ -14,12 +14,18 @@ fn check(name: &str, state: CheckState) -> Check {
 fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
     Subscription {
         id: id.into(),
+        label: None,
         kind,
         name: name.into(),
         stream: (kind == Kind::Subject).then(|| into.into()),
         bucket: (kind == Kind::Bucket).then(|| into.into()),
+        local_subject: None,
         author: AUTHOR.into(),
+        author_name: None,
         provider: None,
+        provider_name: None,
+        percent_complete: None,
+        seconds_remaining: None,
         readers: Vec::new(),
         forwardable_until: None,
         state: EntryState::Active,
@@ -51,6 +57,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
 fn publication(id: &str, kind: Kind, name: &str) -> Publication {
     Publication {
         id: id.into(),
+        label: None,
         kind,
         name: name.into(),
         stream: (kind == Kind::Subject).then(|| "energy".into()),
@@ -67,7 +74,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
         unreplicable: Some(0),
         gone: Some(0),
         losses: Losses::default(),
-        readers: vec![Reader { public_key: AUTHOR.into(), since: String::new(), applied_operation: None }],
+        readers: vec![Reader { public_key: AUTHOR.into(), name: None, since: String::new(), applied_operation: None }],
         forwardable_until: None,
         last_progress: None,
         last_error: None,
@@ -86,6 +93,8 @@ fn peer(connected: bool) -> Peer {
         addresses: vec!["rhio-a.example.org:9102".into()],
         learnt_addresses: Vec::new(),
         holds: Vec::new(),
+        name: None,
+        joined: false,
         configured: true,
         connected,
         wanted: true,
@@ -110,7 +119,9 @@ fn peer(connected: bool) -> Peer {
 fn idle() -> NodeStatus {
     NodeStatus {
         version: "0.1.0".into(),
+        name: None,
         public_key: ME.into(),
+        commands_enabled: false,
         network_id: "rhio-default-network-1".into(),
         time: "2026-01-01T03:12:00Z".into(),
         started: "2026-01-01T00:00:00Z".into(),
@@ -201,6 +212,7 @@ fn busy() -> NodeStatus {
         bytes_per_second: 34.0 * 1_048_576.0,
         seconds_left: Some(9.5),
         peer: Some(AUTHOR.into()),
+        peer_name: None,
         begun: String::new(),
     }];
     status.peers = vec![peer(true), peer(false)];
