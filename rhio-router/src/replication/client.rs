@@ -1,5 +1,5 @@
-//! Follows an author, whatever is subscribed to: looks at what is here, finds who can be asked, hears which logs there
-//! are, and begins anew whenever something ends that. What is done with the logs, a [`LogConsumer`] knows.
+//! The subscriber's side of log replication, for any kind of log: recovers local state, selects a provider, watches its
+//! logs, and retries. A [`LogConsumer`] applies them.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -30,68 +30,68 @@ use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{EntryStatus, Rejection};
 
-/// How often the end of a log is compared with that of one provider at most: a holder that is behind tells a new one with
-/// each batch.
-const COMPARE_AGAIN: Duration = Duration::from_secs(60);
+/// The minimum time between comparisons of a log's head with one provider's. A lagging replica reports a new head with each
+/// batch.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a failure to follow is about.
+/// The class of a failure, which decides the retry and the next provider.
 pub enum Fault<'a> {
-    /// The author's stream.
+    /// The QUIC stream failed.
     Stream(&'a StreamError),
-    /// The state stream.
+    /// The state stream failed.
     State(&'a StateError),
-    /// The author sent what can't be accepted.
+    /// The provider sent invalid data.
     Violation(Rejection, CloseCode),
-    /// Nothing moves although the author has more.
+    /// No progress although the author has more.
     Stalled,
-    /// Whoever was asked does not answer, although there is a connection: its NATS may be away since its start.
+    /// The provider is connected and does not respond. Its NATS may have been down since it started.
     PeerTimeout,
-    /// A holder lacks what comes next.
+    /// A replica lacks the next operation.
     Lacking(Gap),
-    /// There is nothing at present; another node may have something.
+    /// The provider has nothing now; another may.
     Nothing,
-    /// Nothing is wrong, but it must be begun anew at once.
+    /// Not an error: restart now.
     Restart,
-    /// Nothing is wrong, but it can't go on for a moment.
+    /// Not an error: retry shortly.
     Transient,
     /// Anything else.
     Other,
 }
 
-/// What is done with an author's logs. This is what a kind of log implements to be followed.
+/// Applies an author's logs. Each kind of log implements it.
 pub trait LogConsumer: Send + Sync {
-    /// Why it could not go on.
+    /// What ends an attempt.
     type Failure: Error + From<StreamError> + From<StateError> + From<PeerTimeout> + Send;
-    /// What is here already.
+    /// The recovered local state.
     type Recovered: Send;
 
     /// The subscription.
     fn entry(&self) -> &dyn Supervised;
-    /// Whose logs they are.
+    /// The logs' author.
     fn author(&self) -> PublicKey;
-    /// What is asked for.
+    /// The subjects or bucket to request.
     fn interest(&self) -> Interest;
     /// The operator's requests.
     fn control(&self) -> &Control;
 
-    /// What is here of the author's logs.
+    /// The local replicas of the author's logs.
     fn held(&self) -> &LogReplicas;
 
-    /// Looks at what is here, before the author is asked: without a place for it there is no point in asking.
+    /// Opens the destination and recovers local state, before any provider is contacted.
     ///
     /// # Errors
-    /// When there is no place, or NATS does not answer.
+    /// When the destination is missing, or NATS does not respond.
     fn prepare(&self) -> impl Future<Output = Result<Self::Recovered, Self::Failure>> + Send;
 
-    /// What can be done without the author. It does not end.
+    /// Work that needs no provider. Runs until one is found.
     fn idle(&self, _here: &mut Self::Recovered) -> impl Future<Output = Infallible> + Send {
         pending()
     }
 
-    /// Verifies what the author's logs bring, whoever sends them, and does with it what is to be done.
+    /// Verifies and applies the logs from this provider.
     ///
     /// # Errors
-    /// Whatever happens; the next attempt goes on from what is stored.
+    /// Any failure; the next attempt resumes from the checkpoint.
     fn follow(
         &self,
         here: Self::Recovered,
@@ -99,17 +99,17 @@ pub trait LogConsumer: Send + Sync {
         watch: &mut LogWatch,
     ) -> impl Future<Output = Result<Infallible, Self::Failure>> + Send;
 
-    /// What a failure is about.
+    /// Classifies a failure.
     fn fault(failure: &Self::Failure) -> Fault<'_>;
 
-    /// What is told of a failure.
+    /// Describes a failure for the operator.
     fn diagnostic(failure: &Self::Failure) -> Diagnostic;
 }
 
-/// Asks an author for a log, and tells it how far that is here.
+/// Requests a log, and reports the local head.
 ///
 /// # Errors
-/// When the stream breaks, or the author does not take the question.
+/// When the stream fails, or the provider does not read the request.
 pub async fn pull<E>(connection: &Connection, pull: Pull, head: Option<Head>) -> Result<(FrameWriter, FrameReader), E>
 where
     E: From<StreamError> + From<PeerTimeout>,
@@ -125,10 +125,10 @@ where
     within(RESPONSE_TIMEOUT, asking).await
 }
 
-/// Tells an author how far its log is durable here.
+/// Acknowledges a log up to `head`, which is durable.
 ///
 /// # Errors
-/// When the stream breaks, or the author does not read.
+/// When the stream fails, or the provider does not read.
 pub async fn tell<E>(writer: &mut FrameWriter, head: Head) -> Result<(), E>
 where
     E: From<StreamError> + From<PeerTimeout>,
@@ -136,11 +136,11 @@ where
     within(RESPONSE_TIMEOUT, writer.send(&Frame::Applied(head))).await
 }
 
-/// Logs whose ends were compared with a provider's, and when.
+/// When each log's head was last compared with the provider's.
 pub type Compared = HashMap<LogId, Instant>;
 
-/// Compares where logs end at a provider with the copies that are here. Where it has less of a log than this node, or as
-/// much, nobody asks it for more, and another version would go unnoticed.
+/// Compares the provider's heads with the local replicas. Nothing is pulled from a provider that is not ahead, so a fork
+/// there would otherwise go unnoticed.
 pub async fn compare(
     cx: &Context,
     status: &EntryStatus,
@@ -152,7 +152,7 @@ pub async fn compare(
         let log = state.descriptor.id();
         let (Some(held), Some(theirs)) = (held.find(log), state.head) else { continue };
         let is_ours = |ours: Head| ours.seq < theirs.seq || ours == theirs;
-        let is_due = compared.get(&log).is_none_or(|at| at.elapsed() >= COMPARE_AGAIN);
+        let is_due = compared.get(&log).is_none_or(|at| at.elapsed() >= COMPARE_INTERVAL);
         if is_due && !held.end().borrow().head.is_none_or(is_ours) {
             compared.insert(log, Instant::now());
             examine(cx, status, provider, &held, Some(theirs)).await;
@@ -160,8 +160,7 @@ pub async fn compare(
     }
 }
 
-/// Looks whether a provider has another version of a log than this node, with the author's signature, and tells it. `told`:
-/// where the log ends there, if that is known.
+/// Checks whether the provider has a fork of the log, and reports it. `told` is the provider's head, if known.
 async fn examine(cx: &Context, status: &EntryStatus, provider: &Provider, held: &LogReplica, told: Option<Head>) {
     if cx.forks.examine(&provider.connection, held, told).await {
         let words = format!(
@@ -173,27 +172,26 @@ async fn examine(cx: &Context, status: &EntryStatus, provider: &Provider, held: 
     }
 }
 
-/// Follows until stopped.
+/// The worker of a subscription.
 pub struct Subscriber<F> {
     cx: Arc<Context>,
     consumer: F,
-    /// Who can be asked.
+    /// The candidates, and how each has performed.
     providers: Providers,
-    /// Nobody has what comes next.
+    /// No provider has the next operation.
     stuck: bool,
-    /// Whoever served last was not the author.
+    /// The last provider was a replica.
     away: bool,
     conflicts: WriteConflicts,
 }
 
 impl<F: LogConsumer> Subscriber<F> {
-    /// Has a follower follow.
     pub fn new(cx: Arc<Context>, consumer: F) -> Self {
         let providers = Providers::new(consumer.author(), cx.me);
         Self { cx, consumer, providers, stuck: false, away: false, conflicts: WriteConflicts::default() }
     }
 
-    /// Remembers how it went with somebody, for the next choice.
+    /// Records the outcome for the next source selection.
     fn remember(&mut self, provider: &Provider, lasted: Duration, failure: &F::Failure) {
         let (peer, now) = (provider.peer, now_millis());
         if lasted > MAX_BACKOFF {
@@ -204,12 +202,12 @@ impl<F: LogConsumer> Subscriber<F> {
             Fault::Lacking(gap) => self.stuck = !self.providers.lacks(peer, gap, now),
             Fault::Violation(..) if provider.is_holder() => self.providers.lied(peer, now),
             Fault::Stream(error) if provider.is_holder() && error.is_violation() => self.providers.lied(peer, now),
-            // Somebody better can be asked.
+            // A better provider is available.
             Fault::Stream(StreamError::Closed(CloseCode::Done)) => {}
             Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) if !provider.is_holder() => {
                 self.providers.crowded(now);
             }
-            // Whoever brought nothing, for whatever reason, comes after all others, and the author.
+            // A replica that delivered nothing ranks last, after the author.
             Fault::Nothing | Fault::Stalled | Fault::PeerTimeout | Fault::Stream(_) if provider.is_holder() => {
                 self.providers.exhausted(peer, now);
             }
@@ -223,7 +221,7 @@ impl<F: LogConsumer> Subscriber<F> {
         }
     }
 
-    /// Whether a log did not go on where the copy that is here ends: perhaps its author has signed two.
+    /// Whether the provider's log does not continue the local replica, which may be a fork.
     fn is_another(failure: &F::Failure) -> bool {
         matches!(
             F::fault(failure),
@@ -231,7 +229,7 @@ impl<F: LogConsumer> Subscriber<F> {
         )
     }
 
-    /// Says what ended it, and closes the connection when that must not go on.
+    /// Reports a stall or a violation, and closes the connection after either.
     fn conclude(&self, Provider { peer, connection, .. }: &Provider, failure: &F::Failure) {
         let status = self.consumer.entry().status();
         let (refusal, code) = match F::fault(failure) {
@@ -292,7 +290,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
                 tokio::select! {
                     outcome = &mut following => outcome,
                     () = consumer.held().forgotten() => {
-                        // It ends with all that it began, and the next attempt takes from the provider what is lost here.
+                        // Let the session drain. The next attempt fetches the lost state from the provider.
                         stream::close(&provider.connection, CloseCode::Done);
                         following.await
                     }
@@ -313,7 +311,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
 
     fn classify_error(&mut self, failure: &F::Failure) -> RetryAction {
         match F::fault(failure) {
-            // The connection went; a new one is waited for.
+            // The connection is gone; wait for a new one.
             Fault::Stream(StreamError::Lost(_) | StreamError::Closed(CloseCode::Done | CloseCode::Shutdown))
             | Fault::Transient => RetryAction::Soon,
             // The author's log is being recovered, or a newer one takes over.

@@ -1,4 +1,4 @@
-//! Why a session with a node that reads ended.
+//! Why a session with a subscriber ended.
 
 use rhio_core::record::Position;
 use rhio_core::wire::CloseCode;
@@ -14,19 +14,19 @@ use rhio_nats::source::SourceError;
 /// Why a session ended.
 #[derive(Debug, Error)]
 pub enum SessionError {
-    /// The stream broke.
+    /// The QUIC stream failed.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The state stream can't be read.
+    /// Reading the state stream failed.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The source's stream can't be read.
+    /// Reading the source stream failed.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The peer does not read what it is sent.
+    /// The peer does not read.
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
-    /// The source's stream has another message where a signed one was.
+    /// The source stream has another message in place of a signed one.
     #[error(
         "message {} in stream '{stream}' changed after it was signed; replication is blocked at this message until \
          it is restored or deleted",
@@ -38,13 +38,13 @@ pub enum SessionError {
         /// Which message.
         position: Position,
     },
-    /// The peer is not served, with the code that it is told.
+    /// The request is denied with this code.
     #[error("request refused: {}", .0.reason())]
     Refused(CloseCode),
 }
 
 impl SessionError {
-    /// How the stream is closed.
+    /// The code to close the stream with.
     pub fn code(&self) -> CloseCode {
         match self {
             Self::Stream(error) => error.code(),

@@ -1,7 +1,7 @@
-//! Holds still whatever applies an author's logs, while that author takes back what it lost of them.
+//! A read-write lock by key whose writer preempts the readers.
 //!
-//! What has arrived and is not stored yet would be stored after the author was told where its log ends; it would sign
-//! those numbers again, and the log would be forked.
+//! An author that recovers its log from this node must first stop its subscriptions here. Otherwise an operation in flight
+//! could be stored after the author has read the log's end, and the author would fork the log by signing that number again.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -14,10 +14,10 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// How often the order to hold still is given again.
-const AGAIN: Duration = Duration::from_millis(10);
+/// How often readers are preempted again while a writer waits.
+const PREEMPT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Who applies what, by author or by another key.
+/// Shared or exclusive access for each key.
 #[derive(Debug)]
 pub struct Barrier<K = PublicKey> {
     gates: Mutex<HashMap<K, Gate>>,
@@ -43,7 +43,7 @@ impl<K: Clone + Eq + Hash> Barrier<K> {
     /// Takes shared access. The caller must stop when the token is cancelled, and drop the guard once nothing is in flight.
     pub async fn enter(&self, key: K) -> (CancellationToken, OwnedRwLockReadGuard<()>) {
         let guard = self.gate(&key).lock.read_owned().await;
-        // Asked for last: whoever was halted while it waited begins afresh.
+        // Read the token after locking, so that a preemption during the wait does not cancel it.
         (self.gate(&key).halt, guard)
     }
 
@@ -52,8 +52,8 @@ impl<K: Clone + Eq + Hash> Barrier<K> {
         let mut holding = pin!(self.gate(&key).lock.write_owned());
         loop {
             self.halt(&key);
-            // Whoever was entering in that moment has a new token, and is told the next time.
-            if let Ok(guard) = timeout(AGAIN, &mut holding).await {
+            // A reader that entered meanwhile has a new token; the next round cancels it.
+            if let Ok(guard) = timeout(PREEMPT_INTERVAL, &mut holding).await {
                 return guard;
             }
         }
@@ -73,22 +73,22 @@ mod tests {
 
     use super::*;
 
-    async fn apply(quiet: Arc<Barrier>, author: PublicKey) -> Infallible {
+    async fn apply(barrier: Arc<Barrier>, author: PublicKey) -> Infallible {
         loop {
-            let (halt, _guard) = quiet.enter(author).await;
+            let (halt, _guard) = barrier.enter(author).await;
             halt.cancelled().await;
         }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn whoever_enters_between_two_orders_to_hold_still_is_told_too() {
+    async fn a_reader_that_enters_during_preemption_is_preempted_too() {
         let author = PublicKey::from(SigningKey::from_bytes(&[1; 32]).verifying_key());
-        let quiet = Arc::new(Barrier::default());
+        let barrier = Arc::new(Barrier::default());
         for _ in 0..4 {
-            tokio::spawn(apply(Arc::clone(&quiet), author));
+            tokio::spawn(apply(Arc::clone(&barrier), author));
         }
         for _ in 0..50 {
-            let held = timeout(Duration::from_secs(10), quiet.hold(author)).await;
+            let held = timeout(Duration::from_secs(10), barrier.hold(author)).await;
             drop(held.expect("nobody goes on"));
         }
     }

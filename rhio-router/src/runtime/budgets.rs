@@ -1,17 +1,17 @@
-//! Memory that publications and subscriptions of messages share, so that a hundred of them do not take a hundred times as much as one.
+//! Memory budgets that all stream publications and subscriptions share, so that memory does not grow with their number.
 
 use std::sync::Arc;
 
 use rhio_core::budget::Budget;
 
-/// Bytes of records that wait to be sealed.
+/// Bytes of records that wait to be signed.
 const UNSEALED: usize = 8 << 20;
 /// Bytes of the rings of recent batches.
 const RINGS: usize = 12 << 20;
-/// Bytes of records that are under way to local streams.
+/// Bytes of records in flight to destination streams.
 const STAGED: usize = 8 << 20;
 
-/// Those of one node.
+/// One node's budgets.
 #[derive(Debug)]
 pub struct Budgets {
     pub(crate) unsealed: Arc<Budget>,

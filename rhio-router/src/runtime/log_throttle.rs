@@ -1,4 +1,4 @@
-//! Who was refused what, so that a node that asks again and again is told of once a minute.
+//! Logs a peer's repeated, denied request once a minute.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -6,22 +6,22 @@ use std::time::{Duration, Instant};
 
 use rhio_core::id::PublicKey;
 
-/// How often the same is told.
-const REPEAT: Duration = Duration::from_secs(60);
-/// Most that is remembered.
-const MOST: usize = 1_000;
+/// The minimum time between equal log lines.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of remembered denials.
+const MAX_ENTRIES: usize = 1_000;
 
-/// What was told.
+/// When each denial was last logged.
 #[derive(Debug, Default)]
 pub struct LogThrottle(Mutex<HashMap<(PublicKey, String), Instant>>);
 
 impl LogThrottle {
-    /// Notes that a node was refused something. Returns whether that is to be told.
+    /// Records a denial, and returns whether to log it.
     pub fn should_log(&self, peer: PublicKey, what: &str) -> bool {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        told.retain(|_, at| at.elapsed() < REPEAT);
+        told.retain(|_, at| at.elapsed() < INTERVAL);
         let key = (peer, what.to_owned());
-        if told.contains_key(&key) || told.len() >= MOST {
+        if told.contains_key(&key) || told.len() >= MAX_ENTRIES {
             return false;
         }
         told.insert(key, Instant::now()).is_none()

@@ -1,5 +1,4 @@
-//! How much other nodes may have this one do at once: so much in all, and so much for each of them, so that one leaves room
-//! for the others. A few that take all they may and keep it for long, because they are slow or mean to, leave something too:
+//! Concurrency limits for peers' requests, in total and per peer. A reserve keeps a few slow peers from starving the rest:
 //! see [`Pool`].
 
 use std::collections::HashMap;
@@ -8,29 +7,28 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rhio_core::id::PublicKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Of so many shares one is in the reserve.
-const RESERVED: usize = 4;
-/// Of so many that one node may have one may come from there.
-const FEW: usize = 8;
+/// One permit in this many is reserved.
+const RESERVE_DIVISOR: usize = 4;
+/// One in this many of a peer's permits may come from the reserve.
+const PEER_RESERVE_DIVISOR: usize = 8;
 
-/// What many take from. A part of it is a reserve for when the rest is taken, and of that each may have only a little.
+/// Permits that all peers share, with a reserve of which each peer may hold only a few.
 #[derive(Debug)]
 pub struct Pool {
     open: Arc<Semaphore>,
     reserve: Arc<Semaphore>,
 }
 
-/// What was taken from a pool. It is there again when this is dropped.
+/// Permits from a pool, released on drop.
 pub type Taken = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl Pool {
-    /// So much for whoever comes first, and so much in reserve.
+    /// `open` permits are first come, first served.
     pub fn new(open: usize, reserve: usize) -> Self {
         Self { open: Arc::new(Semaphore::new(open)), reserve: Arc::new(Semaphore::new(reserve)) }
     }
 
-    /// Waits for so much. `few` has a permit for each time that whoever asks may take from the reserve at once. `None` when the
-    /// node stops.
+    /// Waits for `many` permits. `few` limits the caller's concurrent uses of the reserve. `None` on shutdown.
     pub async fn take(&self, few: &Arc<Semaphore>, many: u32) -> Option<Taken> {
         let reserved = async {
             let few = Arc::clone(few).acquire_owned().await.ok()?;
@@ -43,7 +41,7 @@ impl Pool {
         }
     }
 
-    /// So much, if it is there.
+    /// Takes `many` permits if they are free.
     pub fn try_take(&self, few: &Arc<Semaphore>, many: u32) -> Option<Taken> {
         if let Ok(open) = Arc::clone(&self.open).try_acquire_many_owned(many) {
             return Some((open, None));
@@ -53,41 +51,41 @@ impl Pool {
     }
 }
 
-/// One share. It is free again when this is dropped.
+/// One peer's permit, released on drop.
 pub type Share = (OwnedSemaphorePermit, Taken);
 
-/// What is shared.
+/// A total limit and a limit for each peer.
 #[derive(Debug)]
 pub struct Quotas {
     all: Pool,
-    /// How many one node may have.
+    /// The limit for each peer.
     each: usize,
-    /// What is left of these, and of those from the reserve.
+    /// Each peer's free permits: overall, and from the reserve.
     by_peer: Mutex<HashMap<PublicKey, [Arc<Semaphore>; 2]>>,
 }
 
 impl Quotas {
-    /// So many in all, and for each node.
+    /// `all` permits in total, and `each` for one peer.
     pub fn new(all: usize, each: usize) -> Self {
-        let reserve = all / RESERVED;
+        let reserve = all / RESERVE_DIVISOR;
         Self { all: Pool::new(all - reserve, reserve), each, by_peer: Mutex::default() }
     }
 
     fn of(&self, peer: PublicKey) -> [Arc<Semaphore>; 2] {
         let mut peers = self.by_peer.lock().unwrap_or_else(PoisonError::into_inner);
         peers.retain(|_, [own, _]| Arc::strong_count(own) > 1);
-        let new = || [self.each, self.each / FEW].map(|most| Arc::new(Semaphore::new(most)));
+        let new = || [self.each, self.each / PEER_RESERVE_DIVISOR].map(|most| Arc::new(Semaphore::new(most)));
         peers.entry(peer).or_insert_with(new).clone()
     }
 
-    /// Waits for a share. `None` when the node stops.
+    /// Waits for a permit. `None` on shutdown.
     pub async fn take(&self, peer: PublicKey) -> Option<Share> {
         let [own, few] = self.of(peer);
         let own = own.acquire_owned().await.ok()?;
         Some((own, self.all.take(&few, 1).await?))
     }
 
-    /// A share, if one is free.
+    /// Takes a permit if one is free.
     pub fn try_take(&self, peer: PublicKey) -> Option<Share> {
         let [own, few] = self.of(peer);
         let own = own.try_acquire_owned().ok()?;

@@ -1,5 +1,4 @@
-//! Keeps publications and subscriptions at work: begins what is configured, ends what is not any more, and has each one
-//! try again, with growing waits, whatever happens to it.
+//! Starts and stops workers to match the configuration, and retries each with backoff after any failure.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -16,90 +15,88 @@ use tracing::{debug, warn};
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
 
-/// The first wait after a failure.
+/// The delay after a first failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest wait after a failure. What worked for longer than this begins with the first wait again.
+/// The maximum delay between attempts. An attempt that runs longer than this resets the backoff.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// A refusal less than this after the last one is another writer's doing.
-const REFUSED_AGAIN: Duration = Duration::from_secs(10);
-/// How long this process stands back after another one has written where only this one may.
-const STAND_BACK: Duration = Duration::from_secs(10);
-/// How often it is looked at whether something waits that has not been told of for a minute.
-const REMIND: Duration = Duration::from_secs(5);
+/// A second write conflict within this time means that another process is writing.
+const CONFLICT_WINDOW: Duration = Duration::from_secs(10);
+/// How long this process yields to another writer.
+const YIELD_DELAY: Duration = Duration::from_secs(10);
+/// How often an entry is checked for a failure that is due to be logged again.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long it is waited for what should pass by itself before that is told.
-const TOLERATED: Duration = Duration::from_millis(1_500);
-/// What fails for longer in the background is told.
-const PASSING: Duration = Duration::from_secs(30);
+/// How long a transient failure may last before it is reported.
+const TRANSIENT_GRACE: Duration = Duration::from_millis(1_500);
+/// How long a background retry may fail before it is logged.
+const BACKGROUND_GRACE: Duration = Duration::from_secs(30);
 
-/// Something that goes on in the background until it is stopped. Boxed here, it is compiled here, and not again by everybody
-/// who spawns it: the data path is most of the program.
+/// A background task. Boxing it here keeps callers from compiling the data path again.
 pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// See [`backoff`].
 pub type Backoff = <ExponentialBuilder as BackoffBuilder>::Backoff;
 
-/// The waits between attempts: each twice the one before, from 100 ms to 5 s, without an end.
+/// Exponential backoff from 100 ms to 5 s, without a retry limit.
 pub fn backoff() -> Backoff {
     ExponentialBuilder::new().with_min_delay(MIN_BACKOFF).with_max_delay(MAX_BACKOFF).without_max_times().build()
 }
 
-/// Tries something in the background until it is done, at least every `longest`. Most of what fails there fails because NATS
-/// or a bucket is away for a moment, which is told where it is noticed; what lasts is told here, once.
-pub async fn retry<T, E, F>(what: &str, longest: Duration, mut attempt: impl FnMut() -> F) -> T
+/// Retries a background operation until it succeeds, with delays up to `max_delay`. Short outages of NATS or a bucket are
+/// reported elsewhere, so only a lasting failure is logged, once.
+pub async fn retry<T, E, F>(what: &str, max_delay: Duration, mut attempt: impl FnMut() -> F) -> T
 where
     E: Display,
     F: Future<Output = Result<T, E>>,
 {
     let (begun, mut told) = (Instant::now(), false);
     let mut backoff =
-        ExponentialBuilder::new().with_min_delay(MIN_BACKOFF).with_max_delay(longest).without_max_times().build();
+        ExponentialBuilder::new().with_min_delay(MIN_BACKOFF).with_max_delay(max_delay).without_max_times().build();
     loop {
         match attempt().await {
             Ok(done) => return done,
-            Err(error) if !told && begun.elapsed() >= PASSING => {
+            Err(error) if !told && begun.elapsed() >= BACKGROUND_GRACE => {
                 told = true;
                 warn!(code = "background_task_failed", %error, "{what}; retrying with backoff");
             }
             Err(error) => debug!(%error, "{what}; retrying with backoff"),
         }
-        tokio::time::sleep(backoff.next().unwrap_or(longest)).await;
+        tokio::time::sleep(backoff.next().unwrap_or(max_delay)).await;
     }
 }
 
 /// A publication or a subscription.
 pub trait Supervised: Send + Sync {
-    /// What an operator sees of it.
+    /// Its status.
     fn status(&self) -> &EntryStatus;
-    /// Ends its task.
+    /// Stops its worker.
     fn stop(&self) -> &CancellationToken;
 }
 
-/// What is done about a failure.
+/// How to retry after a failure.
 #[derive(Debug)]
 pub enum RetryAction {
-    /// Nothing is wrong. It is begun anew at once.
+    /// Not an error: restart now.
     Immediately,
-    /// Nothing is wrong. It is begun anew in a moment.
+    /// Not an error: restart after the minimum delay.
     Soon,
-    /// Nothing is wrong when it happens now and then: then as [`Soon`](Self::Soon), else as
-    /// [`Backoff`](Self::Backoff).
+    /// [`Soon`](Self::Soon) at first, and [`Backoff`](Self::Backoff) if it persists.
     Transient(Diagnostic),
-    /// Something is wrong. It is told, and tried again with growing waits.
+    /// Report the error and retry with backoff.
     Backoff(Diagnostic),
-    /// Another process does what only one may do. It is told, and this one stands back for a while.
+    /// Another process with this key is writing: report it, and pause.
     Yield(Diagnostic),
 }
 
-/// Appends to the state stream that were refused, because another message was the last one. Once that may be this process's
-/// own doing: sent, cut off from its answer, and stored after all; or the stream was created anew.
+/// Failed compare-and-set appends to the state stream. A single one is normal: an append whose acknowledgement was lost may
+/// have been stored, or the stream may have been re-created.
 #[derive(Debug, Default)]
 pub struct WriteConflicts(Option<Instant>);
 
 impl WriteConflicts {
-    /// What is to be done about one. `diagnostic`: another process writes there.
+    /// Classifies a conflict. `diagnostic` is reported if another process is writing.
     pub fn classify_error(&mut self, diagnostic: Diagnostic) -> RetryAction {
-        if self.0.is_some_and(|at| at.elapsed() <= REFUSED_AGAIN) {
+        if self.0.is_some_and(|at| at.elapsed() <= CONFLICT_WINDOW) {
             return RetryAction::Yield(diagnostic);
         }
         self.0 = Some(Instant::now());
@@ -107,28 +104,28 @@ impl WriteConflicts {
     }
 }
 
-/// What a publication or a subscription does.
+/// The task of a publication or subscription.
 pub trait Worker: Send {
-    /// Why it could not go on.
+    /// What ends an attempt.
     type Failure: Display + Send;
 
-    /// What it is done for.
+    /// Its publication or subscription.
     fn entry(&self) -> &dyn Supervised;
 
-    /// Does it, until it can't go on. Dropped at any point, what is stored is enough to go on from.
+    /// Runs until it fails. Cancel-safe: the next attempt resumes from the stored state.
     fn attempt(&mut self) -> impl Future<Output = Result<Infallible, Self::Failure>> + Send;
 
-    /// It is not being done for now.
+    /// Called between attempts.
     fn suspend(&self) {}
 
-    /// What is to be done about a failure.
+    /// Chooses the retry for a failure.
     fn classify_error(&mut self, failure: &Self::Failure) -> RetryAction;
 }
 
-/// Has a duty done until its entry is stopped.
+/// Runs a worker until its entry is stopped.
 pub async fn run(mut worker: impl Worker) {
     let (status, stop) = (worker.entry().status().clone(), worker.entry().stop().clone());
-    // A task of its own: whatever the duty may hang in, what it waits for is told again.
+    // A separate task, so that a hung worker's failure is still logged.
     tokio::spawn(remind(status.clone(), stop.clone()));
     let mut policy = RetryPolicy::default();
     loop {
@@ -152,16 +149,16 @@ pub async fn run(mut worker: impl Worker) {
     worker.suspend();
 }
 
-/// The one policy of waiting.
+/// Computes the delay between attempts.
 #[derive(Default)]
 struct RetryPolicy {
     backoff: Option<Backoff>,
-    /// How long what should pass has gone on.
+    /// How long the current transient failure has lasted.
     passing: Duration,
 }
 
 impl RetryPolicy {
-    /// The wait after an attempt that lasted so long, and what is told.
+    /// The delay after an attempt that ran for `lasted`, and what to report.
     fn after(&mut self, lasted: Duration, action: RetryAction) -> (Duration, Option<Diagnostic>) {
         if lasted > MAX_BACKOFF {
             *self = Self::default();
@@ -174,17 +171,17 @@ impl RetryPolicy {
                 let pause = growing();
                 let before = self.passing;
                 self.passing += pause;
-                (pause, (before >= TOLERATED).then_some(diagnostic))
+                (pause, (before >= TRANSIENT_GRACE).then_some(diagnostic))
             }
             RetryAction::Backoff(diagnostic) => (growing(), Some(diagnostic)),
-            RetryAction::Yield(diagnostic) => (STAND_BACK, Some(diagnostic)),
+            RetryAction::Yield(diagnostic) => (YIELD_DELAY, Some(diagnostic)),
         }
     }
 }
 
-/// Tells each minute what an entry waits for.
+/// Logs a lasting failure every minute.
 async fn remind(status: EntryStatus, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(REMIND);
+    let mut tick = tokio::time::interval(REMINDER_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -194,9 +191,8 @@ async fn remind(status: EntryStatus, stop: CancellationToken) {
     }
 }
 
-/// Makes what runs match what is wanted: what `is` the same stays as it is, after `keep` has seen it, what is new is
-/// begun, the rest is stopped. Returns what runs now, in the order of what is wanted. `begin` gives `None` for what can't
-/// be begun.
+/// Makes the running entries match the wanted ones, and returns them in that order. An entry that `is` a wanted one keeps
+/// running and is passed to `keep`; the rest are stopped. `begin` starts a new one, or returns `None` if it cannot.
 pub fn reconcile<W, T: Supervised>(
     before: &[Arc<T>],
     wanted: &[W],
@@ -206,7 +202,7 @@ pub fn reconcile<W, T: Supervised>(
 ) -> Vec<Arc<T>> {
     let same = |entry: &W| before.iter().find(|running| is(running, entry));
     let kept: Vec<&Arc<T>> = wanted.iter().filter_map(same).collect();
-    // First, for what is begun may take over from it.
+    // Stop first: a new entry may take over from an old one.
     for gone in before.iter().filter(|running| !kept.iter().any(|kept| Arc::ptr_eq(running, kept))) {
         gone.stop().cancel();
     }

@@ -1,5 +1,4 @@
-//! How long another node may take. What is sent to it waits for its flow control, and what it is asked for waits for its
-//! word: neither may be for ever.
+//! Timeouts for peers. Both writes, which wait for the peer's flow control, and responses need one.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,23 +9,23 @@ use rhio_net::stream::StreamError;
 use thiserror::Error;
 use tokio::time::Instant;
 
-/// How long a node may take to open a stream, to take what it is told there, and to answer.
+/// How long a peer may take to open a stream, read a request and respond.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a node may take to read one frame of a log, and to send more of a log while it sends something else. Generous: on a
-/// slow link others may go first for long.
+/// How long a peer may take to read or send one frame of a log while other traffic flows. On a slow link, other streams can
+/// delay it for minutes.
 pub const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
-/// A connection that receives less within a [`IdleTimeout`]'s time is only kept alive.
-const ALIVE: u64 = 64 * 1024;
+/// Fewer bytes than this within an [`IdleTimeout`] are only keep-alives.
+const KEEPALIVE_BYTES: u64 = 64 * 1024;
 
-/// A node did not answer, or did not read what it was sent.
+/// A peer did not respond, or did not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("timeout: the peer is not responding or not reading")]
 pub struct PeerTimeout;
 
-/// Waits so long for something that another node must do.
+/// Runs a peer operation with a timeout.
 ///
 /// # Errors
-/// [`PeerTimeout`] when the time is over, and whatever happens before.
+/// [`PeerTimeout`], or the operation's own error.
 pub async fn within<T, E: From<StreamError> + From<PeerTimeout>>(
     limit: Duration,
     something: impl Future<Output = Result<T, StreamError>>,
@@ -37,45 +36,44 @@ pub async fn within<T, E: From<StreamError> + From<PeerTimeout>>(
     }
 }
 
-/// How long a node is waited for that was asked for something. On a thin link, or one that is to carry little, others' turn may
-/// come first for minutes. So nothing is wrong as long as its connection carries anything.
+/// The timeout for a response. On a slow or rate-limited link other streams can delay it for minutes, so any traffic on the
+/// connection extends it.
 #[derive(Debug)]
 pub struct IdleTimeout {
-    /// How long nothing at all may come.
-    silence: Duration,
-    /// How long nothing may come of what is waited for, whatever else comes.
-    longest: Duration,
+    /// The timeout while the connection is idle.
+    max_idle: Duration,
+    /// The timeout while the connection carries other traffic.
+    max_wait: Duration,
     begun: Instant,
-    /// When the connection was last seen to carry something, and how many bytes it had by then.
+    /// When the connection last carried traffic, and its byte count then.
     moved: Instant,
     received: u64,
 }
 
 impl IdleTimeout {
-    /// Begins to wait. Both are times without anything of what is waited for: the first with a connection that brings nothing
-    /// else either, the second with any.
-    pub fn new(silence: Duration, longest: Duration) -> Self {
+    /// Starts the timeout.
+    pub fn new(max_idle: Duration, max_wait: Duration) -> Self {
         let now = Instant::now();
-        // What had come before counts at the first look.
-        Self { silence, longest, begun: now, moved: now, received: 0 }
+        // Earlier traffic counts at the first poll.
+        Self { max_idle, max_wait, begun: now, moved: now, received: 0 }
     }
 
-    /// Something of what is waited for came at that time, or nothing was to come by then.
+    /// Restarts the timeout: data arrived at this time, or none was expected until then.
     pub fn came(&mut self, at: Instant) {
         self.begun = self.begun.max(at);
     }
 
-    /// Whether to give up. To be asked every second or more often, as long as nothing comes.
+    /// Whether it has expired. Poll at least once a second.
     pub fn is_over(&mut self, connection: &Connection) -> bool {
         let (received, _) = traffic(connection);
         self.is_over_at(Instant::now(), received)
     }
 
     fn is_over_at(&mut self, now: Instant, received: u64) -> bool {
-        if received.saturating_sub(self.received) >= ALIVE {
+        if received.saturating_sub(self.received) >= KEEPALIVE_BYTES {
             (self.moved, self.received) = (now, received);
         }
-        now - self.moved.max(self.begun) >= self.silence || now - self.begun >= self.longest
+        now - self.moved.max(self.begun) >= self.max_idle || now - self.begun >= self.max_wait
     }
 }
 
@@ -85,26 +83,26 @@ mod tests {
 
     /// After how many seconds a log that stands still is given up, when its connection brings so many bytes in each.
     fn given_up_after(rate: u64) -> u64 {
-        let mut patience = IdleTimeout::new(Duration::from_secs(20), FRAME_TIMEOUT);
-        let begun = patience.begun;
-        let mut is_over = |second| patience.is_over_at(begun + Duration::from_secs(second), second * rate);
+        let mut timeout = IdleTimeout::new(Duration::from_secs(20), FRAME_TIMEOUT);
+        let begun = timeout.begun;
+        let mut is_over = |second| timeout.is_over_at(begun + Duration::from_secs(second), second * rate);
         (1..=1000).find(|second| is_over(*second)).expect("not for ever")
     }
 
     #[test]
-    fn a_node_is_waited_for_as_long_as_its_connection_brings_something_else_but_not_for_ever() {
+    fn other_traffic_extends_the_timeout_up_to_a_limit() {
         assert_eq!(given_up_after(0), 20);
         assert_eq!(given_up_after(100), 20, "that only keeps it alive");
         assert_eq!(given_up_after(32_000), 600, "a thin link that others have to themselves");
     }
 
     #[test]
-    fn a_wait_begins_anew_with_what_comes() {
-        let mut patience = IdleTimeout::new(Duration::from_secs(20), FRAME_TIMEOUT);
-        let at = |second| patience.begun + Duration::from_secs(second);
+    fn data_restarts_the_timeout() {
+        let mut timeout = IdleTimeout::new(Duration::from_secs(20), FRAME_TIMEOUT);
+        let at = |second| timeout.begun + Duration::from_secs(second);
         let [came, before, after] = [15, 34, 35].map(at);
-        patience.came(came);
-        assert!(!patience.is_over_at(before, 0));
-        assert!(patience.is_over_at(after, 0));
+        timeout.came(came);
+        assert!(!timeout.is_over_at(before, 0));
+        assert!(timeout.is_over_at(after, 0));
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::diagnostic::{Diagnostic, ErrorCode};
 
-/// A trouble that lasts is logged again this often.
+/// A lasting error is logged again this often.
 pub(super) const REPEAT: Duration = Duration::from_secs(60);
 /// How long a loss degrades health. Nothing undoes a loss, so only time clears it.
 const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
@@ -30,7 +30,7 @@ impl Recent {
     }
 }
 
-/// One entry for each cause: the first trouble, and how many more there are.
+/// One entry for each code: the first diagnostic, and how many more there are.
 pub fn summarize<'a>(troubles: impl Iterator<Item = &'a Diagnostic>) -> Vec<Diagnostic> {
     let mut by_cause: BTreeMap<ErrorCode, (&Diagnostic, usize)> = BTreeMap::new();
     for diagnostic in troubles {

@@ -1,4 +1,4 @@
-//! What an operator sees of each publication and subscription, kept in memory.
+//! The in-memory status of a publication or subscription.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -12,9 +12,9 @@ use super::diagnostic::{Diagnostic, ErrorCode, ErrorCounts};
 use super::losses::{Absence, Losses, Unlogged, reasons};
 use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
 
-/// So many troubles with parts of an entry are logged in that time.
-const MAX_TROUBLES: u32 = 10;
-/// So often it is logged in that time that an entry begins to wait. One that does so all the time is told of once.
+/// At most this many errors about single items are logged per [`REPEAT`].
+const MAX_LOGGED_ERRORS: u32 = 10;
+/// At most this many changes to waiting are logged per [`REPEAT`]. A flapping entry is reported once.
 const MAX_CHANGES: u32 = 5;
 /// How long an altered message degrades health after a subscriber last asked for it. Subscribers retry every few seconds.
 const ALTERED_WINDOW: Duration = Duration::from_secs(15);
@@ -23,7 +23,7 @@ fn not_started() -> Diagnostic {
     Diagnostic::new(ErrorCode::NotStarted, "still starting, with no progress for a minute")
 }
 
-/// How one entry is doing. Cheap to clone.
+/// The status of one entry. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct EntryStatus {
     id: Arc<str>,
@@ -39,28 +39,28 @@ struct Inner {
     label: Option<String>,
     /// While it is paused, its failures are neither logged nor shown as its state.
     is_paused: bool,
-    /// When it was last known that nothing was missing.
+    /// When the lag was last known to be zero.
     whole: Option<SystemTime>,
-    /// When the author told of the oldest thing that is missing, where that is known.
+    /// When the author announced the oldest missing item, if that is known.
     missing: Option<SystemTime>,
-    /// When the last record that was applied came into the author's stream, by the author's clock.
+    /// The source timestamp of the last applied record.
     newest: Option<SystemTime>,
-    /// When a line last said what it waits for.
+    /// When the current failure was last logged.
     logged: Option<Instant>,
     losses: Losses,
     /// Why obsolete messages stay in the destination stream.
     cleanup_failure: Option<Diagnostic>,
-    /// When it was made.
+    /// When the entry was created.
     made: Instant,
-    /// Since when troubles are counted, and how many there were.
+    /// The start of the rate-limit window for errors, and their count in it.
     troubles: Option<(Instant, u32)>,
-    /// The same for how often it has begun to wait.
+    /// The same for changes to waiting.
     changes: Option<(Instant, u32)>,
 }
 
 impl Inner {
-    /// It begins to wait. Returns whether it has done so too often to be told of each time.
-    fn changes_often(&mut self) -> bool {
+    /// Counts a change to waiting. Returns whether the entry is flapping.
+    fn is_flapping(&mut self) -> bool {
         let (since, before) =
             self.changes.filter(|(since, _)| since.elapsed() <= REPEAT).unwrap_or((Instant::now(), 0));
         self.changes = Some((since, before + 1));
@@ -81,8 +81,8 @@ impl Inner {
         Report { lag_age, state, ..self.report.clone() }
     }
 
-    /// Whether it has progressed lately. The first listing of a large bucket lasts as long as its objects are read.
-    fn gets_on(&self) -> bool {
+    /// Whether it has made progress recently. The first listing of a large bucket lasts until its objects are hashed.
+    fn has_recent_progress(&self) -> bool {
         self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < REPEAT))
     }
 
@@ -97,7 +97,7 @@ impl Inner {
         if !self.is_paused
             && self.report.state == State::Starting
             && now.saturating_duration_since(self.made) >= REPEAT
-            && !self.gets_on()
+            && !self.has_recent_progress()
         {
             conditions.push(not_started());
         }
@@ -121,7 +121,7 @@ impl Inner {
     }
 
     /// Returns whether it is to be logged.
-    fn note_trouble(&mut self, diagnostic: &Diagnostic) -> bool {
+    fn record_error(&mut self, diagnostic: &Diagnostic) -> bool {
         let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
         self.note_error(diagnostic);
         if self.troubles.is_none_or(|(since, _)| since.elapsed() > REPEAT) {
@@ -130,7 +130,7 @@ impl Inner {
         }
         let Some((_, count)) = &mut self.troubles else { return true };
         *count += u32::from(new);
-        new && *count < MAX_TROUBLES
+        new && *count < MAX_LOGGED_ERRORS
     }
 }
 
@@ -177,7 +177,7 @@ impl EntryStatus {
         change(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What is known now.
+    /// A snapshot.
     pub fn report(&self) -> Report {
         self.with(|inner| inner.report())
     }
@@ -226,7 +226,7 @@ impl EntryStatus {
         &self.span
     }
 
-    /// It works.
+    /// Marks it active.
     pub fn active(&self) {
         let (before, changes) = self.with(|inner| {
             let before = std::mem::replace(&mut inner.report.state, State::Active);
@@ -241,14 +241,14 @@ impl EntryStatus {
         }
     }
 
-    /// Whether it waits because NATS has no room for what rhio keeps there.
+    /// Whether it waits because the state stream is full.
     pub fn lacks_room(&self) -> bool {
         let full =
             |diagnostic: &Diagnostic| matches!(diagnostic.cause(), ErrorCode::StateFull | ErrorCode::NatsStorageFull);
         self.with(|inner| matches!(&inner.report.state, State::Waiting(diagnostic) if full(diagnostic)))
     }
 
-    /// It waits for something. Logged at once when it is new, and again while it lasts.
+    /// Marks it waiting. A new cause is logged at once, and a lasting one every minute.
     pub fn waiting(&self, diagnostic: Diagnostic) {
         let log = self.with(|inner| {
             let before = match &inner.report.state {
@@ -263,7 +263,7 @@ impl EntryStatus {
             }
             inner.report.state = State::Waiting(diagnostic.clone());
             inner.report.lag = Lag::default();
-            let due = new && !inner.changes_often() || inner.logged.is_none_or(|at| at.elapsed() > REPEAT);
+            let due = new && !inner.is_flapping() || inner.logged.is_none_or(|at| at.elapsed() > REPEAT);
             if due {
                 inner.logged = Some(Instant::now());
             }
@@ -278,17 +278,16 @@ impl EntryStatus {
         warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "waiting: {diagnostic}");
     }
 
-    /// Tells again what it waits for, or that it has not begun, when that was not told for a minute. Whoever calls this
-    /// must not wait for what the entry waits for.
+    /// Logs again that it is waiting or still starting, once a minute. Call it from a task that the failure cannot block.
     pub fn remind(&self) {
         if let Some(diagnostic) = self.due(Instant::now()) {
             self.log_waiting(&diagnostic);
         }
-        self.tell_losses();
+        self.log_losses();
     }
 
     /// Logs what was lost, subject to the rate limit.
-    fn tell_losses(&self) {
+    fn log_losses(&self) {
         let (lost, Unlogged { skipped, unclear, deletes }) =
             self.with(|inner| inner.losses.take_unlogged(Instant::now()));
         for (messages, why) in reasons(lost) {
@@ -330,14 +329,14 @@ impl EntryStatus {
         }
     }
 
-    /// What is to be told again at this time.
+    /// The failure to log again now, if any.
     fn due(&self, now: Instant) -> Option<Diagnostic> {
         self.with(|inner| {
             let diagnostic = match &inner.report.state {
                 _ if inner.is_paused => return None,
                 State::Active | State::Paused => return None,
                 State::Waiting(diagnostic) => diagnostic.clone(),
-                State::Starting if inner.gets_on() => return None,
+                State::Starting if inner.has_recent_progress() => return None,
                 State::Starting => not_started(),
             };
             let told = inner.logged.unwrap_or(inner.made);
@@ -348,17 +347,16 @@ impl EntryStatus {
         })
     }
 
-    /// Something is wrong with a part of it, such as one object; the rest goes on. Logged at once when it is new, and
-    /// again while it lasts; when there are many, only some are.
+    /// Reports an error about one item, such as an object, while the rest continues. Logging is rate-limited.
     pub fn diagnostic(&self, diagnostic: &Diagnostic) {
-        if self.with(|inner| inner.note_trouble(diagnostic)) {
+        if self.with(|inner| inner.record_error(diagnostic)) {
             warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "{diagnostic}");
         } else {
             debug!(parent: self.span(), code = diagnostic.code(), "{diagnostic}");
         }
     }
 
-    /// Something was sealed, or applied.
+    /// Counts signed or applied items.
     pub fn progress(&self, done: Count) {
         self.with(|inner| {
             inner.report.done += done;
@@ -366,17 +364,17 @@ impl EntryStatus {
         });
     }
 
-    /// One more operation was sealed.
+    /// Counts a signed operation.
     pub fn sealed_operation(&self) {
         self.with(|inner| inner.report.operations += 1);
     }
 
-    /// Something of the author's was verified.
+    /// Counts verified items.
     pub fn verified(&self, count: Count) {
         self.with(|inner| inner.report.verified += count);
     }
 
-    /// Something was sent to another node.
+    /// Counts items sent to a peer.
     pub fn sent(&self, count: Count) {
         self.with(|inner| inner.report.sent += count);
     }
@@ -386,7 +384,7 @@ impl EntryStatus {
         self.missing(lost, Absence::Loss);
     }
 
-    /// Records do not come. All are counted; those that `absence` does not excuse are [lost](Self::lost).
+    /// Counts absent records. Those that `absence` does not excuse are [lost](Self::lost).
     pub fn missing(&self, lost: Lost, absence: Absence) {
         if lost.items() == 0 {
             return;
@@ -396,10 +394,10 @@ impl EntryStatus {
             inner.losses.add(lost, absence, Instant::now());
             inner.report.last_progress = Some(SystemTime::now());
         });
-        self.tell_losses();
+        self.log_losses();
     }
 
-    /// So many more records may not come, at most.
+    /// Counts an upper bound of further lost records.
     pub fn may_have_lost(&self, unclear: Lost) {
         if unclear.items() == 0 {
             return;
@@ -408,14 +406,14 @@ impl EntryStatus {
             inner.report.unclear = inner.report.unclear.plus(unclear);
             inner.losses.add_unclear(unclear);
         });
-        self.tell_losses();
+        self.log_losses();
     }
 
-    /// So many messages of a KV bucket do not come, and any of them may have been a delete marker.
+    /// Counts absent KV messages, any of which may have been a delete marker.
     pub fn may_have_missed_deletes(&self, count: u64) {
         if count > 0 {
             self.with(|inner| inner.losses.add_deletes(count));
-            self.tell_losses();
+            self.log_losses();
         }
     }
 
@@ -427,14 +425,14 @@ impl EntryStatus {
         self.with(|inner| inner.cleanup_failure = failure);
     }
 
-    /// A record does not come, for it can't be replicated. Whoever may publish can make many of them: the log names some, and
-    /// tells each minute how many there were.
+    /// Counts a record that cannot be replicated. Applications can produce many, so the log names a few and gives a count
+    /// each minute.
     pub fn unreplicable(&self, why: &str) {
         self.diagnostic(&Diagnostic::new(ErrorCode::Unreplicable, why));
         self.lost(Lost { unreplicable: 1, ..Lost::default() });
     }
 
-    /// How far a subscription is, and when the last record of that came into the author's stream.
+    /// Sets the checkpoint, and the source timestamp of its last record.
     pub fn set_end(&self, end: LogEnd, newest: Option<SystemTime>) {
         self.with(|inner| {
             inner.report.end = Some(end);
@@ -442,12 +440,12 @@ impl EntryStatus {
         });
     }
 
-    /// When the author told of the oldest thing that is missing.
+    /// Sets when the author announced the oldest missing item.
     pub fn set_missing_since(&self, missing: Option<SystemTime>) {
         self.with(|inner| inner.missing = missing);
     }
 
-    /// How far behind it is.
+    /// Sets the lag.
     pub fn set_lag(&self, lag: Lag) {
         self.with(|inner| {
             inner.report.lag = lag;
@@ -457,7 +455,7 @@ impl EntryStatus {
         });
     }
 
-    /// A peer sent what was not accepted.
+    /// Counts data rejected from a peer.
     pub fn refused(&self, why: Rejection, diagnostic: &Diagnostic) {
         self.with(|inner| {
             inner.count_refusal(why);
@@ -465,16 +463,16 @@ impl EntryStatus {
         });
     }
 
-    /// A peer sent something for a part of it, such as one object, that was not accepted. Returns whether it is time to
-    /// log it, which is decided as for [`diagnostic`](Self::diagnostic).
+    /// Counts one item rejected from a peer. Returns whether to log it, under the rate limit of
+    /// [`diagnostic`](Self::diagnostic).
     pub fn refused_part(&self, why: Rejection, diagnostic: &Diagnostic) -> bool {
         self.with(|inner| {
             inner.count_refusal(why);
-            inner.note_trouble(diagnostic)
+            inner.record_error(diagnostic)
         })
     }
 
-    /// It was begun anew because nothing moved.
+    /// Counts a restart after a stall.
     pub fn restarted(&self) {
         self.with(|inner| inner.report.restarts += 1);
     }

@@ -1,4 +1,4 @@
-//! What is told of a publication or subscription.
+//! A snapshot of a publication's or subscription's status.
 
 use std::ops::AddAssign;
 use std::time::{Duration, SystemTime};
@@ -12,11 +12,11 @@ use super::diagnostic::{Diagnostic, ErrorCounts};
 /// The state of a publication or subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Not begun yet.
+    /// The first attempt is in progress.
     Starting,
-    /// At work.
+    /// Replicating.
     Active,
-    /// It can't go on by itself; what must happen is said. It is tried again all the time.
+    /// Blocked by this error, and retrying.
     Waiting(Diagnostic),
     /// An operator has paused it.
     Paused,
@@ -40,7 +40,7 @@ impl Lag {
             .unwrap_or_default()
     }
 
-    /// What is missing of what the author has signed, and how many it has still to sign, whose bytes nobody knows.
+    /// `messages` and `bytes` are signed and not applied; `pending` messages are not signed yet, so their size is unknown.
     pub fn new(messages: u64, bytes: u64, pending: Option<u64>) -> Self {
         let Some(pending) = pending else { return Self::default() };
         Self { messages: Some(messages + pending), bytes: (bytes > 0 || pending == 0).then_some(bytes) }
@@ -63,10 +63,10 @@ impl AddAssign for Count {
     }
 }
 
-/// Why something that a peer sent was not accepted.
+/// Why data from a peer was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// Frames or operations that break the rules.
+    /// A protocol violation.
     Protocol,
     /// An operation that its author did not sign.
     Signature,
@@ -110,25 +110,25 @@ impl Rejection {
     ];
 }
 
-/// The end of what is durable of a log.
+/// The durable end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     /// The log.
     pub log: LogId,
     /// Its last operation.
     pub head: Option<Head>,
-    /// What it describes up to there.
+    /// The totals up to that operation.
     pub total: Count,
     /// Sequence number of its last message in the author's stream; `None` for catalogs.
     pub source: Option<u64>,
 }
 
-/// The last thing that went wrong.
+/// The most recent error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastError {
-    /// What it was.
+    /// The error.
     pub diagnostic: Diagnostic,
-    /// When.
+    /// When it occurred.
     pub at: SystemTime,
 }
 
@@ -137,33 +137,33 @@ pub struct LastError {
 pub struct Report {
     /// Its state.
     pub state: State,
-    /// Sealed, or applied.
+    /// Signed, or applied.
     pub done: Count,
-    /// Operations that were sealed.
+    /// Signed operations.
     pub operations: u64,
-    /// Whose signature and digest were right.
+    /// Passed signature and digest verification.
     pub verified: Count,
-    /// Sent to other nodes.
+    /// Sent to peers.
     pub sent: Count,
-    /// Records that do not come, and why. An author counts what it could not send once for each subscriber that it tells.
+    /// Lost records, by cause. An author counts a loss once for each subscriber that it notifies.
     pub lost: Lost,
-    /// So many more may not come, at most: nobody can say whether they were wanted.
+    /// An upper bound of further losses: it is unknown whether these matched the filter.
     pub unclear: Lost,
-    /// How far behind.
+    /// The lag.
     pub lag: Lag,
-    /// What is missing is at most this old; zero when nothing is missing, `None` while that is not known.
+    /// An upper bound of the age of the oldest missing item; zero without lag, `None` while unknown.
     pub lag_age: Option<Duration>,
     /// How far the newest log of a subscription is applied.
     pub end: Option<LogEnd>,
-    /// When a record was last sealed or applied.
+    /// When a record was last signed or applied.
     pub last_progress: Option<SystemTime>,
-    /// The last trouble.
+    /// The most recent error.
     pub last_error: Option<LastError>,
-    /// How often each cause of a trouble was met; one that lasts counts once.
+    /// Errors by code; a lasting one counts once.
     pub troubles: ErrorCounts,
-    /// What peers sent that was refused, by reason as in [`Rejection::ALL`].
+    /// Rejections, in the order of [`Rejection::ALL`].
     pub refused: [u64; Rejection::ALL.len()],
-    /// Times that it was begun anew because nothing moved.
+    /// Restarts after a stall.
     pub restarts: u64,
 }
 

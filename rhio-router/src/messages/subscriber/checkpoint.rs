@@ -1,5 +1,4 @@
-//! Lets [`rhio_core::apply::standing`] look at the state stream and at the local stream, and drops commits of copies that
-//! nobody goes back to.
+//! Recovers a log's checkpoint with [`rhio_core::apply::standing`], and prunes commits that recovery can no longer need.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -26,14 +25,14 @@ use crate::runtime::clock::now_millis;
 
 use rhio_nats::sink::{Look, Presence, Sink};
 
-/// How long servers of a cluster may take to hand on to each other what they have read.
+/// How long the servers of a cluster may take to forward messages that they have received.
 const SETTLE_DELAY: Duration = Duration::from_millis(150);
-/// Filters that a subscription had before, the latest, whose copies are looked at.
+/// How many of a subscription's latest previous filters are searched for checkpoints.
 const MAX_EARLIER: usize = 16;
-/// What was stored so long ago no power cut takes back: NATS syncs every two minutes, and systems write sooner.
+/// A commit of this age survives a power cut: NATS syncs every two minutes.
 const DURABLE_AFTER: Duration = Duration::from_secs(600);
 
-/// What is applied.
+/// The inputs of recovering one log.
 pub struct Recovery<'a> {
     /// The node.
     pub cx: &'a Context,
@@ -41,11 +40,11 @@ pub struct Recovery<'a> {
     pub subscription: &'a Subscription,
     /// The subscription's name in the state stream.
     pub id: &'a str,
-    /// Its names and filters before the present ones: see [`earlier`].
+    /// Its previous ids and filters: see [`earlier`].
     pub earlier: &'a [(String, Filter)],
     /// The log.
     pub descriptor: &'a LogDescriptor,
-    /// The local stream.
+    /// The destination stream.
     pub sink: &'a Sink,
     /// Its identity.
     pub destination: Destination,
@@ -158,7 +157,7 @@ impl LocalStream for Recovery<'_> {
     }
 
     async fn drops_soon(&self, after: LocalSeq) -> Result<bool, ApplyError> {
-        // What was dropped or forbidden was never there.
+        // A dropped or denied message was never stored.
         let is_sure = !self.sink.capabilities().may_drop && !self.retry.is_denied();
         let keeps_few = is_sure && self.sink.capabilities().is_short_lived;
         Ok(self.sink.capabilities().is_queue || keeps_few && self.sink.first().await? > after.next())
@@ -169,11 +168,11 @@ impl LocalStream for Recovery<'_> {
     }
 }
 
-/// The names and filters that a subscription had before, as far as they overlap with the present one, in the order in which
-/// they were first used. Two that overlap never run side by side.
+/// The subscription's previous ids and filters that overlap the current filter, oldest first. Overlapping ones never run
+/// concurrently.
 ///
 /// # Errors
-/// When NATS does not answer.
+/// When NATS does not respond.
 pub async fn earlier(
     cx: &Context,
     subscription: &Subscription,
@@ -186,7 +185,7 @@ pub async fn earlier(
 }
 
 impl<'a> Recovery<'a> {
-    /// The copies that it has under its earlier names.
+    /// The log's replicas under the previous ids.
     fn before(&self) -> Vec<Earlier<Recovery<'a>>> {
         let wanted = &self.subscription.filter;
         let earlier = self.earlier.iter().filter_map(|(id, filter)| {
@@ -198,12 +197,12 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Takes the place of earlier logs about the same messages. Waits until what the last of them had under way is stored, for it may
-/// come again now, and returns whether there was any. Drops the copies of those that the author has no longer, where a later
-/// copy has come as far and no power cut takes that back.
+/// Takes over from earlier logs of the same messages. Waits until the last one's writes in flight are stored, because they
+/// may be sent again, and returns whether there were any. Deletes the replicas of logs that the author has dropped, once a
+/// later replica has durably passed them.
 ///
 /// # Errors
-/// When NATS does not answer, or an earlier connection does not end.
+/// When NATS does not respond, or an earlier connection does not close.
 pub async fn succeed(
     (cx, subscription): (&Context, &Subscription),
     (descriptor, id): (&LogDescriptor, &str),
@@ -232,10 +231,10 @@ pub async fn succeed(
     Ok(disturbed)
 }
 
-/// Whether the log has nothing more to give, by what its author says of it.
+/// Whether the log is closed and fully applied.
 ///
 /// # Errors
-/// When NATS does not answer.
+/// When NATS does not respond.
 pub async fn is_done(recovery: &Recovery<'_>, state: &LogState) -> Result<bool, ApplyError> {
     if !state.closed {
         return Ok(false);
@@ -243,12 +242,12 @@ pub async fn is_done(recovery: &Recovery<'_>, state: &LogState) -> Result<bool, 
     Ok(standing::is_done(state, &standing::end(recovery, &recovery.before(), recovery, recovery.descriptor).await?))
 }
 
-/// Where to go on with a log: see [`standing::load`].
+/// The checkpoint to resume from: see [`standing::load`].
 ///
 /// # Errors
-/// When NATS does not answer.
+/// When NATS does not respond.
 pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<Standing, ApplyError> {
-    // A stream that grows may still be storing what its server has read from an earlier connection.
+    // A growing stream may still be storing messages from an earlier connection.
     let disturbed = disturbed || recovery.sink.last().await? > recovery.sink.end_when_opened();
     let standing = standing::load(recovery, &recovery.before(), recovery, recovery.descriptor, disturbed).await?;
     format1::drop_passed(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
@@ -286,35 +285,34 @@ fn read(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyError> {
     Ok(Committed { seq: stored.seq, time: stored.time, cursor: cursor.unwrap_or_default() })
 }
 
-/// Whether no power cut takes it back any more.
+/// Whether it survives a power cut.
 fn is_durable(stored: &Stored) -> bool {
     let certain = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(DURABLE_AFTER, Duration::from_secs);
     Duration::from_millis(now_millis()).saturating_sub(Duration::from_nanos(stored.time)) >= certain
 }
 
-/// Prunes the copy of a log before anything is written, when the state stream was full: it takes nothing before there is room, and
-/// without that nothing begins that would prune it later.
+/// Prunes the log replica before the first write when the state stream is full. Otherwise no commit would succeed, and the
+/// regular pruning would never run.
 ///
 /// # Errors
-/// When NATS does not answer.
+/// When NATS does not respond.
 pub async fn make_room(recovery: &Recovery<'_>, last: (u64, u64)) -> Result<(), ApplyError> {
     if !recovery.subscription.status.lacks_room() {
         return Ok(());
     }
     match recovery.sink.look().await {
         Ok(look) => prune(&recovery.cx.state, look, &recovery.subject(recovery.descriptor), last).await,
-        // Whoever writes to it says what is wrong.
+        // The writer reports the failure.
         Err(_) => Ok(()),
     }
 }
 
-/// Drops commits whose records the local stream no longer holds: nothing can be found wanting there any more. Where newer
-/// messages replace older ones, most are gone behind a first one that stays: then those go that nobody has to go back to. The
-/// last of them stays, and so does the last commit of all: it is the cursor. `last`: its number, and how many records the log
-/// has told of up to there.
+/// Prunes commits whose records have left the destination, since recovery cannot check them. Where newer messages replace
+/// older ones, it prunes the commits that recovery will not rewind to. The newest prunable commit stays, and so does the
+/// checkpoint. `last` is the checkpoint's state sequence and record total.
 ///
 /// # Errors
-/// When NATS does not answer.
+/// When NATS does not respond.
 pub async fn prune(
     state: &StateStore,
     look: Look,
@@ -330,7 +328,7 @@ pub async fn prune(
     if oldest.seq >= last || !is_over(&oldest) {
         return Ok(());
     }
-    // Invariant: the commit `keep` can be dropped, and everything before it; what is at or behind `high` is kept.
+    // Invariant: `keep` and all commits before it are prunable; those from `high` on are not.
     let (mut low, mut high, mut keep) = (oldest.seq, last, oldest.seq);
     while low + 1 < high {
         let middle = low + (high - low) / 2;

@@ -16,34 +16,34 @@ use crate::status::diagnostic::ErrorCode;
 
 use rhio_nats::sink::SinkError;
 
-/// Without progress for this long, while the author has more, the connection is closed and made anew.
+/// After this long without progress, while the author has more, the subscriber reconnects.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long after its author a holder must have something, while the author could serve it.
+/// How far a replica may lag behind an author that is able to serve.
 pub(super) const MAX_REPLICA_LAG: Duration = Duration::from_secs(15);
-/// How long the local stream may take to acknowledge a message.
+/// How long the destination may take to acknowledge a message.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the local stream may be without a leader. An election takes up to 9 s, and the first may fail.
+/// How long the destination may be without a leader. An election takes up to 9 s, and the first may fail.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why applying stopped.
 #[derive(Debug, Error)]
 pub enum ApplyError {
-    /// The local stream.
+    /// Writing to the destination failed.
     #[error(transparent)]
     Sink(#[from] SinkError),
-    /// The state stream.
+    /// The state stream failed.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The provider's stream.
+    /// The QUIC stream failed.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The provider sent what can't be accepted.
+    /// The provider sent invalid data.
     #[error("rejected invalid data from the peer: {0}")]
     Violation(#[from] Violation),
-    /// The provider does not answer, or does not read.
+    /// The provider does not respond, or does not read.
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
-    /// Nothing moves.
+    /// No progress.
     #[error("replication stalled for {} s although the peer has more messages; reconnecting", STALL_TIMEOUT.as_secs())]
     Stalled,
     /// There is no log.
@@ -52,7 +52,7 @@ pub enum ApplyError {
          waiting (for example for its NATS server or source stream)"
     )]
     NothingPublished,
-    /// A holder does not have what comes next, or not whole.
+    /// A replica lacks the next operation, or some of its records.
     #[error(
         "no reachable replica has the messages after source sequence {after} ({} operations), and the author has not \
          reported them as deleted",
@@ -61,44 +61,43 @@ pub enum ApplyError {
     Lacking {
         /// What is missing.
         gap: Gap,
-        /// The last message of the author's stream that is here.
+        /// The last source sequence that is applied.
         after: SourceSeq,
     },
-    /// A holder has nothing more.
+    /// A replica has nothing more.
     #[error("replica {0} has no newer messages from the author")]
     Exhausted(PublicKey),
-    /// A holder says to have more, and does not bring it.
+    /// A replica advertises more and does not deliver it.
     #[error("timeout waiting for messages that replica {0} advertises; trying another peer")]
     Slow(PublicKey),
-    /// A holder does not keep up with the author, or lacks one of its logs.
+    /// A replica lags behind the author, or lacks one of its logs.
     #[error("replica {0} is falling behind the author; trying another peer")]
     Behind(PublicKey),
-    /// The local stream does not answer.
+    /// The destination does not acknowledge.
     #[error("timeout: the destination stream did not acknowledge a message within {} s", ACK_TIMEOUT.as_secs())]
     Unacknowledged,
-    /// The local stream has nobody who takes anything.
+    /// The destination has no leader.
     #[error("the destination stream has had no leader for {} s", ELECTION_TIMEOUT.as_secs())]
     Leaderless,
-    /// The local stream took a record and not the one before it.
+    /// The destination stored a record and not its predecessor.
     #[error(transparent)]
     OutOfPlace(#[from] OutOfPlace),
-    /// The sequence numbers do not tell whether every record was stored.
+    /// Other writers make the sequences useless for confirming that every record was stored.
     #[error("another client also writes to the destination stream; switching to per-message acknowledgements")]
     Shared,
-    /// The sequence numbers tell that the local stream did not store every record.
+    /// The sequences show that the destination dropped a record.
     #[error(
         "the NATS server dropped messages for the destination stream because its ingest queue overflowed; retrying \
          at a lower rate"
     )]
     Dropped,
-    /// The author wants back what it forgot, and nothing may be under way while it reads.
+    /// The author is recovering its log from this node, so nothing may be in flight.
     #[error("replication is paused while the author recovers lost log entries from this node")]
     Recalled,
-    /// The local stream has other settings, or is led by another server, so that it may have to be written to in another
-    /// way.
+    /// The destination's configuration or leader has changed, which may change the write strategy.
     #[error("the destination stream was reconfigured or replaced; restarting the subscription")]
     Changed,
-    /// The local stream is another one now.
+    /// The destination was re-created.
     #[error("the destination stream was deleted and recreated; restarting the subscription")]
     Recreated,
     /// Another message has taken the sequence of a committed one.
@@ -107,7 +106,7 @@ pub enum ApplyError {
     /// An operator has paused, resumed or resynced the subscription.
     #[error("the subscription was paused, resumed or resynced")]
     Command,
-    /// The log has to be compared with the local stream again.
+    /// The log has to be compared with the destination again.
     #[error("the destination stream may already contain the next messages; checking for duplicates")]
     Recheck(Recheck),
 }
@@ -124,8 +123,8 @@ pub struct Recheck {
 }
 
 impl ApplyError {
-    /// Whether it is about a stream that is written to here, so that what is under way there may not come to its end. One
-    /// with other settings has what was sent before.
+    /// Whether the destination or the state stream failed, so that writes in flight may never complete. A reconfigured
+    /// stream still stores what was sent.
     pub(super) fn is_local(&self) -> bool {
         matches!(
             self,

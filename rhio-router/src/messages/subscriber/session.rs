@@ -1,4 +1,4 @@
-//! Drives the applier of one log: the provider's stream in, the local stream and the state stream out.
+//! Replicates one log: reads the provider's batches, writes the destination, and commits checkpoints.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -42,22 +42,21 @@ pub use open::{Assignment, connect, run};
 use watchdog::Watchdog;
 pub use watchdog::lag;
 
-/// How often progress is looked at.
+/// How often the watchdog runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long it is known how much there is after the author has said so, when it comes from a holder.
+/// How long the author's advertised head counts for the lag while a replica serves.
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
-/// How long a holder is heard about what it has behind an operation that it does not have whole.
+/// How long to collect what a replica has after an incomplete operation.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an interrupted session may take to finish a write, and then to commit. Both fit into the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// When a batch arrived, and when the oldest of its records came into the author's stream (nanoseconds since the Unix
-/// epoch, by the author's clock).
+/// A batch's arrival time, and the source timestamp of its oldest record in nanoseconds since the Unix epoch.
 struct PendingBatch {
     seq: OpSeq,
     arrived: Instant,
     oldest: u64,
-    /// What its trace will tell, when there is one.
+    /// The data of its trace span, if tracing is on.
     traced: Option<Box<Received>>,
 }
 
@@ -68,9 +67,9 @@ struct Session<'a> {
     subject: LogSubject,
     log: LogId,
     applier: Applier,
-    /// Which of the messages that do not come are no loss.
+    /// Which absent messages are no loss.
     absence: AbsenceRule,
-    /// What is here already, though the applier can't find it.
+    /// Stored messages that a subject transform hides from the applier.
     renamed: Renamed,
     /// Checks batches while the local stream may have their messages from another origin.
     guard: Option<Guard>,
@@ -81,20 +80,20 @@ struct Session<'a> {
     /// The longest pause since the last poll in which others wrote to the stream, and the checkpoint before it. A restore
     /// in that pause does not show in the sequences.
     pause: Option<(Duration, LocalSeq)>,
-    /// The last record of the last batch.
+    /// The position of the last accepted record.
     accepted: Position,
     state_seq: u64,
     /// Batches that are not committed yet.
     timed: VecDeque<PendingBatch>,
-    /// When the commit was begun that is under way, or the last one.
+    /// When the current or last commit started.
     committing: Instant,
     writer: FrameWriter,
     provider: &'a Provider,
-    /// The copy, for others.
+    /// The replica of the log, for forwarding.
     held: Arc<LogReplica>,
 }
 
-/// What is known of the log at the author.
+/// The provider's list of the author's logs.
 pub type LogList = watch::Receiver<Vec<LogState>>;
 
 type Upkeep = Option<Pin<Box<dyn Future<Output = Result<(), ApplyError>> + Send>>>;
@@ -105,14 +104,14 @@ fn end_of(cursor: &Cursor) -> Tail {
     Tail { head: cursor.head, through: cursor.through, total: cursor.total }
 }
 
-/// Whether a holder that brings nothing is to be left for another one: the author says that there is more, or is not heard.
-/// Where it says that everything is here, changing helps nobody.
+/// Whether to leave an idle replica: the author advertises more, or is unreachable. If it advertises no more, no other
+/// replica can help.
 fn is_short(cx: &Context, provider: &Provider, author: PublicKey, log: LogId, here: Total) -> bool {
     let claiming = cx.replication.gossip.claiming().filter(|_| provider.is_holder());
     claiming.and_then(|claiming| claiming.end(&author, log, ADVERTISEMENT_TTL)).is_none_or(|end| end.items > here.items)
 }
 
-/// The records that came with a batch.
+/// The records in a batch.
 fn count(batch: &Batch) -> Count {
     let present = batch.slots.iter().filter_map(|slot| match slot {
         Slot::Present(record, _) => Some(record.as_bytes().len() as u64),
@@ -122,7 +121,7 @@ fn count(batch: &Batch) -> Count {
 }
 
 impl Session<'_> {
-    /// Runs, and leaves nothing behind whose outcome is not known.
+    /// Runs, and resolves a commit in flight before it returns.
     async fn complete(
         &mut self,
         reader: FrameReader,
@@ -136,8 +135,8 @@ impl Session<'_> {
             let timeout = if self.subscription.control.is_paused() { DRAIN_TIMEOUT } else { FLUSH_TIMEOUT };
             let _ = tokio::time::timeout(timeout, self.drain(&mut committing)).await;
         }
-        // What becomes of it must be known before anybody reads where the log ends. The next attempt begins behind it, so its
-        // messages and losses are counted here.
+        // The commit's outcome must be known before the log's end is read. The next attempt starts after it, so its messages
+        // and losses are counted here.
         if let Some(committing) = committing
             && let Ok(Ok(_)) = tokio::time::timeout(ACK_TIMEOUT, committing).await
         {
@@ -151,9 +150,9 @@ impl Session<'_> {
         outcome
     }
 
-    /// Brings to its end what is under way. Where workers empty the local stream, the next attempt would not find it there.
+    /// Completes and commits the writes in flight. In a queue, the next attempt could not find them.
     async fn drain(&mut self, committing: &mut Committing) -> Result<(), ApplyError> {
-        // An attempt may have ended while it was writing, with answers that nobody has looked at.
+        // An interrupted write may have left acknowledgements unprocessed.
         self.settle_written();
         while !self.applier.is_idle() {
             self.advance(committing).await?;
@@ -177,7 +176,7 @@ impl Session<'_> {
         loop {
             memory.hold(self.applier.held());
             let has_room = self.applier.has_room() && self.local.has_room() && self.applier.held() < memory.limit();
-            // What came before it is brought to its end first.
+            // Finish the earlier operations first.
             if let Some(gap) = lacking.filter(|_| self.applier.is_idle()) {
                 self.gather(&mut reader, halt).await?;
                 return Err(ApplyError::Lacking { gap, after: self.applier.durable().through.seq });
@@ -231,8 +230,7 @@ impl Session<'_> {
         }
     }
 
-    /// Keeps what a holder has behind an operation that it does not have whole: the next holder may have the rest of several
-    /// at once.
+    /// Keeps what a replica has after an incomplete operation, so that the next replica can complete several at once.
     async fn gather(&mut self, reader: &mut FrameReader, halt: &CancellationToken) -> Result<(), ApplyError> {
         let gathering = async {
             while self.applier.gathers()
@@ -248,10 +246,10 @@ impl Session<'_> {
         }
     }
 
-    /// Takes what the provider sends.
+    /// Handles a frame from the provider.
     async fn take(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<(), ApplyError> {
         match frame {
-            // A stream without a leader may hold this up for a while.
+            // A stream without a leader may block this for a while.
             Some(Frame::Batch(batch)) => tokio::select! {
                 biased;
                 written = self.write(batch) => written,
@@ -277,7 +275,7 @@ impl Session<'_> {
         self.writer.reset(CloseCode::Unavailable);
     }
 
-    /// Looks at the local stream, and prunes the copy of the log when that is due.
+    /// Checks the destination, and prunes the log replica when that is due.
     fn upkeep(&mut self, prune: bool) -> Pin<Box<dyn Future<Output = Result<(), ApplyError>> + Send>> {
         let (state, subject, last) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
         let (looking, Cursor { total, local, .. }) = (self.local.sink.look(), self.applier.durable());
@@ -288,7 +286,7 @@ impl Session<'_> {
             {
                 return Err(ApplyError::Overwritten(local));
             }
-            // Nobody may lead it at this moment; whoever writes to it notices what is wrong.
+            // The stream may have no leader now. The writer reports a lasting failure.
             let Ok(look) = looking.await else { return Ok(()) };
             // Some NATS versions keep the Created time when an older backup is restored.
             if !look.alike || look.last < local {
@@ -298,7 +296,7 @@ impl Session<'_> {
         })
     }
 
-    /// Verifies a batch, and sends its records to the local stream.
+    /// Verifies a batch, and sends its records to the destination.
     async fn write(&mut self, batch: Batch) -> Result<(), ApplyError> {
         let arrived = Instant::now();
         let present = count(&batch);
@@ -330,7 +328,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Whether one key may get values from several sides: apps here publish to the same subjects, or other authors are brought.
+    /// Whether a key can have several writers: local applications, or other authors.
     fn is_contested(&self) -> bool {
         let (registry, ours) = (&self.cx.registry, self.subscription);
         let is_rival = |other: &Arc<Subscription>| {
@@ -340,7 +338,7 @@ impl Session<'_> {
             || registry.subscriptions().iter().any(is_rival)
     }
 
-    /// Takes note of the operations that the local stream has whole by now.
+    /// Marks the operations that the destination has stored completely.
     fn settle_written(&mut self) {
         while let Some(last) = self.local.stored() {
             self.applier.written(last);
@@ -349,7 +347,7 @@ impl Session<'_> {
         }
     }
 
-    /// The operation is stored that was the first one in flight until now; those in flight are the last of the timed.
+    /// Records the trace time of the oldest operation in flight, which is now stored.
     fn note_stored(&mut self) {
         let stored = self.timed.len().checked_sub(self.local.in_flight() + 1);
         if let Some(traced) = stored.and_then(|index| self.timed.get_mut(index)?.traced.as_mut()) {
