@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::signed::{Invalid, Order, Place, Proof, verify_block};
+use rhio_core::signed::{Invalid, MessageRef, Order, Place, Proof, SubjectMapping, claimed_subject, verify};
 
 /// What is known of a message's origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,18 +53,48 @@ pub struct Received {
 }
 
 impl Received {
-    pub(crate) fn new(order: &mut Order, subject: Bytes, block: Bytes, payload: Bytes) -> Self {
-        let verdict = match verify_block(&subject, &block, &payload) {
-            Ok(None) => Verdict::Unsigned,
-            Ok(Some(proof)) => Verdict::Verified { place: order.place(&subject, &proof), proof },
-            Err(invalid) => Verdict::Invalid(invalid),
-        };
-        Self { subject, block, payload, verdict }
-    }
-
     /// Its headers, names and values, in their order.
     pub fn headers(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         rhio_core::headers::lines(&self.block).map(|line| (line.name, line.value))
+    }
+
+    /// The subject that its signer signed, if it is verified. It differs from `subject` if a [`SubjectMapping`] applied.
+    pub fn signed_subject(&self) -> Option<Vec<u8>> {
+        self.verdict.signer().and_then(|_| self.with_content(claimed_subject))
+    }
+
+    /// For an invalid message, a mapping that may be missing from those given; see [`SubjectMapping::suggest`].
+    pub fn suggest_mapping(&self, given: &[SubjectMapping]) -> Option<SubjectMapping> {
+        let Verdict::Invalid(_) = self.verdict else { return None };
+        self.with_content(|content| SubjectMapping::suggest(given, content))
+    }
+
+    fn with_content<T>(&self, read: impl FnOnce(&MessageRef<'_>) -> T) -> T {
+        let headers: Vec<_> = self.headers().collect();
+        read(&MessageRef { subject: &self.subject, headers: &headers, payload: &self.payload })
+    }
+}
+
+/// Verifies messages in their order of arrival.
+#[derive(Debug, Default)]
+pub(crate) struct Verifier {
+    pub mappings: Vec<SubjectMapping>,
+    order: Order,
+}
+
+impl Verifier {
+    pub fn receive(&mut self, subject: Bytes, block: Bytes, payload: Bytes) -> Received {
+        let message = Received { subject, block, payload, verdict: Verdict::Unsigned };
+        let verdict = message.with_content(|content| {
+            // Logs are tracked by the signed subject, so a copy under another edge's prefix counts as a repeat.
+            let subject = &SubjectMapping::resolve(&self.mappings, content);
+            match verify(&MessageRef { subject, ..*content }) {
+                Ok(None) => Verdict::Unsigned,
+                Ok(Some(proof)) => Verdict::Verified { place: self.order.place(subject, &proof), proof },
+                Err(invalid) => Verdict::Invalid(invalid),
+            }
+        });
+        Received { verdict, ..message }
     }
 }
 

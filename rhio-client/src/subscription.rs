@@ -1,11 +1,11 @@
 //! Listens and verifies.
 
-use rhio_core::signed::Order;
+use rhio_core::signed::SubjectMapping;
 use rhio_nats::listener::{Heard, Listener};
 use rhio_nats::raw::exchange::AskError;
 use rhio_nats::settings::Nats;
 
-use crate::received::Received;
+use crate::received::{Received, Verifier};
 
 /// What a subscription gives.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Subscription {
     listener: Listener,
-    order: Order,
+    verifier: Verifier,
 }
 
 impl Subscription {
@@ -29,7 +29,14 @@ impl Subscription {
     /// # Errors
     /// When no server takes us, or it forbids the subject.
     pub async fn open(settings: Nats, filter: impl Into<String>) -> Result<Self, AskError> {
-        Ok(Self { listener: Listener::open(settings, filter.into()).await?, order: Order::default() })
+        Ok(Self { listener: Listener::open(settings, filter.into()).await?, verifier: Verifier::default() })
+    }
+
+    /// Also verifies messages that rhio stores under a subscription's `local_subject`.
+    #[must_use]
+    pub fn with_mappings(mut self, mappings: impl IntoIterator<Item = SubjectMapping>) -> Self {
+        self.verifier.mappings.extend(mappings);
+        self
     }
 
     /// The next message, waiting for it as long as it takes. A lost connection is made again by itself.
@@ -41,7 +48,7 @@ impl Subscription {
             Heard::Interrupted(reason) => Event::Interrupted(reason),
             Heard::Message(message) => {
                 let (subject, block) = (message.shared_subject(), message.shared_headers());
-                let received = Received::new(&mut self.order, subject, block, message.shared_payload());
+                let received = self.verifier.receive(subject, block, message.shared_payload());
                 Event::Message(Box::new(received))
             }
         })

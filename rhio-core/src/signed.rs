@@ -5,6 +5,7 @@
 //! has examples for other languages.
 
 mod demand;
+mod mapping;
 mod order;
 mod resume;
 
@@ -20,6 +21,7 @@ use crate::log::operation::Head;
 use crate::subject::{MAX_SUBJECT_LEN, SubjectError, check_subject};
 
 pub use demand::{Inadmissible, Signatures};
+pub use mapping::{MappingError, SubjectMapping, claimed_subject};
 pub use order::{MAX_LOGS, Order, Place};
 pub use resume::{Forked, go_on, is_alone, survived};
 

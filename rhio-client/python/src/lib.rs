@@ -12,7 +12,7 @@ use pyo3::prelude::*;
 use rhio_core::headers::{self, block};
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::signed::{self, Forked, HEADER, MessageRef, Order, Place, Proof};
+use rhio_core::signed::{self, Forked, HEADER, MessageRef, Order, Place, Proof, SubjectMapping};
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 
@@ -107,6 +107,8 @@ struct Verdict {
     state: &'static str,
     /// The public key that has signed it; None unless it is verified.
     signer: Option<String>,
+    /// The subject that was signed; None unless it is verified. It differs from the message's if a mapping applied.
+    signed_subject: Option<String>,
     /// What is wrong with an invalid one.
     reason: Option<String>,
     /// The signer that an invalid one names, if that can be read.
@@ -133,10 +135,10 @@ impl Verdict {
 impl Verdict {
     fn none(state: &'static str) -> Self {
         let (signer, reason, claimed, number) = (None, None, None, None);
-        Self { state, signer, reason, claimed, number, signed_at: None, place: None, missing: 0 }
+        Self { state, signer, signed_subject: None, reason, claimed, number, signed_at: None, place: None, missing: 0 }
     }
 
-    fn of(proof: &Proof, place: Option<Place>) -> Self {
+    fn of(proof: &Proof, subject: &[u8], place: Option<Place>) -> Self {
         let (place, missing) = match place {
             None => (None, 0),
             Some(Place::First(_)) => (Some("first"), 0),
@@ -149,6 +151,7 @@ impl Verdict {
         };
         Self {
             signer: Some(proof.signer.to_string()),
+            signed_subject: Some(String::from_utf8_lossy(subject).into_owned()),
             number: Some(proof.head.seq.0),
             signed_at: Some(proof.time),
             place,
@@ -158,42 +161,73 @@ impl Verdict {
     }
 }
 
-fn check(subject: &str, payload: &[u8], headers: Option<Headers>, order: Option<&mut Order>) -> Verdict {
+/// Pairs of a subscription's `subject` and `local_subject`.
+type Pairs = Option<Vec<(String, String)>>;
+
+fn parse_mappings(pairs: Pairs) -> PyResult<Vec<SubjectMapping>> {
+    let parse = |(subject, local): (String, String)| {
+        SubjectMapping::new(&subject, &local)
+            .map_err(|error| PyValueError::new_err(format!("invalid mapping ({subject:?}, {local:?}): {error}")))
+    };
+    pairs.into_iter().flatten().map(parse).collect()
+}
+
+/// Why a message is invalid, with a hint if a mapping may be missing.
+fn reason(invalid: &signed::Invalid, content: &MessageRef<'_>, mappings: &[SubjectMapping]) -> String {
+    let Some(mapping) = SubjectMapping::suggest(mappings, content) else { return invalid.to_string() };
+    let pair = (mapping.subject(), mapping.local_subject());
+    format!("{invalid} (if the subscription sets local_subject, pass it, as in mappings=[{pair:?}])")
+}
+
+fn check(
+    subject: &str,
+    payload: &[u8],
+    headers: Option<Headers>,
+    mappings: &[SubjectMapping],
+    order: Option<&mut Order>,
+) -> Verdict {
     let headers = headers.unwrap_or_default();
     let content = MessageRef { subject: subject.as_bytes(), headers: &pairs(&headers), payload };
-    match signed::verify(&content) {
+    // Logs are tracked by the signed subject, so a copy under another edge's prefix counts as a repeat.
+    let subject = &SubjectMapping::resolve(mappings, &content);
+    match signed::verify(&MessageRef { subject, ..content }) {
         Ok(None) => Verdict::none("unsigned"),
-        Ok(Some(proof)) => Verdict::of(&proof, order.map(|order| order.place(subject.as_bytes(), &proof))),
+        Ok(Some(proof)) => Verdict::of(&proof, subject, order.map(|order| order.place(subject, &proof))),
         Err(invalid) => Verdict {
-            reason: Some(invalid.why.to_string()),
+            reason: Some(reason(&invalid, &content, mappings)),
             claimed: invalid.claimed.map(|key| key.to_string()),
             ..Verdict::none("invalid")
         },
     }
 }
 
-/// Verifies one message, alone.
+/// Verifies one message, alone. `mappings` are `(subject, local_subject)` pairs of rhio subscriptions.
 #[pyfunction]
-#[pyo3(signature = (subject, payload, headers=None))]
-fn verify(subject: &str, payload: &[u8], headers: Option<Headers>) -> Verdict {
-    check(subject, payload, headers, None)
+#[pyo3(signature = (subject, payload, headers=None, *, mappings=None))]
+fn verify(subject: &str, payload: &[u8], headers: Option<Headers>, mappings: Pairs) -> PyResult<Verdict> {
+    Ok(check(subject, payload, headers, &parse_mappings(mappings)?, None))
 }
 
 /// Verifies messages in the order in which they come, and tells which are missing, late, repeated or forked.
+/// `mappings` are `(subject, local_subject)` pairs of rhio subscriptions.
 #[pyclass(frozen, module = "rhio_client")]
-struct Verifier(Mutex<Order>);
+struct Verifier {
+    mappings: Vec<SubjectMapping>,
+    order: Mutex<Order>,
+}
 
 #[pymethods]
 impl Verifier {
     #[new]
-    fn new() -> Self {
-        Self(Mutex::default())
+    #[pyo3(signature = (*, mappings=None))]
+    fn new(mappings: Pairs) -> PyResult<Self> {
+        Ok(Self { mappings: parse_mappings(mappings)?, order: Mutex::default() })
     }
 
     /// Verifies the next message.
     #[pyo3(signature = (subject, payload, headers=None))]
     fn verify(&self, subject: &str, payload: &[u8], headers: Option<Headers>) -> Verdict {
-        check(subject, payload, headers, Some(&mut lock(&self.0)))
+        check(subject, payload, headers, &self.mappings, Some(&mut lock(&self.order)))
     }
 }
 

@@ -126,5 +126,37 @@ def test_a_log_goes_on_whatever_happens_to_it(server, tmp_path):
     asyncio.run(run())
 
 
+def test_mapped_messages_verify_with_their_mapping(server, tmp_path):
+    mappings = [("s.>", "hamburg.s.>"), ("s.>", "munich.s.>")]
+
+    def headers(key):
+        signature = rhio_client.Key(tmp_path / key).sign("s.a", b"x")
+        return {rhio_client.HEADER: signature.value, "X-Rhio-PublicKey": "00"}
+
+    async def run():
+        nc = await nats.connect(server)
+        with pytest.raises(ValueError, match="literal tokens"):
+            await rhio_client.subscribe(nc, ">", mappings=[("s.>", "t.*")])
+        messages = await rhio_client.subscribe(nc, ">", mappings=mappings)
+        for subject, sent, expected in [
+            ("hamburg.s.a", hamburg, ("verified", "s.a", "first")),
+            ("munich.s.a", headers("munich"), ("verified", "s.a", "first")),
+            ("s.a", headers("local"), ("verified", "s.a", "first")),
+            ("munich.s.a", hamburg, ("verified", "s.a", "repeated")),
+            ("hamburg.s.b", hamburg, ("invalid", None, None)),
+            ("bremen.s.a", hamburg, ("invalid", None, None)),
+        ]:
+            await nc.publish(subject, b"x", headers=sent)
+            verdict = (await anext_of(messages)).verdict
+            assert (verdict.state, verdict.signed_subject, verdict.place) == expected, subject
+        await nc.close()
+
+    hamburg = headers("hamburg")
+    asyncio.run(run())
+    assert rhio_client.verify("hamburg.s.a", b"x", hamburg, mappings=mappings).state == "verified"
+    assert rhio_client.verify("hamburg.s.a", b"y", hamburg, mappings=mappings).state == "invalid"
+    assert 'mappings=[("s.>", "hamburg.s.>")]' in rhio_client.verify("hamburg.s.a", b"x", hamburg).reason
+
+
 async def anext_of(messages):
     return await asyncio.wait_for(messages.__anext__(), 30)

@@ -105,6 +105,56 @@ async fn what_arrives_is_printed_with_its_verdict_and_steers_no_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn mapped_messages_verify_only_with_their_mapping() {
+    const MAPS: [&str; 4] = ["--map", "s.>=hub.hamburg.s.>", "--map", "s.>=hub.munich.s.>"];
+    let (server, client) = server().await;
+    testkit::create_stream(&client, "HUB", &["hub.>"], serde_json::json!({})).await.unwrap();
+    let context = async_nats::jetstream::new(client);
+    let [hamburg, munich, home] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let mut command = program(&home, &server, &[&["sub", "-s", "hub.>", "--json"], &MAPS[..]].concat());
+    let mut child = Listening(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    BufReader::new(child.0.stderr.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let mut lines = BufReader::new(child.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut next = || serde_json::from_str::<serde_json::Value>(&lines.next().unwrap()).unwrap();
+    // Stores a message of S under another subject, as a subscription with `local_subject` does.
+    let copy = async |sequence, subject: &'static str| {
+        let message = context.get_stream("S").await.unwrap().get_raw_message(sequence).await.unwrap();
+        let mut headers: HeaderMap = message.headers;
+        headers.insert("Nats-Msg-Id", format!("{sequence} {subject}").as_str());
+        headers.insert("X-Rhio-PublicKey", "00");
+        context.publish_with_headers(subject, headers, message.payload).await.unwrap().await.unwrap();
+    };
+    let verify = |maps: &[&str]| {
+        let ended = run(&home, &server, &[&["verify", "--stream", "HUB"], maps].concat(), b"");
+        (ended.status.code(), text(&ended.stdout) + &text(&ended.stderr))
+    };
+
+    for (app, subject) in [(&hamburg, "s.a"), (&munich, "s.a"), (&home, "hub.local")] {
+        assert!(run(app, &server, &["pub", "-s", subject, "5"], b"").status.success());
+    }
+    copy(1, "hub.hamburg.s.a").await;
+    copy(2, "hub.munich.s.a").await;
+    for (subject, signed) in [("hub.local", "hub.local"), ("hub.hamburg.s.a", "s.a"), ("hub.munich.s.a", "s.a")] {
+        let line = next();
+        assert_eq!([&line["verdict"], &line["subject"], &line["signed_subject"]], ["verified", subject, signed]);
+    }
+    let (status, found) = verify(&MAPS);
+    assert!(status == Some(0) && found.starts_with("3 messages: 3 verified"), "{found}");
+    let (status, found) = verify(&MAPS[..2]);
+    assert!(status == Some(1) && found.contains("2 verified, 0 unsigned, 1 INVALID"), "{found}");
+    assert!(found.contains("sets local_subject, pass it, as in --map 's.>=hub.munich.s.>')"), "{found}");
+
+    copy(1, "hub.hamburg.s.b").await;
+    assert_eq!(next()["reason"], "signed for a different subject, 's.a'");
+    copy(1, "hub.munich.s.a").await;
+    assert!(next()["remark"].as_str().unwrap().starts_with("REPEATED"));
+    let (status, found) = verify(&MAPS);
+    assert!(status == Some(1) && found.contains("1 INVALID, 1 REPEATED"), "{found}");
+    let (status, why) = verify(&["--map", "s.>=hub.*"]);
+    assert!(status == Some(2) && why.contains("only in literal tokens"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn wrong_calls_are_told_from_failures() {
     let (server, _client) = server().await;
     let home = tempfile::tempdir().unwrap();

@@ -4,7 +4,7 @@ import asyncio
 import time
 from dataclasses import dataclass
 from os import PathLike
-from typing import Dict, Mapping, Optional, Union
+from typing import Dict, Mapping, Optional, Sequence, Tuple, Union
 
 from nats.aio.client import Client
 from nats.aio.msg import Msg
@@ -209,10 +209,10 @@ class Received:
 class Subscription:
     """Messages under a subject, each with its verdict: an async iterator."""
 
-    def __init__(self, inner) -> None:
+    def __init__(self, inner, verifier: Optional[Verifier] = None) -> None:
         self._inner = inner
         self._messages = inner.messages
-        self._verifier = Verifier()
+        self._verifier = verifier or Verifier()
 
     def __aiter__(self) -> "Subscription":
         return self
@@ -226,8 +226,15 @@ class Subscription:
         await self._inner.unsubscribe()
 
 
-async def subscribe(nc: Client, subject: str, **options) -> Subscription:
-    """Listens to a subject, wildcards allowed. `options` are those of nats-py's `subscribe`."""
+async def subscribe(
+    nc: Client, subject: str, *, mappings: Optional[Sequence[Tuple[str, str]]] = None, **options
+) -> Subscription:
+    """Listens to a subject, wildcards allowed. `options` are those of nats-py's `subscribe`.
+
+    `mappings` are the `(subject, local_subject)` pairs of the rhio subscriptions that store messages under other subjects,
+    such as `[("s.>", "hamburg.s.>")]`. An invalid pair raises `ValueError`.
+    """
+    verifier = Verifier(mappings=mappings)
     subscription = await nc.subscribe(subject, **options)
     await nc.flush(_ANSWER)
-    return Subscription(subscription)
+    return Subscription(subscription, verifier)

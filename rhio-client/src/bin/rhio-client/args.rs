@@ -6,7 +6,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
-use rhio_client::{ClientCert, Credentials, Nats, Tls};
+use rhio_client::{ClientCert, Credentials, Nats, SubjectMapping, Tls};
 use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
 use rhio_key::redact;
@@ -109,6 +109,15 @@ pub struct Options {
     pub json: bool,
 }
 
+/// The option that `sub` and `verify` share.
+#[derive(Clone, Debug, Args)]
+pub struct Mappings {
+    /// A rhio subscription's subject and local_subject, as in 's.>=hamburg.s.>', to verify the messages that it stores;
+    /// repeatable
+    #[arg(long, value_name = "SUBJECT=LOCAL")]
+    pub map: Vec<SubjectMapping>,
+}
+
 /// What there is besides publishing lines.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
@@ -121,7 +130,10 @@ pub enum Command {
         header: Vec<String>,
     },
     /// Subscribe and print each message with `verified`, `unsigned` or `INVALID: <reason>` and the signer's key
-    Sub,
+    Sub {
+        #[command(flatten)]
+        mappings: Mappings,
+    },
     /// Verify a stream: check signatures and order, and detect gaps, duplicates and forks
     Verify {
         /// JetStream stream name
@@ -130,6 +142,8 @@ pub enum Command {
         /// Require every message to be signed by this key; repeat to allow several keys
         #[arg(long, value_name = "PUBLIC KEY")]
         signer: Vec<PublicKey>,
+        #[command(flatten)]
+        mappings: Mappings,
     },
     /// Ask rhio to import a file into a published bucket, and print its hash
     Import {

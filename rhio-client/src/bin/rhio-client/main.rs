@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::CommandFactory;
-use rhio_client::{Event, Identity, IdentityError, Inspection, Message, Publisher, Subscription};
+use rhio_client::{Event, Identity, IdentityError, Inspection, Message, Publisher, SubjectMapping, Subscription};
 use rhio_core::id::PublicKey;
 use rhio_core::text::visible;
 use serde_json::json;
@@ -54,8 +54,8 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
     match command {
         None | Some(Command::Pub { message: None, .. }) => publish_lines(&options).await,
         Some(Command::Pub { message: Some(text), header }) => publish_one(&options, text, header).await,
-        Some(Command::Sub) => listen(&options).await,
-        Some(Command::Verify { stream, signer }) => verify(&options, &stream, signer).await,
+        Some(Command::Sub { mappings }) => listen(&options, &mappings.map).await,
+        Some(Command::Verify { stream, signer, mappings }) => verify(&options, &stream, signer, &mappings.map).await,
         Some(Command::Import { path, bucket, key, timeout }) => {
             let path = std::path::absolute(path)?;
             let (bucket, key, within) = (bucket.as_deref(), key.as_deref(), Duration::from_secs(timeout));
@@ -175,9 +175,9 @@ async fn talk(publisher: &Publisher, subject: &str, options: &Options) -> Outcom
     Ok(ExitCode::SUCCESS)
 }
 
-async fn listen(options: &Options) -> Outcome {
+async fn listen(options: &Options, mappings: &[SubjectMapping]) -> Outcome {
     let subject = subject(options)?;
-    let mut messages = Subscription::open(nats(options)?, subject).await?;
+    let mut messages = Subscription::open(nats(options)?, subject).await?.with_mappings(mappings.to_vec());
     // One for all turns of the loop: a signal may come between two of them.
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     show::note(&format!("subscribed to {subject}"));
@@ -189,7 +189,7 @@ async fn listen(options: &Options) -> Outcome {
         };
         match event {
             Event::Message(message) => {
-                if !show::line(&show::received(&message, None, options.json))? {
+                if !show::line(&show::received(&message, None, mappings, options.json))? {
                     return Ok(ExitCode::SUCCESS);
                 }
             }
@@ -200,14 +200,14 @@ async fn listen(options: &Options) -> Outcome {
     }
 }
 
-async fn verify(options: &Options, stream: &str, wanted: Vec<PublicKey>) -> Outcome {
+async fn verify(options: &Options, stream: &str, wanted: Vec<PublicKey>, mappings: &[SubjectMapping]) -> Outcome {
     let filter = options.subject.as_deref().unwrap_or(">");
-    let mut inspection = Inspection::open(nats(options)?, stream, filter).await?;
+    let mut inspection = Inspection::open(nats(options)?, stream, filter).await?.with_mappings(mappings.to_vec());
     let mut signers = Signers::new(wanted);
     while let Some((number, message)) = inspection.next().await? {
         let is_wanted = signers.add(&message.verdict);
         let is_shown = options.json || !message.verdict.is_good() || !is_wanted;
-        if is_shown && !show::line(&show::received(&message, Some(number), options.json))? {
+        if is_shown && !show::line(&show::received(&message, Some(number), mappings, options.json))? {
             // Nobody knows how the rest is.
             return Ok(ExitCode::FAILURE);
         }

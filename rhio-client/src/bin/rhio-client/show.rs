@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use data_encoding::BASE64;
-use rhio_client::{Place, PublishError, Receipt, Received, Report, Verdict};
+use rhio_client::{Invalid, Place, PublishError, Receipt, Received, Report, SubjectMapping, Verdict};
 use rhio_core::text::{visible, visible_json};
 use rhio_key::redact;
 use serde_json::{Value, json};
@@ -41,21 +41,21 @@ pub fn own_lines(text: &str) -> io::Result<bool> {
 }
 
 /// A message that came, and its number in a stream.
-pub fn received(message: &Received, number: Option<u64>, as_json: bool) -> String {
-    if as_json { json_of(message, number) } else { text_of(message, number) }
+pub fn received(message: &Received, number: Option<u64>, mappings: &[SubjectMapping], as_json: bool) -> String {
+    if as_json { json_of(message, number, mappings) } else { text_of(message, number, mappings) }
 }
 
-fn text_of(message: &Received, number: Option<u64>) -> String {
+fn text_of(message: &Received, number: Option<u64>, mappings: &[SubjectMapping]) -> String {
     let number = number.map(|number| format!("{number} ")).unwrap_or_default();
     let subject = visible(&message.subject);
     let payload = visible(message.payload.get(..MAX_SHOWN).unwrap_or(&message.payload));
     let len = message.payload.len();
     let rest = if len > MAX_SHOWN { format!("… ({len} bytes)") } else { String::new() };
-    format!("{number}{} {subject} {payload}{rest}", verdict(&message.verdict))
+    format!("{number}{} {subject} {payload}{rest}", verdict(message, mappings))
 }
 
-fn verdict(verdict: &Verdict) -> String {
-    match verdict {
+fn verdict(message: &Received, mappings: &[SubjectMapping]) -> String {
+    match &message.verdict {
         Verdict::Unsigned => "unsigned -".to_owned(),
         Verdict::Verified { proof, place } => {
             let note = remark(*place).map(|remark| format!(" ({remark})")).unwrap_or_default();
@@ -63,8 +63,18 @@ fn verdict(verdict: &Verdict) -> String {
         }
         Verdict::Invalid(invalid) => {
             let claimed = invalid.claimed.map_or_else(|| "-".to_owned(), |key| key.to_string());
-            format!("INVALID: {} {claimed}", invalid.why)
+            format!("INVALID: {} {claimed}", reason(invalid, message, mappings))
         }
+    }
+}
+
+/// Why a message is invalid, with a hint if a mapping may be missing.
+fn reason(invalid: &Invalid, message: &Received, mappings: &[SubjectMapping]) -> String {
+    match message.suggest_mapping(mappings) {
+        Some(mapping) => {
+            format!("{invalid} (if the subscription sets local_subject, pass it, as in --map '{mapping}')")
+        }
+        None => invalid.to_string(),
     }
 }
 
@@ -81,7 +91,7 @@ fn remark(place: Place) -> Option<String> {
     })
 }
 
-fn json_of(message: &Received, number: Option<u64>) -> String {
+fn json_of(message: &Received, number: Option<u64>, mappings: &[SubjectMapping]) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let headers: Vec<_> = message.headers().map(|(name, value)| json!([text(name), text(value)])).collect();
     let payload = match std::str::from_utf8(&message.payload) {
@@ -94,12 +104,13 @@ fn json_of(message: &Received, number: Option<u64>) -> String {
         Verdict::Unsigned => vec![("verdict", json!("unsigned"))],
         Verdict::Invalid(invalid) => vec![
             ("verdict", json!("invalid")),
-            ("reason", invalid.why.to_string().into()),
+            ("reason", reason(invalid, message, mappings).into()),
             ("claimed_signer", invalid.claimed.map(|key| key.to_string()).into()),
         ],
         Verdict::Verified { proof, place } => vec![
             ("verdict", json!("verified")),
             ("signer", proof.signer.to_string().into()),
+            ("signed_subject", message.signed_subject().as_deref().map(text).into()),
             ("number", proof.head.seq.0.into()),
             ("hash", proof.head.hash.to_string().into()),
             ("signed_at", proof.time.into()),
