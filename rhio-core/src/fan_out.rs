@@ -2,6 +2,8 @@
 //!
 //! A reader that is back soon has found nobody. It is served then: being sent away costs it a question, and never a message.
 
+#![allow(deprecated)]
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{BlobHash, PublicKey};
@@ -34,6 +36,7 @@ const ALONE: u64 = 3_600_000;
 
 /// From whom a reader is to take content that is not large; nobody when it is among the first `max` of the `readers`, which are
 /// in the order in which they came. Only `holders` that came before it are named, so that no two wait for each other.
+#[deprecated(note = "rhio no longer uses this; it redirects readers by one rule for messages and objects")]
 pub fn referred(reader: &PublicKey, readers: &[PublicKey], holders: &BTreeSet<PublicKey>, max: u32) -> Vec<PublicKey> {
     let place = readers.iter().position(|known| known == reader).filter(|place| *place >= max as usize);
     let earlier = readers.iter().take(place.unwrap_or(0)).copied();
@@ -46,6 +49,7 @@ pub fn referred(reader: &PublicKey, readers: &[PublicKey], holders: &BTreeSet<Pu
 
 /// Who gets large content from its author, and who is to ask those. Times are as in [`FanOut`].
 #[derive(Clone, Debug, Default)]
+#[deprecated(note = "rhio no longer uses this; it redirects readers by one rule for messages and objects")]
 pub struct Contents {
     contents: BTreeMap<BlobHash, ContentReaders>,
     /// Readers that found nobody else, and when.
@@ -98,11 +102,13 @@ impl Contents {
 
 /// Whom an author has sent away lately. Times are in milliseconds of any clock that does not go back.
 #[derive(Clone, Debug, Default)]
+#[deprecated(note = "rhio no longer uses this; it redirects readers by one rule for messages and objects")]
 pub struct FanOut {
     sent: BTreeMap<(PublicKey, String), u64>,
 }
 
 /// Whether a node that has so much of a log can serve others in its author's place.
+#[deprecated(note = "rhio no longer uses this; it redirects readers by one rule for messages and objects")]
 pub fn is_enough(held: Total, whole: Total) -> bool {
     let missing = whole.items.saturating_sub(held.items);
     missing <= MISSING || missing <= whole.items / 10

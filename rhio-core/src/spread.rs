@@ -16,6 +16,7 @@ use crate::catalog::progress::Progress;
 use crate::id::{LogId, PublicKey};
 
 use answers::Answers;
+#[allow(deprecated)]
 pub use deferral::Deferral;
 use flow::Flow;
 

@@ -3,6 +3,8 @@
 //! Nobody but the author has an object that is new. So a reader too many lets the others go first, and takes it from them.
 //! The author refuses nothing for that: whoever does not hear from them, or has waited long enough, asks it as everybody does.
 
+#![allow(deprecated)]
+
 use std::collections::BTreeMap;
 
 use crate::id::PublicKey;
@@ -18,6 +20,7 @@ const LONGEST: u64 = 60_000;
 
 /// For one session with an author.
 #[derive(Clone, Debug, Default)]
+#[deprecated(note = "rhio no longer uses this; it redirects readers by one rule for messages and objects")]
 pub struct Deferral {
     /// Whom the author has named.
     pub referred: Vec<PublicKey>,

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rhio_core::charter::SignedCharter;
-use rhio_core::fan_out::{DEFAULT_MAX_DIRECT, FanOut};
+use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::policy::Readers;
 use rhio_core::record::Position;
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
 use crate::replication::readership::Readership;
+use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use lineage::Lineage;
@@ -56,8 +57,7 @@ pub struct Publication {
     pub readership: Readership,
     /// Most readers that this node serves itself, when others can serve the rest.
     max_direct: AtomicU32,
-    /// Whom it has sent to others.
-    pub fan_out: Mutex<FanOut>,
+    pub redirects: Redirector,
     /// What an operator sees of it.
     pub status: EntryStatus,
     /// Ends its task.
@@ -81,7 +81,7 @@ impl Publication {
             seen: Mutex::default(),
             readership: Readership::new(readers),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
-            fan_out: Mutex::default(),
+            redirects: Redirector::default(),
             status,
             stop,
         }

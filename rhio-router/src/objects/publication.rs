@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::{Bucket, Etag};
 use rhio_core::catalog::{Put, inventory::Inventory};
-use rhio_core::fan_out::{Contents, DEFAULT_MAX_DIRECT};
-use rhio_core::id::{BlobHash, LogId, PublicKey};
+use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
@@ -22,9 +22,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error_span, warn};
 
 use super::failures::ObjectFailures;
-use crate::replication::grants::Grants;
 use crate::replication::readership::Readership;
-use crate::runtime::clock::now_millis;
+use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
@@ -115,11 +114,8 @@ pub struct BucketPublication {
     pub doubted: Notify,
     /// Who may read it, and who does now.
     pub readership: Readership,
-    /// Readers that get large content from here, and how many may.
-    contents: Mutex<Contents>,
+    pub redirects: Redirector,
     max_direct: AtomicU32,
-    /// Another reader is to ask those.
-    pub sent_away: watch::Sender<()>,
     /// Objects that can't be read, and what is there that can't be an object.
     pub failures: ObjectFailures,
     /// Those of them that only readers miss.
@@ -149,9 +145,8 @@ impl BucketPublication {
             hinted: Notify::new(),
             doubted: Notify::new(),
             readership: Readership::new(readers),
-            contents: Mutex::default(),
+            redirects: Redirector::default(),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
-            sent_away: watch::Sender::new(()),
             failures: ObjectFailures::default(),
             unserved: Unserved::default(),
             status,
@@ -168,25 +163,6 @@ impl BucketPublication {
     /// How many do.
     pub fn max_direct(&self) -> u32 {
         self.max_direct.load(Ordering::Relaxed)
-    }
-
-    /// Whether a reader gets content from here, or is to ask others that have had it.
-    pub fn serves(&self, charters: &Grants, reader: &PublicKey, content: (&BlobHash, u64)) -> bool {
-        let (now, about) = (now_millis(), self.view.borrow().as_ref().map(|view| (view.descriptor.author, view.log)));
-        let others_may = about.is_some_and(|(me, log)| charters.admits_to(reader, &me, log, now));
-        let serves = !others_may || {
-            let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
-            contents.serves(reader, content, self.max_direct(), now)
-        };
-        if !serves {
-            self.sent_away.send_replace(());
-        }
-        serves
-    }
-
-    /// Readers that have what this one is to ask others for.
-    pub fn holders(&self, reader: &PublicKey) -> BTreeSet<PublicKey> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner).holders(reader)
     }
 
     /// Changes who may read it.

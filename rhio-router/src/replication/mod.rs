@@ -1,7 +1,7 @@
-//! Replicates signed logs between nodes, whatever they describe.
+//! Replicates signed logs of any kind between nodes.
 //!
-//! [`server`] sends a log and [`client`] receives one, from the peer that [`source_selection`] picks. [`grants`] say who may
-//! forward an author's logs.
+//! [`server`] sends a log and [`client`] receives one, from the peer that [`source_selection`] picks. [`grants`] say
+//! who may forward an author's logs, and [`redirect`] offloads readers to replicas.
 
 pub mod client;
 pub mod context;
@@ -11,11 +11,11 @@ pub mod format1;
 pub mod grant_issuer;
 pub mod granted_log;
 pub mod grants;
-pub mod introductions;
 pub mod log_watch;
 pub mod peer_records;
 pub mod readership;
 pub mod recovery;
+pub mod redirect;
 pub mod replica;
 pub mod server;
 pub mod session_error;

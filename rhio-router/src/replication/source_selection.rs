@@ -1,17 +1,20 @@
-//! Finds whom to ask for an author's logs: the author, else a node that holds them. [`Providers`] decides.
+//! Selects the provider of an author's logs: the author, or else a replica. [`Providers`] ranks them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use rhio_core::apply::Conceded;
 use rhio_core::charter::Offer;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::providers::{Gap, Providers};
+use rhio_core::providers::{Gap, Providers, distance};
 use rhio_core::wire::Interest;
 use rhio_net::connection::Connection;
 use rhio_net::stream::{self, StreamError};
+use rhio_policy::sources::DIAL_TIMEOUT;
 use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -24,161 +27,180 @@ use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{EntryStatus, Rejection};
 
-/// How long an author may be out of reach before others are asked, and before that is worth a word.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a connection with a holder may take to come about.
-pub const REACH: Duration = Duration::from_secs(5);
-/// How long holders are tried, one after the other, before an author is asked again that can be.
-const DETOUR: Duration = Duration::from_secs(10);
-/// How long a holder may have nothing new before it is looked at whether another one has more.
-const TURN: Duration = Duration::from_secs(10);
-/// The same when no other one is known.
-const LONG_TURN: Duration = Duration::from_secs(60);
+/// How long the author may be unreachable before replicas are tried and the status shows it.
+const AUTHOR_TIMEOUT: Duration = Duration::from_secs(3);
+/// For dialling a replica.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between a redirected reader's concurrent dials.
+const DIAL_STAGGER: Duration = Duration::from_millis(250);
+/// How long replicas are tried in turn before a connected author is asked again.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a replica may deliver nothing before another one is tried.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const SOLE_REPLICA_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Who feeds a subscription.
+/// The peer that feeds a subscription.
 #[derive(Clone)]
 pub struct Provider {
-    /// Which node.
     pub peer: PublicKey,
-    /// The connection with it.
     pub connection: Connection,
-    /// Others may hold the author's logs too.
+    /// Other peers may have the author's logs too.
     pub has_others: bool,
-    holder: Option<Holder>,
+    replica: Option<Replica>,
 }
 
-/// What counts of a holder's word.
+/// The limits of the trust in a replica.
 #[derive(Clone)]
-struct Holder {
+struct Replica {
     grants: Arc<Grants>,
-    /// What nobody has who can be asked.
+    /// The gap that every reachable replica has.
     agreed: Option<Gap>,
-    /// It is asked because the author serves enough others.
+    /// The author is available, and has redirected this reader.
     spares_author: bool,
 }
 
 impl Provider {
-    /// Whether it is not the author itself.
     pub fn is_holder(&self) -> bool {
-        self.holder.is_some()
+        self.replica.is_some()
     }
 
-    /// Whether it is a holder that is asked although the author could be.
+    /// Whether this is a replica that the author has redirected to.
     pub fn spares_author(&self) -> bool {
-        self.holder.as_ref().is_some_and(|holder| holder.spares_author)
+        self.replica.as_ref().is_some_and(|replica| replica.spares_author)
     }
 
-    /// What counts as gone of a log; `None` when the author itself is asked, whose word is enough.
+    /// What a replica may report as deleted; `None` for the author, who is trusted.
     pub fn conceded(&self, log: &LogDescriptor) -> Option<Conceded> {
-        let Holder { grants, agreed, .. } = self.holder.as_ref()?;
+        let Replica { grants, agreed, .. } = self.replica.as_ref()?;
         let id = log.id();
-        let charter = grants.get(log.author, Offer::of(log).name());
-        let terms = charter.as_ref().and_then(|charter| charter.said().terms(log.author, id));
+        let grant = grants.get(log.author, Offer::of(log).name());
+        let terms = grant.as_ref().and_then(|grant| grant.said().terms(log.author, id));
         let before = agreed.filter(|gap| gap.log == id).map_or_else(Default::default, |gap| gap.until);
         Some(Conceded { trimmed: terms.map(|terms| terms.trimmed).unwrap_or_default(), before })
     }
 
-    /// How long it may have nothing new. An author may for ever.
+    /// How long it may deliver nothing; unlimited for the author.
     pub fn turn(&self) -> Option<Duration> {
-        self.is_holder().then_some(if self.has_others { TURN } else { LONG_TURN })
+        self.is_holder().then_some(if self.has_others { IDLE_TIMEOUT } else { SOLE_REPLICA_IDLE_TIMEOUT })
     }
 }
 
-/// What somebody is asked for.
+/// The logs that a subscription needs.
 pub struct Wanted<'a> {
-    /// Whose logs.
     pub author: PublicKey,
-    /// Which of them.
     pub interest: Interest,
-    /// Who wants them.
     pub status: &'a EntryStatus,
-    /// The author was away a moment ago.
+    /// The last provider was a replica, so the author is not waited for.
     pub is_away: bool,
 }
 
-/// Whom to ask, and the first answer. Waits for the author as long as it takes; while it is away, or can't serve, nodes
-/// that hold its logs are asked.
+/// Finds a provider and opens a watch on it. Waits without limit for the author, and tries replicas meanwhile.
 pub async fn find<E>(cx: &Context, wanted: &Wanted<'_>, providers: &mut Providers) -> (Provider, Result<LogWatch, E>)
 where
     E: From<StreamError> + From<PeerTimeout> + Send,
 {
     let author = wanted.author;
-    let mut patience = if wanted.is_away { Duration::ZERO } else { PATIENCE };
+    let mut timeout = if wanted.is_away { Duration::ZERO } else { AUTHOR_TIMEOUT };
     loop {
-        // Whom the author turns away gets nothing elsewhere either, as soon as others have heard of it. While the author is
-        // away they know better who may read.
+        // Replicas will refuse this node too once they have the new grant.
         let refused = cx.links.is_refused_by(&author);
         if refused && cx.links.get(&author).is_none() {
             cx.grants.set_refused(author, true);
         }
-        let mut holders = if !refused { holders(cx, author) } else { BTreeSet::new() };
-        if providers.is_crowded(now_millis()) && cx.links.get(&author).is_some() {
-            // It would serve as well: there is no point in asking whoever says nothing.
-            holders.retain(|peer| claimants(cx, author).contains(peer));
+        let mut replicas = if !refused { possible_replicas(cx, author) } else { BTreeSet::new() };
+        let is_redirected = is_redirected(cx, author, providers);
+        if is_redirected {
+            // The author can serve too, so only peers that advertise its logs are worth trying.
+            let advertisers = advertisers(cx, author);
+            replicas.retain(|peer| advertisers.contains(peer));
         }
-        let author_first = holders.is_empty() || providers.prefers_author(now_millis());
-        if !author_first && let Some((provider, watch)) = ask_holders(cx, wanted, &holders, providers).await {
+        let has_none = replicas.is_empty() || (is_redirected && !reaches_any(cx, &replicas).await);
+        let author_first = has_none || providers.prefers_author(now_millis());
+        if !author_first && let Some((provider, watch)) = try_replicas(cx, wanted, &replicas, providers).await {
             return (provider, Ok(watch));
         }
-        if let Ok(connection) = tokio::time::timeout(patience, cx.links.wait(&author)).await {
+        if let Ok(connection) = tokio::time::timeout(timeout, cx.links.wait(&author)).await {
             let watch = LogWatch::open(cx, &connection, author, wanted.interest.clone()).await;
             if watch.is_ok() {
                 cx.grants.set_refused(author, false);
             }
-            return (Provider { peer: author, connection, has_others: !holders.is_empty(), holder: None }, watch);
+            return (Provider { peer: author, connection, has_others: !replicas.is_empty(), replica: None }, watch);
         }
-        patience = PATIENCE;
+        timeout = AUTHOR_TIMEOUT;
         let refused = cx.links.is_refused_by(&author);
         if author_first && !refused {
             tokio::select! {
-                found = ask_holders(cx, wanted, &holders, providers) => if let Some((provider, watch)) = found {
+                found = try_replicas(cx, wanted, &replicas, providers) => if let Some((provider, watch)) = found {
                     return (provider, Ok(watch));
                 },
                 _ = cx.links.wait(&author) => continue,
             }
         }
-        // What is missing, and that nobody has it, says more than that the author is away.
+        // A gap that no replica has is the more useful diagnostic.
         if !providers.is_stuck(now_millis()) {
             wanted.status.waiting(cx.unreached(&author, refused));
         }
     }
 }
 
-/// Nodes that are known, or that the author has named, and that can be asked.
-pub fn holders(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
+/// Whether the author is connected, and has redirected this reader.
+fn is_redirected(cx: &Context, author: PublicKey, providers: &Providers) -> bool {
+    providers.is_crowded(now_millis()) && cx.links.get(&author).is_some()
+}
+
+/// Whether one of these peers connects within [`DIAL_TIMEOUT`]. The dials overlap, so that dead peers do not add up.
+async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
+    let mut peers: Vec<_> = peers.iter().collect();
+    peers.sort_by_key(|peer| distance(&cx.me, peer));
+    let mut dials = FuturesUnordered::new();
+    for (place, peer) in (0..).zip(peers) {
+        dials.push(async move {
+            tokio::time::sleep(DIAL_STAGGER * place).await;
+            cx.links.reach(peer).await;
+        });
+    }
+    matches!(tokio::time::timeout(Duration::from_millis(DIAL_TIMEOUT), dials.next()).await, Ok(Some(())))
+}
+
+/// Known or introduced peers that are connected or can be dialled.
+pub fn possible_replicas(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     let links = &cx.links;
     let named = cx.gossip.inviting().map(|inviting| inviting.holders(&author)).unwrap_or_default();
     let others = links.known().into_iter().chain(named).filter(|peer| *peer != author && *peer != cx.me);
     others.filter(|peer| links.get(peer).is_some() || links.can_dial(peer)).collect()
 }
 
-/// Those that say to hold something of the author's.
-fn claimants(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
+/// Peers that advertise a log of this author.
+fn advertisers(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     cx.gossip.claiming().map(|claiming| claiming.holders(&author)).unwrap_or_default()
 }
 
-/// The first of them that has something.
-async fn ask_holders(
+/// Opens a watch on the first replica that can serve.
+async fn try_replicas(
     cx: &Context,
     wanted: &Wanted<'_>,
-    holders: &BTreeSet<PublicKey>,
+    replicas: &BTreeSet<PublicKey>,
     providers: &mut Providers,
 ) -> Option<(Provider, LogWatch)> {
     let begun = Instant::now();
-    for _ in 0..holders.len() {
+    for _ in 0..replicas.len() {
         let may_ask = providers.is_crowded(now_millis()) || providers.prefers_author(now_millis());
-        if may_ask && begun.elapsed() >= DETOUR && cx.links.get(&wanted.author).is_some() {
+        if may_ask && begun.elapsed() >= SEARCH_TIMEOUT && cx.links.get(&wanted.author).is_some() {
             return None;
         }
-        let choice = providers.choose(holders, &claimants(cx, wanted.author), now_millis())?;
+        let (mut preferred, mut timeout) = (advertisers(cx, wanted.author), CONNECT_TIMEOUT);
+        if is_redirected(cx, wanted.author, providers) {
+            preferred.retain(|peer| cx.links.get(peer).is_some());
+            timeout = Duration::from_millis(DIAL_TIMEOUT);
+        }
+        let choice = providers.choose(replicas, &preferred, now_millis())?;
         let peer = choice.peer;
-        let reached = tokio::time::timeout(REACH, cx.links.reach(&peer)).await;
-        let Ok(connection) = reached else {
+        let Ok(connection) = tokio::time::timeout(timeout, cx.links.reach(&peer)).await else {
             providers.failed(peer, now_millis());
             continue;
         };
-        let over = author_is_back(cx, wanted.author, providers.author_rests(now_millis()));
-        match LogWatch::seek::<Unserved>(cx, &connection, (wanted.author, wanted.interest.clone()), over).await {
+        let preempted = author_is_back(cx, wanted.author, providers.author_rests(now_millis()));
+        match LogWatch::seek::<Unserved>(cx, &connection, (wanted.author, wanted.interest.clone()), preempted).await {
             Ok(watch) => {
                 info!(
                     parent: wanted.status.span(),
@@ -187,10 +209,10 @@ async fn ask_holders(
                     "replicating from a replica because the author is unavailable or at its fan-out limit"
                 );
                 let spares_author = providers.is_crowded(now_millis());
-                let holder = Some(Holder { grants: Arc::clone(&cx.grants), agreed: choice.agreed, spares_author });
-                // An author that only has enough readers can be asked as well.
-                let has_others = holders.len() > 1 || spares_author;
-                return Some((Provider { peer, connection, has_others, holder }, watch));
+                let replica = Some(Replica { grants: Arc::clone(&cx.grants), agreed: choice.agreed, spares_author });
+                // An author that has redirected is an alternative too.
+                let has_others = replicas.len() > 1 || spares_author;
+                return Some((Provider { peer, connection, has_others, replica }, watch));
             }
             Err(Unserved::Stream(error)) if error.is_violation() => {
                 wanted.status.refused(Rejection::Protocol, &Diagnostic::from(&error));
@@ -218,16 +240,16 @@ async fn ask_holders(
     None
 }
 
-/// Happens when the author can be asked, but not within so many milliseconds.
-fn author_is_back(cx: &Context, author: PublicKey, rests: u64) -> Event {
+/// Completes when the author's backoff is over and it is connected.
+fn author_is_back(cx: &Context, author: PublicKey, backoff_ms: u64) -> Event {
     let links = cx.links.clone();
     Box::pin(async move {
-        tokio::time::sleep(Duration::from_millis(rests)).await;
+        tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
         links.wait(&author).await;
     })
 }
 
-/// Why a node does not serve what it was asked for.
+/// Why a replica does not serve a request.
 #[derive(Debug, Error)]
 enum Unserved {
     #[error(transparent)]

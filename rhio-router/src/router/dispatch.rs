@@ -13,7 +13,7 @@ use super::layers::Layers;
 use super::{pull, replica_watch};
 use crate::messages::publisher::watch;
 use crate::objects::publisher::content_server::{self, BlobError};
-use crate::objects::publisher::watch as bucket_watch;
+use crate::objects::publisher::{redirect, watch as bucket_watch};
 use crate::replication::session_error::SessionError;
 use crate::runtime::quotas::Quotas;
 use crate::runtime::supervisor::Job;
@@ -81,6 +81,10 @@ async fn serve_stream(cx: &Layers, mut incoming: Incoming) {
         }
         Ok(Ok(Some(Frame::Seek { author, interest: Interest::Messages(filter) }))) if author == cx.replication.me => {
             watch::tell(&cx.messages, incoming, filter).await
+        }
+        Ok(Ok(Some(Frame::Seek { author, interest: Interest::Bucket(bucket) }))) if author == cx.replication.me => {
+            redirect::fall_back(&cx.objects, incoming, &bucket).await;
+            Ok(())
         }
         Ok(Ok(Some(Frame::Seek { author, interest }))) => replica_watch::serve(cx, incoming, author, &interest).await,
         Ok(Ok(Some(Frame::Hello { seen_at }))) => {

@@ -7,6 +7,8 @@ use common::{SOON, publish, texts, wait_for_commits, wait_for_records};
 use serde_json::{Value, json};
 use testkit::{Cluster, LogEvent, Node, eventually};
 
+/// Bytes of an object that the author refuses to a redirected reader.
+const LARGE: usize = 16 << 20;
 /// What [`star`] has to begin with.
 const MESSAGES: u32 = 3_000;
 /// Bytes of a small object.
@@ -394,5 +396,101 @@ async fn large_object(link: impl FnOnce(&mut Cluster, &mut Cluster, &mut Cluster
     tokio::join!(wait_for_object(&b, "inbox", "large", &large), wait_for_object(&c, "inbox", "large", &large));
     let sent = sent(&a).await;
     assert!(sent < 36 << 20, "{sent} bytes left the author");
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+/// Starts the author, then the first reader, and the second one once the first has the catalog.
+async fn start_in_order(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
+    common::start(a, b).await;
+    small_objects(a, b, 0..1).await;
+    c.start().await;
+    small_objects(a, c, 0..1).await;
+}
+
+/// Publishes a large object, and checks that the reader gets it without running into the author's timeout.
+async fn large_object_without_timeout(author: &Cluster, reader: &Cluster, number: u64) {
+    let (key, large) = (format!("large{number}"), content(number, LARGE));
+    put(author, "out", &key, large.clone()).await;
+    wait_for_object(reader, "inbox", &key, &large).await;
+    assert!(!author.rhio.has_event("redirect_timed_out"));
+}
+
+#[tokio::test]
+async fn no_reader_is_redirected_to_one_that_does_not_forward() {
+    let [mut a, mut b, mut c] = bucket_crowd(|a, b, c| {
+        testkit::link(a, b);
+        testkit::link(a, c);
+        testkit::link(b, c);
+    })
+    .await;
+    for cluster in [&a, &b, &c] {
+        cluster.create_stream("S", &["s.>"]).await;
+    }
+    a.rhio.set_env("RHIO_PUBLISH__NATS_SUBJECTS", r#"[{"subject": "s.>", "stream": "S", "max_direct": 1}]"#);
+    b.subscribe("s.>", "S", &a);
+    c.subscribe("s.>", "S", &a);
+    publish(&a, "s.x", &[], "one").await;
+    // The first reader advertises both logs, and the author still remembers that after it stops forwarding.
+    common::start(&mut a, &mut b).await;
+    small_objects(&a, &b, 0..1).await;
+    eventually!(SOON, "both advertisements", {
+        let peers = a.rhio.get("/api/v1/peers").await.json();
+        peers.as_array().expect("a list").iter().any(|peer| peer["holds"][1].is_object())
+    });
+    b.rhio.terminate().await;
+    b.rhio.rewrite_config(|config| config.extra = "forwarding: { enabled: false }".into());
+    b.start().await;
+    publish(&a, "s.x", &[], "two").await;
+    tokio::join!(small_objects(&a, &b, 1..2), wait_for_records(&b, "S", 2));
+
+    c.start().await;
+    wait_for_records(&c, "S", 2).await;
+    small_objects(&a, &c, 2..5).await;
+    large_object_without_timeout(&a, &c, 1).await;
+    assert!(!a.rhio.has_event("subscriber_redirected") && !a.rhio.has_event("object_redirected"));
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_reader_that_cannot_reach_its_replica_falls_back_to_the_author() {
+    // An open author does not introduce replicas that are not open themselves.
+    let [mut a, mut b, mut c] = bucket_crowd(|a, b, c| {
+        a.rhio.rewrite_config(|config| config.extra = "access: open".into());
+        for reader in [b, c] {
+            let author = a.rhio.as_node();
+            reader.rhio.rewrite_config(|config| config.nodes.push(author));
+        }
+    })
+    .await;
+    start_in_order(&mut a, &mut b, &mut c).await;
+    a.rhio.wait_for_event("subscriber_fell_back", SOON).await;
+    large_object_without_timeout(&a, &c, 1).await;
+    assert!(!a.rhio.has_event("object_redirected") && !is_connected(&c, &b).await);
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_large_object_comes_from_the_author_when_the_replica_has_lost_it_or_is_killed() {
+    let [mut a, mut b, mut c] = bucket_crowd(|a, b, c| {
+        introduce(a, b);
+        introduce(a, c);
+    })
+    .await;
+    common::start(&mut a, &mut b).await;
+    large_object_without_timeout(&a, &b, 1).await;
+    std::fs::remove_file(b.folder().join("inbox/large1")).expect("it can be deleted");
+    c.start().await;
+    wait_for_object(&c, "inbox", "large1", &content(1, LARGE)).await;
+    assert!(a.rhio.has_event("subscriber_fell_back") && !a.rhio.has_event("redirect_timed_out"));
+
+    // A restart makes the author forget the fallback. The second reader is down meanwhile, to keep the order.
+    c.rhio.kill();
+    a.rhio.terminate().await;
+    a.start().await;
+    small_objects(&a, &b, 0..1).await;
+    c.start().await;
+    a.rhio.wait_for_event("subscriber_redirected", SOON).await;
+    b.rhio.kill();
+    large_object_without_timeout(&a, &c, 2).await;
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }

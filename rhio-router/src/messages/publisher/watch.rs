@@ -13,7 +13,7 @@ use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_net::stream::StreamError;
 use tracing::warn;
 
-use super::redirect::Looks;
+use super::redirect::RedirectCheck;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::replication::session_error::SessionError;
@@ -33,7 +33,7 @@ const PRIORITY: i32 = 2;
 /// # Errors
 /// When the stream breaks, or the subscriber does not read.
 pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
-    messages(cx, incoming, filter, Looks::begin()).await
+    messages(cx, incoming, filter, RedirectCheck::periodic()).await
 }
 
 /// The same for a subscriber that was sent to a holder, and wants to know whether that keeps up.
@@ -41,10 +41,15 @@ pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(
 /// # Errors
 /// As [`serve`].
 pub async fn tell(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
-    messages(cx, incoming, filter, Looks::NEVER).await
+    messages(cx, incoming, filter, RedirectCheck::NEVER).await
 }
 
-async fn messages(cx: &Context, mut incoming: Incoming, filter: Filter, mut looks: Looks) -> Result<(), SessionError> {
+async fn messages(
+    cx: &Context,
+    mut incoming: Incoming,
+    filter: Filter,
+    mut check: RedirectCheck,
+) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
     let mut published = cx.registry.watch_publications();
@@ -54,7 +59,7 @@ async fn messages(cx: &Context, mut incoming: Incoming, filter: Filter, mut look
         published.borrow_and_update();
         let (admitted, refused) = cx.registry.matching(&filter, &peer);
         let is_refused = admitted.is_empty() && !refused.is_empty();
-        if !is_refused && looks.send_away(cx, &mut incoming, &admitted, &filter).await? {
+        if !is_refused && check.redirect(cx, &mut incoming, &admitted, &filter).await? {
             return Ok(());
         }
         let mut charters: Vec<_> = admitted.iter().filter_map(|publication| publication.charter()).collect();

@@ -13,6 +13,7 @@ use thiserror::Error;
 use tracing::{debug, warn};
 
 use super::hashing::{self, ImportError};
+use super::redirect;
 use crate::objects::context::Context;
 use crate::objects::forwarder::content;
 use crate::objects::publication::{BucketPublication, Location};
@@ -123,6 +124,10 @@ async fn answer(
     let admitted: Vec<Arc<BucketPublication>> =
         cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(&peer)).collect();
     let (publication, location) = find(cx, &peer, &admitted, &request.hash).await?;
+    let _in_flight = publication.map(|of| of.redirects.transfer(peer));
+    if publication.is_some_and(|of| redirect::refuses(cx, of, peer, (request.hash, location.size))) {
+        return Err(BlobError::Crowded);
+    }
     let outboard = match hashing::outboard(&cx.store, &location, request.hash).await {
         Ok(outboard) => outboard,
         Err(error) => return Err(broke(cx, publication, &location, &request.hash, error.into()).await),
@@ -181,9 +186,6 @@ async fn find<'a>(
         cx.store.lend(*hash);
         return Ok((None, location));
     };
-    if !publication.serves(&cx.replication.grants, peer, (hash, location.size)) {
-        return Err(BlobError::Crowded);
-    }
     Ok((Some(publication), location))
 }
 

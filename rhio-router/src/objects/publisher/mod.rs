@@ -10,6 +10,7 @@ pub mod metadata_rescan;
 pub mod notifications;
 pub mod ownership;
 pub mod probe;
+pub mod redirect;
 pub mod served_log;
 pub mod watch;
 pub mod worker;

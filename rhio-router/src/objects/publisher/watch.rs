@@ -1,31 +1,31 @@
-//! Tells a subscriber which log a bucket has, and how far that is.
+//! Sends a subscriber the state of a bucket's catalog, its grant, and the replicas to fetch objects from.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::charter::{Offer, SignedCharter};
-use rhio_core::fan_out;
 use rhio_core::id::PublicKey;
+use rhio_core::wire::frame::MAX_REFERRED;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
 use rhio_net::stream::{FrameWriter, StreamError};
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{info, warn};
 
+use super::redirect;
 use crate::objects::context::Context;
-use crate::objects::publication::BucketPublication;
-use crate::replication::introductions::{Introduced, introduce};
+use crate::objects::publication::View;
+use crate::replication::redirect::{Introduced, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
-use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
 use rhio_net::links::Incoming;
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
-/// How far the log is, is told at most this often.
-const PACE: Duration = Duration::from_millis(25);
-/// How often it is looked at whether a reader is one too many. Not at once: holders have to hear first that it may read.
-const LOOK: Duration = Duration::from_secs(2);
+/// The minimum time between two updates.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(25);
+/// How often the reader's replicas are chosen again.
+const REFERRAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves a watch of a bucket until the subscriber leaves.
 ///
@@ -45,45 +45,51 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
         return Ok(());
     };
     let mut views = publication.view();
-    let (mut charters, offer) = (cx.replication.grants.watch(), Offer::Bucket(bucket.to_owned()).name());
-    let mut said: Option<Arc<SignedCharter>> = None;
-    let mut told: Option<Vec<LogState>> = None;
-    let mut sent_away = publication.sent_away.subscribe();
+    let (mut grants, offer) = (cx.replication.grants.watch(), Offer::Bucket(bucket.to_owned()).name());
+    let mut sent_grant: Option<Arc<SignedCharter>> = None;
+    let mut sent_logs: Option<Vec<LogState>> = None;
     let mut introduced = Introduced::new();
     let mut referred: Vec<PublicKey> = Vec::new();
-    let mut look = Instant::now() + LOOK;
+    let delay = cx.replication.grants.get(cx.me, offer.clone()).map(|grant| grant_delay(&grant));
+    let mut next_referral = Instant::now() + delay.unwrap_or_default();
     loop {
         if !publication.readership.admits(&peer) {
             refuse(cx, &mut incoming.writer, peer, bucket).await?;
             return Ok(());
         }
-        charters.borrow_and_update();
+        grants.borrow_and_update();
         let charter = cx.replication.grants.get(cx.me, offer.clone());
-        if let Some(charter) = charter.filter(|charter| said.as_ref() != Some(charter)) {
+        if let Some(charter) = charter.filter(|charter| sent_grant.as_ref() != Some(charter)) {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(charter.raw().clone())))
                 .await?;
-            said = Some(charter);
+            sent_grant = Some(charter);
         }
-        if Instant::now() >= look {
-            look = Instant::now() + LOOK;
-            let named = refer(cx, &publication, &peer);
-            introduce(&cx.replication, &mut incoming, &publication.readership, named.clone(), &mut introduced).await?;
+        if Instant::now() >= next_referral {
+            next_referral = Instant::now() + REFERRAL_INTERVAL;
+            let mut named = redirect::replicas(cx, &publication, peer);
+            named.truncate(MAX_REFERRED);
+            introduce(&cx.replication, &mut incoming, &publication.readership, &named, &mut introduced).await?;
             if named != referred {
+                if referred.is_empty() {
+                    info!(
+                        parent: publication.status.span(),
+                        code = "subscriber_redirected",
+                        peer = %peer,
+                        replicas = named.len(),
+                        "publication is at 'max_direct'; redirected a subscriber to replicas"
+                    );
+                }
                 within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Referral(named.clone()))).await?;
-                // It counts when the log is told again.
-                (referred, told) = (named, None);
+                // A referral takes effect with the next list of logs.
+                (referred, sent_logs) = (named, None);
             }
         }
         // None while the log can't be written.
-        let states: Vec<LogState> =
-            views.borrow_and_update().iter().map(crate::objects::publication::View::state).collect();
-        if told.as_ref() != Some(&states) {
+        let states: Vec<LogState> = views.borrow_and_update().iter().map(View::state).collect();
+        if sent_logs.as_ref() != Some(&states) {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(states.clone()))).await?;
-            told = Some(states);
+            sent_logs = Some(states);
         }
-        sent_away.borrow_and_update();
-        let holders = publication.holders(&peer);
-        introduce(&cx.replication, &mut incoming, &publication.readership, holders, &mut introduced).await?;
         tokio::select! {
             frame = incoming.reader.next() => {
                 return match frame? {
@@ -96,23 +102,11 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
                     return Ok(());
                 }
             }
-            _ = charters.changed() => {}
-            _ = sent_away.changed() => {}
-            () = tokio::time::sleep_until(look) => continue,
+            _ = grants.changed() => {}
+            () = tokio::time::sleep_until(next_referral) => continue,
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(UPDATE_INTERVAL).await;
     }
-}
-
-/// The readers from whom this one is to take small objects, as far as they may give them to it.
-fn refer(cx: &Context, publication: &BucketPublication, reader: &PublicKey) -> Vec<PublicKey> {
-    let log = publication.view().borrow().as_ref().map(|view| view.log);
-    let log = log.filter(|log| cx.replication.grants.admits_to(reader, &cx.me, *log, now_millis()));
-    let (Some(log), Some(claiming)) = (log, cx.replication.gossip.claiming()) else { return Vec::new() };
-    let mut readers = publication.readership.list();
-    readers.sort_by_key(|known| known.since);
-    let readers: Vec<_> = readers.iter().map(|known| known.peer).collect();
-    fan_out::referred(reader, &readers, &claiming.holders_of(log), publication.max_direct())
 }
 
 async fn refuse(cx: &Context, writer: &mut FrameWriter, peer: PublicKey, bucket: &str) -> Result<(), SessionError> {

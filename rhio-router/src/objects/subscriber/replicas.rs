@@ -1,9 +1,7 @@
-//! Keeps in touch with nodes that have an author's objects too, so that content comes from several of them.
+//! Watches replicas of an author's bucket, so that content can come from several peers.
 //!
-//! Whoever says to have the catalog, and is connected anyway, is listened to all the time: what it has is known then when
-//! something is lacking here, and no object waits for a question. When there is much to bring, and for as long as the author
-//! itself is away, everybody else who is known is asked as well, which may take a connection. Those that the author
-//! refers this reader to are always asked.
+//! Connected peers that advertise the catalog are always watched, and so are those that the author names. With a large
+//! backlog, or while the author is unreachable, every known peer is dialled as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,111 +23,121 @@ use super::error::SubscribeError;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::log_watch::LogWatch;
-use crate::replication::source_selection::{Provider, REACH, holders};
+use crate::replication::source_selection::{CONNECT_TIMEOUT, Provider, possible_replicas};
 use crate::status::Rejection;
 use crate::status::diagnostic::Diagnostic;
 
-/// Nodes that are kept in touch with at once. For those that the author refers to there are as many places more.
-const MOST: usize = 8;
-/// From so much on everybody is asked: objects, and bytes.
-const MUCH: (u64, u64) = (64, LARGE_CONTENT);
-/// How often it is looked at whom else there is.
-const LOOK: Duration = Duration::from_secs(2);
-/// How long a node is not asked again that has nothing.
-const REST: Duration = Duration::from_secs(30);
-/// How long others are looked for when nothing is lacking any more.
+/// Replicas that are watched concurrently. Those that the author names have as many slots again.
+const MAX_WATCHED: usize = 8;
+/// A backlog of this many objects is large.
+const LARGE_BACKLOG: u64 = 64;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a peer that has nothing is left alone.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// How long the search for replicas continues after the backlog is gone.
 const LINGER: Duration = Duration::from_secs(30);
 
-fn is_much(lag: &Lag) -> bool {
-    lag.objects >= MUCH.0 || lag.bytes >= MUCH.1
+fn is_large(lag: &Lag) -> bool {
+    lag.objects >= LARGE_BACKLOG || lag.bytes >= LARGE_CONTENT
 }
 
-/// Keeps in touch with them.
+/// Watches replicas for one session, and falls back to the author if none that it names can serve.
 pub(super) async fn keep(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> Infallible {
+    let sources = &subscription.sources;
     let mut lack = subscription.lack.subscribe();
-    let mut company = FuturesUnordered::new();
-    let mut together: BTreeSet<PublicKey> = BTreeSet::new();
-    let mut resting: BTreeMap<PublicKey, Instant> = BTreeMap::new();
-    // When there was last much to bring, or something left of it.
-    let mut needed: Option<Instant> = None;
+    let (mut watches, mut fallbacks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut watched: BTreeSet<PublicKey> = BTreeSet::new();
+    let mut failed_at: BTreeMap<PublicKey, Instant> = BTreeMap::new();
+    let mut referred: Vec<PublicKey> = Vec::new();
+    let mut backlog_at: Option<Instant> = None;
     loop {
-        let lacking = *lack.borrow_and_update();
-        needed.take_if(|since| since.elapsed() > LINGER);
-        if provider.is_holder() || is_much(&lacking) || (needed.is_some() && lacking.objects > 0) {
-            needed = Some(Instant::now());
+        let lag = *lack.borrow_and_update();
+        backlog_at.take_if(|at| at.elapsed() > LINGER);
+        if provider.is_holder() || is_large(&lag) || (backlog_at.is_some() && lag.objects > 0) {
+            backlog_at = Some(Instant::now());
         }
-        resting.retain(|_, since| since.elapsed() < REST);
-        let referred = subscription.sources.referred();
-        for peer in candidates(cx, subscription, &referred, needed.is_some()) {
-            let most = if referred.contains(&peer) { 2 * MOST } else { MOST };
-            let is_free =
-                peer != provider.peer && !resting.contains_key(&peer) && !subscription.sources.has_lied(&peer);
-            if is_free && together.len() < most && together.insert(peer) {
-                company.push(hear(cx, subscription, peer));
+        let before = std::mem::replace(&mut referred, sources.referred());
+        // A peer may have refused only because it did not have the grant yet.
+        let is_newly_named = |peer: &PublicKey| referred.contains(peer) && !before.contains(peer);
+        failed_at.retain(|peer, at| at.elapsed() < RETRY_DELAY && !is_newly_named(peer));
+        for peer in candidates(cx, subscription, &referred, backlog_at.is_some()) {
+            let max = if referred.contains(&peer) { 2 * MAX_WATCHED } else { MAX_WATCHED };
+            let is_usable = peer != provider.peer && !failed_at.contains_key(&peer) && !sources.has_lied(&peer);
+            if is_usable && watched.len() < max && watched.insert(peer) {
+                watches.push(watch(cx, subscription, peer));
             }
+        }
+        if sources.falls_back(&watched) {
+            fallbacks.push(fall_back(cx, subscription, provider));
         }
         tokio::select! {
-            Some(left) = company.next() => {
-                together.remove(&left);
-                resting.insert(left, Instant::now());
+            Some(peer) = watches.next() => {
+                watched.remove(&peer);
+                failed_at.insert(peer, Instant::now());
             }
-            () = async { drop(lack.wait_for(is_much).await) }, if needed.is_none() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            Some(()) = fallbacks.next() => {}
+            () = sources.referral_changed() => {}
+            () = async { drop(lack.wait_for(is_large).await) }, if backlog_at.is_none() => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-/// Who may have the author's objects, the likeliest first, else in an order that is another one for each reader: not all of
-/// them are to ask the same few. `all` are also those that say nothing, or have to be dialled.
+/// Asks the author to serve this reader, by seeking the bucket there.
+async fn fall_back(cx: &Context, subscription: &BucketSubscription, author: &Provider) {
+    debug!(parent: subscription.status.span(), "no replica can serve the bucket; falling back to the author");
+    let interest = Interest::Bucket(subscription.remote.clone());
+    // The answer is empty. An author that misses the request, or predates it, falls back after its own timeout.
+    let _ = LogWatch::listen::<SubscribeError>(&cx.replication, &author.connection, author.peer, interest).await;
+}
+
+/// Peers to watch: those that advertise the catalog first, in an order of this reader's own to spread the load. With `all`,
+/// also those that advertise nothing or are not connected.
 fn candidates(cx: &Context, subscription: &BucketSubscription, referred: &[PublicKey], all: bool) -> Vec<PublicKey> {
-    let claiming = cx.replication.gossip.claiming().zip(subscription.catalog());
-    let claimants = claiming.map(|(claiming, log)| claiming.holders_of(log)).unwrap_or_default();
-    let is_asked = |peer: &PublicKey| {
-        all || referred.contains(peer) || (claimants.contains(peer) && cx.replication.links.get(peer).is_some())
+    let gossip = cx.replication.gossip.claiming().zip(subscription.catalog());
+    let advertisers = gossip.map(|(gossip, log)| gossip.holders_of(log)).unwrap_or_default();
+    let is_wanted = |peer: &PublicKey| {
+        all || referred.contains(peer) || (advertisers.contains(peer) && cx.replication.links.get(peer).is_some())
     };
-    let mut found: Vec<_> = holders(&cx.replication, subscription.author).into_iter().filter(is_asked).collect();
-    found.sort_by_cached_key(|peer| (!claimants.contains(peer), distance(&cx.me, peer)));
+    let mut found: Vec<_> =
+        possible_replicas(&cx.replication, subscription.author).into_iter().filter(is_wanted).collect();
+    found.sort_by_cached_key(|peer| (!advertisers.contains(peer), distance(&cx.me, peer)));
     found
 }
 
-/// Hears from a node what it has, until it leaves or has nothing. Returns which one it was.
-async fn hear(cx: &Context, subscription: &BucketSubscription, peer: PublicKey) -> PublicKey {
-    if let Ok(connection) = tokio::time::timeout(REACH, cx.replication.links.reach(&peer)).await {
-        let wanted = (subscription.author, Interest::Bucket(subscription.remote.clone()));
-        let listening = async {
-            let mut watch =
-                LogWatch::seek::<SubscribeError>(&cx.replication, &connection, wanted, Box::pin(pending())).await?;
-            loop {
-                if let Some(state) = watch.next().await?.first() {
-                    subscription.sources.join(peer, &connection, state);
-                }
-            }
-        };
-        let outcome: Result<Infallible, SubscribeError> = listening.await;
-        let Err(failure) = outcome;
-        match &failure {
-            SubscribeError::Stream(error) if error.is_violation() => {
-                subscription.status.refused(Rejection::Protocol, &Diagnostic::from(error));
-                warn!(
-                    parent: subscription.status.span(),
-                    code = "peer_data_rejected",
-                    peer = %peer,
-                    %error,
-                    "rejected invalid data from a peer and closed the connection; check that peer's version and log"
-                );
-                subscription.sources.lied(peer);
-                stream::close(&connection, error.code());
-            }
-            _ => {
-                debug!(
-                    parent: subscription.status.span(),
-                    peer = %peer,
-                    error = %failure,
-                    "replica stopped serving the bucket"
-                )
+/// Tracks what a peer has, until it leaves or has nothing. Returns the peer.
+async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey) -> PublicKey {
+    let Ok(connection) = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.reach(&peer)).await else {
+        return peer;
+    };
+    let wanted = (subscription.author, Interest::Bucket(subscription.remote.clone()));
+    let watching = async {
+        let mut watch =
+            LogWatch::seek::<SubscribeError>(&cx.replication, &connection, wanted, Box::pin(pending())).await?;
+        loop {
+            if let Some(state) = watch.next().await?.first() {
+                subscription.sources.join(peer, &connection, state);
             }
         }
-        subscription.sources.leave(&peer);
+    };
+    let Err(failure): Result<Infallible, SubscribeError> = watching.await;
+    match &failure {
+        SubscribeError::Stream(error) if error.is_violation() => {
+            subscription.status.refused(Rejection::Protocol, &Diagnostic::from(error));
+            warn!(
+                parent: subscription.status.span(),
+                code = "peer_data_rejected",
+                peer = %peer,
+                %error,
+                "rejected invalid data from a peer and closed the connection; check that peer's version and log"
+            );
+            subscription.sources.lied(peer);
+            stream::close(&connection, error.code());
+        }
+        _ => {
+            debug!(parent: subscription.status.span(), peer = %peer, error = %failure, "replica stopped serving the bucket")
+        }
     }
+    subscription.sources.leave(&peer);
     peer
 }

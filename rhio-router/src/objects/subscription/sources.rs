@@ -1,4 +1,5 @@
-//! The nodes that can be asked for a bucket's content now. [`Spread`] decides which one is.
+//! The peers that a bucket's content can be requested from. [`Spread`] ranks them, and [`Referral`] decides how long to
+//! wait for replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,69 +7,71 @@ use std::time::Duration;
 
 use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use rhio_core::spread::{Deferral, Request, Spread, Stock, WantedContent};
+use rhio_core::spread::{Request, Spread, Stock, WantedContent};
 use rhio_core::wire::LogState;
 use rhio_net::connection::Connection;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use rhio_policy::sources::Referral;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use crate::runtime::clock::now_millis;
+use crate::runtime::clock::monotonic_millis;
 
-/// How often it is looked at whether a holder has what is waited for. It tells ten times a second.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often a deferred object is checked. Replicas report ten times a second.
+const DEFER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// All of them.
+/// The content sources of one subscription.
 #[derive(Debug, Default)]
-pub struct Sources(Mutex<Open>);
+pub struct Sources {
+    open: Mutex<State>,
+    referral_changed: Notify,
+}
 
 #[derive(Debug, Default)]
-struct Open {
+struct State {
     spread: Spread,
-    deferral: Deferral,
-    /// What each one has.
+    referral: Referral,
     stocks: BTreeMap<PublicKey, Stock>,
     connections: BTreeMap<PublicKey, Connection>,
-    /// How far each one has a catalog.
+    /// Each replica's catalog head.
     heads: BTreeMap<PublicKey, (LogId, OpSeq)>,
-    /// Who tells what there is.
+    /// The peer that serves the catalog.
     provider: Option<PublicKey>,
 }
 
-/// What a holder has, by what it says of a catalog.
+/// The entries that a replica reports as complete.
 fn stock(state: &LogState) -> Stock {
     Stock::Of(state.descriptor.id(), state.settled.clone().unwrap_or_default())
 }
 
 impl Sources {
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn open(&self) -> MutexGuard<'_, State> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A session begins: its provider can be asked, which has everything if it is the author.
+    /// Starts a session, with its provider as the only source.
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
         let mut open = self.open();
-        // What a holder has is not known before it has told.
+        // A replica has nothing until it reports.
         let stock = if is_author { Stock::All } else { Stock::Of(LogId::from_bytes([0; 32]), Progress::default()) };
         (open.stocks, open.connections) = (BTreeMap::from([(peer, stock)]), BTreeMap::from([(peer, connection)]));
         (open.heads, open.provider) = (BTreeMap::new(), Some(peer));
     }
 
-    /// The session is over.
+    /// Ends the session.
     pub fn end(&self) {
         let open = &mut *self.open();
         (open.provider, open.heads) = (None, BTreeMap::new());
-        open.deferral = Deferral::default();
+        open.referral = Referral::default();
         open.connections.clear();
         open.stocks.clear();
-        open.spread.tidy(&open.stocks, now_millis());
+        open.spread.tidy(&open.stocks, monotonic_millis());
     }
 
-    /// Who tells what there is, and is asked for content too.
+    /// The peer that serves the catalog.
     pub fn provider(&self) -> Option<PublicKey> {
         self.open().provider
     }
 
-    /// A holder says what it has.
+    /// Adds or updates a replica.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
         let mut open = self.open();
         open.stocks.insert(peer, stock(state));
@@ -79,7 +82,7 @@ impl Sources {
         };
     }
 
-    /// A node can't be asked any more.
+    /// Removes a replica, unless it is the provider.
     pub fn leave(&self, peer: &PublicKey) {
         let mut open = self.open();
         if open.provider.as_ref() != Some(peer) {
@@ -89,97 +92,115 @@ impl Sources {
         }
     }
 
-    /// How far the node has a catalog that has most of it.
+    /// The highest head of this catalog among the replicas.
     pub fn furthest(&self, log: LogId) -> Option<OpSeq> {
         self.open().heads.values().filter(|(of, _)| *of == log).map(|(_, seq)| *seq).max()
     }
 
-    /// The author names the readers from whom small objects are to be taken.
-    pub fn refer(&self, readers: &[PublicKey]) {
-        self.open().deferral.referred = readers.to_vec();
-    }
-
-    /// Whom it has named.
-    pub fn referred(&self) -> Vec<PublicKey> {
-        self.open().deferral.referred.clone()
-    }
-
-    /// An entry is taken up, of so many that were received. Returns until when the author is spared, if it is.
-    pub fn spares_until(&self, entry: u64, received: u64) -> Option<u64> {
-        self.open().deferral.spares_until(entry, received, now_millis())
-    }
-
-    /// Waits for a holder to have content of so many bytes, as long as there is a point in it, and at most `until` then.
-    pub async fn defer(&self, wanted: WantedContent, len: u64, until: u64) {
-        // The clock may be set back meanwhile.
-        let (begun, longest) = (Instant::now(), Duration::from_millis(until.saturating_sub(now_millis())));
-        while begun.elapsed() < longest && self.waits(wanted, len) {
-            tokio::time::sleep(LOOK).await;
+    /// The author names the replicas to fetch objects from.
+    pub fn refer(&self, replicas: &[PublicKey]) {
+        if self.open().referral.set(replicas, monotonic_millis()) {
+            self.referral_changed.notify_one();
         }
     }
 
-    fn waits(&self, wanted: WantedContent, len: u64) -> bool {
-        let open = &mut *self.open();
-        open.deferral.waits(&open.stocks, (wanted, len), now_millis())
+    /// The replicas that it has named.
+    pub fn referred(&self) -> Vec<PublicKey> {
+        self.open().referral.replicas().to_vec()
     }
 
-    /// Asks somebody for so many bytes, but not who was `tried`.
+    /// The author refused an object, and so did every replica that advertises it.
+    pub fn undelivered(&self) {
+        self.open().referral.undelivered();
+        self.referral_changed.notify_one();
+    }
+
+    pub async fn referral_changed(&self) {
+        self.referral_changed.notified().await;
+    }
+
+    /// See [`Referral::falls_back`].
+    pub fn falls_back(&self, dialled: &BTreeSet<PublicKey>) -> bool {
+        let open = &mut *self.open();
+        open.referral.falls_back(&open.stocks, dialled, monotonic_millis())
+    }
+
+    /// Whether a connected replica advertises this content.
+    pub fn is_advertised(&self, wanted: WantedContent) -> bool {
+        Referral::is_advertised(&self.open().stocks, wanted)
+    }
+
+    /// See [`Referral::deadline`].
+    pub fn spares_until(&self, entry: u64, received: u64) -> Option<u64> {
+        self.open().referral.deadline(entry, received, monotonic_millis())
+    }
+
+    /// Waits for a replica to have content of `len` bytes, while [that is worthwhile](Referral::defers) and until `deadline`.
+    pub async fn defer(&self, wanted: WantedContent, len: u64, deadline: u64) {
+        let defers = || {
+            let (open, now) = (&mut *self.open(), monotonic_millis());
+            now < deadline && open.referral.defers(&open.stocks, wanted, len, now)
+        };
+        while defers() {
+            tokio::time::sleep(DEFER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Selects a source for `len` bytes, other than those `tried`.
     pub fn ask(
         self: &Arc<Self>,
         tried: &BTreeSet<PublicKey>,
         wanted: WantedContent,
         len: u64,
     ) -> Option<ContentSource> {
-        let (now, open) = (now_millis(), &mut *self.open());
+        let (now, open) = (monotonic_millis(), &mut *self.open());
         let peer = open.spread.choose(&open.stocks, tried, (wanted, len), now)?;
         let connection = open.connections.get(&peer)?.clone();
         let request = open.spread.ask(peer, len, now);
         Some(ContentSource { sources: Arc::clone(self), peer, connection, place: None, request })
     }
 
-    /// Whether it is worth while to ask somebody else for the rest.
+    /// Whether another source would deliver the rest much sooner.
     pub fn has_faster(&self, source: &ContentSource, tried: &BTreeSet<PublicKey>, wanted: WantedContent) -> bool {
         let open = self.open();
-        open.spread.has_faster(&open.stocks, tried, (&source.request, wanted), now_millis())
+        open.spread.has_faster(&open.stocks, tried, (&source.request, wanted), monotonic_millis())
     }
 
-    /// A node did not give what it was asked for.
+    /// Backs off from a peer that did not deliver.
     pub fn failed(&self, peer: PublicKey) {
-        self.open().spread.failed(peer, now_millis());
+        self.open().spread.failed(peer, monotonic_millis());
     }
 
-    /// A node sent what nobody signed.
+    /// Bans a peer that sent invalid data.
     pub fn lied(&self, peer: PublicKey) {
-        self.open().spread.lied(peer, now_millis());
+        self.open().spread.lied(peer, monotonic_millis());
     }
 
-    /// Whether it has done so lately.
+    /// Whether the peer is banned.
     pub fn has_lied(&self, peer: &PublicKey) -> bool {
-        self.open().spread.has_lied(peer, now_millis())
+        self.open().spread.has_lied(peer, monotonic_millis())
     }
 }
 
-/// A node that was asked for something. The request ends when this goes.
+/// A request to a source. It ends when this is dropped.
 pub struct ContentSource {
     sources: Arc<Sources>,
-    /// Which node.
     pub peer: PublicKey,
-    /// The connection with it.
     pub connection: Connection,
-    /// Among the streams that ask it for content.
+    /// A slot among the connection's content streams.
     pub place: Option<OwnedSemaphorePermit>,
     request: Request,
 }
 
 impl ContentSource {
-    /// So many bytes have come.
+    /// Records received bytes.
     pub fn came(&mut self, bytes: u64) {
-        self.sources.open().spread.came(&mut self.request, bytes, now_millis());
+        self.sources.open().spread.came(&mut self.request, bytes, monotonic_millis());
     }
 }
 
 impl Drop for ContentSource {
     fn drop(&mut self) {
-        self.sources.open().spread.end(&mut self.request, now_millis());
+        self.sources.open().spread.end(&mut self.request, monotonic_millis());
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Delivery {
     subscription: Arc<BucketSubscription>,
     /// The entry that asks for it.
     wanted: WantedContent,
+    /// A replica advertised it before any peer was asked.
+    was_advertised: bool,
     put: Put,
     /// What has not come.
     left: Range<u64>,
@@ -60,6 +62,7 @@ impl Delivery {
         range: Range<u64>,
     ) -> Result<Self, WriteError> {
         let mut delivery = Self {
+            was_advertised: subscription.sources.is_advertised(wanted),
             subscription,
             wanted,
             put,
@@ -119,6 +122,9 @@ impl Delivery {
             let len = self.left.end - self.left.start;
             let sources = &self.subscription.sources;
             let Some(mut source) = sources.ask(&self.tried, self.wanted, len) else {
+                if self.was_advertised && self.failure.as_ref().is_some_and(WriteError::is_crowded) {
+                    sources.undelivered();
+                }
                 return Err(self.failure.take().unwrap_or(WriteError::Nowhere));
             };
             source.place = source.connection.place().await;

@@ -1,0 +1,75 @@
+//! Redirects bucket readers to replicas, as [`rhio_policy::sources`] decides.
+
+use rhio_core::fan_out::LARGE_CONTENT;
+use rhio_core::id::{BlobHash, PublicKey};
+use rhio_net::links::Incoming;
+use rhio_policy::sources::{Candidate, Content, Coverage, Request};
+use tracing::info;
+
+use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
+use crate::replication::redirect::candidates;
+use crate::runtime::clock::now_millis;
+
+/// What the policy needs to know; `None` while there is no catalog.
+fn facts(
+    cx: &Context,
+    publication: &BucketPublication,
+    reader: PublicKey,
+) -> Option<(Request<'static>, impl Iterator<Item = Candidate>)> {
+    let (log, whole) = publication.view().borrow().as_ref().map(|view| (view.log, view.total))?;
+    let is_granted = cx.replication.grants.admits_to(&reader, &cx.me, log, now_millis());
+    let readers = candidates(&cx.replication, &publication.readership, log, move |other, advertised| {
+        let age = other.since.elapsed().unwrap_or_default();
+        Coverage::of_bucket(advertised, whole, u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+    });
+    Some((Request { reader, scope: "", is_granted, max_direct: publication.max_direct() }, readers))
+}
+
+/// The replicas that this reader is to fetch objects from, best first.
+pub fn replicas(cx: &Context, publication: &BucketPublication, reader: PublicKey) -> Vec<PublicKey> {
+    let Some((request, readers)) = facts(cx, publication, reader) else { return Vec::new() };
+    publication.redirects.with(|policy, now| policy.replicas(request, readers, now))
+}
+
+/// Whether to refuse a request for content because replicas serve it.
+pub fn refuses(cx: &Context, publication: &BucketPublication, peer: PublicKey, (hash, size): (BlobHash, u64)) -> bool {
+    // Small objects are many, and never refused.
+    let facts = (size >= LARGE_CONTENT).then(|| facts(cx, publication, peer));
+    let Some((request, readers)) = facts.flatten() else { return false };
+    let answer = publication.redirects.with(|policy, now| policy.content(request, (hash, size), readers, now));
+    match answer {
+        Content::Redirect if cx.replication.log_throttle.should_log(peer, "object redirected") => info!(
+            parent: publication.status.span(),
+            code = "object_redirected",
+            peer = %peer,
+            "publication is at 'max_direct'; a subscriber waits for replicas to fetch a large object"
+        ),
+        Content::TimedOut => info!(
+            parent: publication.status.span(),
+            code = "redirect_timed_out",
+            peer = %peer,
+            "replicas did not deliver a large object in time; serving the subscriber directly"
+        ),
+        _ => {}
+    }
+    answer == Content::Redirect
+}
+
+/// Handles a reader's `Seek` for this node's own bucket, by which it reports that no named replica serves it.
+pub async fn fall_back(cx: &Context, incoming: Incoming, bucket: &str) {
+    let peer = incoming.peer;
+    if let Some(publication) = cx.registry.publication(bucket).filter(|of| of.readership.admits(&peer)) {
+        publication.redirects.with(|policy, now| policy.fall_back(peer, "", now));
+        if cx.replication.log_throttle.should_log(peer, "fell back") {
+            info!(
+                parent: publication.status.span(),
+                code = "subscriber_fell_back",
+                peer = %peer,
+                "redirected subscriber found no replica; serving it directly; to offload this node, let its \
+                 subscribers reach each other"
+            );
+        }
+    }
+    incoming.writer.finish().await;
+}

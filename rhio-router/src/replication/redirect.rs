@@ -1,0 +1,95 @@
+//! Supplies the author's [redirect policy](rhio_policy::sources) with facts, and introduces readers to replicas.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rhio_core::charter::SignedCharter;
+use rhio_core::claims::MAX_HANDED_ON;
+use rhio_core::id::{LogId, PublicKey};
+use rhio_core::log::total::Total;
+use rhio_core::wire::Frame;
+use rhio_net::links::Incoming;
+use rhio_policy::sources::{Candidate, Coverage, Redirects};
+
+use super::context::Context;
+use super::readership::{Reader, Readership};
+use super::session_error::SessionError;
+use crate::runtime::clock::{monotonic_millis, now_millis};
+use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
+
+/// How long replicas take to receive a new grant. Until then they refuse the readers that it adds.
+const GRANT_PROPAGATION_MS: u64 = 2_000;
+
+/// The redirect state of one publication.
+#[derive(Debug, Default)]
+pub struct Redirector(Mutex<Redirects>);
+
+impl Redirector {
+    /// Runs `decide` with the policy and the time.
+    pub fn with<T>(&self, decide: impl FnOnce(&mut Redirects, u64) -> T) -> T {
+        decide(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), monotonic_millis())
+    }
+
+    /// Counts a content request as in flight until the guard is dropped.
+    pub fn transfer(&self, reader: PublicKey) -> Transfer<'_> {
+        self.with(|redirects, now| redirects.transfer_started(reader, now));
+        Transfer(self, reader)
+    }
+}
+
+pub struct Transfer<'a>(&'a Redirector, PublicKey);
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.0.with(|redirects, now| redirects.transfer_ended(self.1, now));
+    }
+}
+
+/// A log's readers in order of arrival. `coverage` gets each one with how much of the log it advertises.
+pub fn candidates(
+    cx: &Context,
+    readership: &Readership,
+    log: LogId,
+    coverage: impl Fn(&Reader, Option<Total>) -> Coverage,
+) -> impl Iterator<Item = Candidate> {
+    let mut readers = readership.list();
+    readers.sort_by_key(|reader| (reader.since, reader.peer));
+    readers.into_iter().map(move |reader| {
+        let peer = reader.peer;
+        // An advertisement outlives a restart with forwarding off. The offer to be introduced ends with the connection.
+        let forwards = cx.gossip.inviting().is_some_and(|inviting| inviting.to_hand_on(&peer, true).is_some());
+        let advertised = cx.gossip.claiming().and_then(|all| Some(all.claims().borrow().get(log, &peer)?.total));
+        Candidate { peer, forwards, coverage: coverage(&reader, advertised) }
+    })
+}
+
+/// How long to wait before replicas can be expected to have this grant.
+pub fn grant_delay(grant: &SignedCharter) -> Duration {
+    // The version is ahead of the clock if the clock was set back.
+    Duration::from_millis(GRANT_PROPAGATION_MS.saturating_sub(now_millis().abs_diff(grant.said().version)))
+}
+
+/// The introductions that a reader has been sent, by replica. They expire, and change when a replica moves.
+pub type Introduced = BTreeMap<PublicKey, Bytes>;
+
+/// Sends a reader the addresses of the replicas that allow it, unless they were sent before.
+pub async fn introduce(
+    cx: &Context,
+    incoming: &mut Incoming,
+    readership: &Readership,
+    replicas: &[PublicKey],
+    introduced: &mut Introduced,
+) -> Result<(), SessionError> {
+    // The reader may have just lost its access.
+    let Some(inviting) = cx.gossip.inviting().filter(|_| readership.admits(&incoming.peer)) else { return Ok(()) };
+    let is_listed = !readership.is_open();
+    let found = replicas.iter().filter_map(|replica| Some((*replica, inviting.to_hand_on(replica, is_listed)?)));
+    let new: Vec<_> = found.filter(|(replica, raw)| introduced.get(replica) != Some(raw)).take(MAX_HANDED_ON).collect();
+    for (replica, raw) in new {
+        within::<_, SessionError>(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::Invitation(raw.clone()))).await?;
+        introduced.insert(replica, raw);
+    }
+    Ok(())
+}
