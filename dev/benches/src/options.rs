@@ -126,6 +126,8 @@ pub enum Part {
     Providers,
     /// What leaves an author that has 1, 5, 10 and 20 readers: only when it is named
     FanOut,
+    /// Of these, only 5 and 10 readers that do not forward, and the ratio of their times
+    NoForwarding,
 }
 
 impl Part {
@@ -137,6 +139,7 @@ impl Part {
             }
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
             Self::LinkMessages | Self::LinkObjects | Self::Providers => Some(Self::Links),
+            Self::NoForwarding => Some(Self::FanOut),
             Self::Messages | Self::Blobs | Self::Huge | Self::Many | Self::Links | Self::FanOut => None,
         }
     }
@@ -166,7 +169,7 @@ impl Options {
     /// Whether to measure this.
     pub fn wants(&self, part: Part) -> bool {
         if self.only.is_empty() {
-            return !matches!(part, Part::Huge | Part::Many | Part::FanOut);
+            return !matches!(part, Part::Huge | Part::Many | Part::FanOut | Part::NoForwarding);
         }
         self.only.contains(&part) || part.group().is_some_and(|group| self.only.contains(&group))
     }

@@ -10,7 +10,7 @@ use testkit::Cluster;
 use crate::load::{FILTER, Load, SIZE, Shape, stream_size, wait_for};
 use crate::options::{Options, Part};
 use crate::report::Report;
-use crate::report::fan_out::{Row, served_by};
+use crate::report::fan_out::{COMPARED, Row, served_by};
 use crate::usage::settle;
 
 const READERS: [usize; 4] = [1, 5, 10, 20];
@@ -21,12 +21,13 @@ const SLOWEST: u64 = 1_000_000;
 
 /// Measures what is wanted of it.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
-    if !options.wants(Part::FanOut) {
-        return;
-    }
     let most = if options.quick { 5 } else { usize::MAX };
-    for readers in READERS.into_iter().filter(|readers| *readers <= most) {
+    for readers in READERS {
         for together in [false, true] {
+            let is_compared = options.wants(Part::NoForwarding) && !together && COMPARED.contains(&readers);
+            if !(is_compared || (options.wants(Part::FanOut) && readers <= most)) {
+                continue;
+            }
             let what = format!("{readers} readers, {}", served_by(together));
             eprintln!("{what}");
             let result = measure(options, (readers, together), report).await;

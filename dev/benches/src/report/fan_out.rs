@@ -4,6 +4,9 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+/// Numbers of readers below and above the default `max_direct`.
+pub const COMPARED: [usize; 2] = [5, 10];
+
 /// One measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
@@ -23,6 +26,14 @@ pub fn served_by(together: bool) -> &'static str {
     if together { "each other too" } else { "the author" }
 }
 
+/// For the larger [compared](COMPARED) group of readers that do not forward, its time divided by that of the smaller one.
+/// The author does twice the work, so a ratio well above 2 means that readers wait for replicas that do not exist.
+fn ratio(rows: &[Row], row: &Row) -> Option<f64> {
+    let [few, many] = COMPARED;
+    let base = rows.iter().find(|base| base.what == row.what && base.readers == few && !base.together)?;
+    (row.readers == many && !row.together).then(|| row.seconds / base.seconds)
+}
+
 /// For the terminal, and for Markdown.
 pub fn table(rows: &[Row]) -> String {
     let mut out = "What leaves an author\n\n".to_owned();
@@ -33,6 +44,10 @@ pub fn table(rows: &[Row]) -> String {
         let by = served_by(*together);
         let _ = writeln!(out, "| {what} | {readers} | {by} | {mebibytes:.0} MiB | {copies:.2} | {seconds:.1} s |");
     }
+    let [few, many] = COMPARED;
+    for (what, ratio) in rows.iter().filter_map(|row| Some((row.what, ratio(rows, row)?))) {
+        let _ = write!(out, "\n{what}: {many} readers that do not forward take {ratio:.1} times as long as {few}");
+    }
     out
 }
 
@@ -41,7 +56,7 @@ pub fn json(rows: &[Row]) -> Value {
     let row = |row: &Row| {
         json!({
             "what": row.what, "readers": row.readers, "together": row.together, "payload_bytes": row.payload,
-            "sent_bytes": row.sent, "seconds": row.seconds,
+            "sent_bytes": row.sent, "seconds": row.seconds, "ratio_to_five": ratio(rows, row),
         })
     };
     rows.iter().map(row).collect()
