@@ -1,5 +1,5 @@
-//! Serves what this node holds of another author's log: the operations from a copy, the records from the local streams,
-//! as they were at their source. A [`ServedLog`].
+//! Forwards another author's message log: operations from the replica, and the original records from the destination
+//! streams.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -30,37 +30,33 @@ use parts::{Part, lacking};
 
 mod parts;
 
-/// One reader's part of a log that somebody else wrote.
+/// One reader's view of the log.
 struct Forwarded {
-    /// The one that has most of the log.
+    /// The subscription with the longest replica.
     subscription: Arc<Subscription>,
     granted: GrantedLog,
     selection: Selection,
-    /// What each subscription has of it: first those that have everything that the reader wants.
+    /// Each subscription's part; first those that cover the reader's filter.
     parts: Vec<Part>,
     state: Arc<StateStore>,
 }
 
-/// Serves a log that this node has a copy of, until the reader leaves, may not read any more, or the author takes back
-/// what it lost: then nothing of it may move.
-///
-/// # Errors
-/// When nobody may have it, or a stream breaks.
+/// Forwards a log until the reader leaves or loses access, or the author starts to recover it.
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
-    asked: &LogRequest,
-    copies: Vec<(Arc<Subscription>, Arc<LogReplica>)>,
+    request: &LogRequest,
+    replicas: Vec<(Arc<Subscription>, Arc<LogReplica>)>,
     (filter, floors): (Filter, Vec<Floor>),
 ) -> Result<(), SessionError> {
     let unavailable = || SessionError::Refused(CloseCode::Unavailable);
-    let (first, held) = copies.first().ok_or_else(unavailable)?;
+    let (first, held) = replicas.first().ok_or_else(unavailable)?;
     let covered = held.descriptor.filter().ok_or_else(unavailable)?.clone();
     let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(first.author)).await;
     let (halt, _moving) = entering.map_err(|_| unavailable())?;
-    let mut parts = Vec::with_capacity(copies.len());
-    for copy in copies {
-        parts.extend(Part::open(cx, copy, &covered).await?);
+    let mut parts = Vec::with_capacity(replicas.len());
+    for replica in replicas {
+        parts.extend(Part::open(cx, replica, &covered).await?);
     }
     let has_all = |part: &Part| [&filter, &covered].into_iter().any(|all| part.subscription.filter.covers(all));
     parts.sort_by_key(|part| !has_all(part));
@@ -77,14 +73,14 @@ pub async fn serve(
         return Err(SessionError::Refused(CloseCode::Refused));
     }
     tokio::select! {
-        outcome = server::serve(&cx.replication, incoming, asked, &source) => outcome,
+        outcome = server::serve(&cx.replication, incoming, request, &source) => outcome,
         () = halt.cancelled() => Err(unavailable()),
     }
 }
 
 impl ServedLog for Forwarded {
     type Watch = Notice;
-    /// For each part.
+    /// One for each part.
     type Again = Vec<Option<ReplicaReader>>;
     const PRIORITY: i32 = CATCH_UP_PRIORITY;
 
@@ -146,11 +142,12 @@ impl ServedLog for Forwarded {
                 part.omission(&self.state, operation).await?
             };
             let Some(left_out) = left_out else { continue };
-            let said = part.said(operation, left_out);
-            let wanted = lacking(operation, &selected, said.as_ref());
+            let signed = part.said(operation, left_out);
+            let wanted = lacking(operation, &selected, signed.as_ref());
             records.append(&mut part.records(&self.state, reader, (operation, &wanted)).await?);
             records.sort_unstable_by_key(|record| record.position);
-            omitted = omitted.or(said.filter(|said| said.said().concerns(operation.hash(), self.selection.filter())));
+            omitted =
+                omitted.or(signed.filter(|signed| signed.said().concerns(operation.hash(), self.selection.filter())));
             selected = self.selection.select_held(operation, &records, omitted.as_ref().map(SignedOmission::said));
         }
         let omission = omitted.filter(|_| selected.contains(&Selected::Outside));

@@ -35,20 +35,20 @@ pub struct Context {
 }
 
 impl Context {
-    /// Why a peer is out of reach.
+    /// Explains why a peer is unreachable.
     pub fn unreached(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
-        let (cause, words) = if refused {
-            let words = format!(
+        let (cause, message) = if refused {
+            let message = format!(
                 "peer {peer} refused the connection: its 'nodes' does not list this node's public key {}",
                 self.me
             );
-            (ErrorCode::RefusesUs, words)
+            (ErrorCode::RefusesUs, message)
         } else if self.links.can_dial(peer) {
             (ErrorCode::NotConnected, format!("not connected to peer {peer}"))
         } else {
-            let words = format!("not connected to peer {peer}: no address is known for it");
-            (ErrorCode::NoAddress, words)
+            let message = format!("not connected to peer {peer}: no address is known for it");
+            (ErrorCode::NoAddress, message)
         };
-        Diagnostic::new(cause, words)
+        Diagnostic::new(cause, message)
     }
 }

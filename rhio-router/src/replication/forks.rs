@@ -1,5 +1,4 @@
-//! Authors that have signed two logs where there should be one. A log that breaks off where this node's copy goes on is
-//! compared with that copy; what proves a fork is kept in the state stream, and shown to whoever looks.
+//! Detects forks: two versions of a log that one author has signed. The proofs are persisted and shown in the API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,23 +20,20 @@ use super::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
-/// Logs that are remembered; an author that forks more is known well enough.
 const MAX_FORKS: usize = 1024;
-/// How long a comparison may take, with a node that shows one operation.
-const ANSWER: Duration = Duration::from_secs(5);
-/// How long operators are told of a fork after it was proven, in milliseconds.
-const TOLD_FOR: u64 = 7 * 86_400_000;
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a fork is reported after it was proven.
+const REPORT_PERIOD_MS: u64 = 7 * 86_400_000;
 
-/// The proofs that this node has.
+/// This node's fork proofs.
 #[derive(Debug)]
 pub struct Forks {
     state: Arc<StateStore>,
-    /// By log, each with when it was found, in milliseconds since the Unix epoch.
+    /// Each with the time of detection, in Unix milliseconds.
     known: Mutex<BTreeMap<LogId, (u64, Arc<Fork>)>>,
 }
 
 impl Forks {
-    /// None is known until they are [loaded](Self::load).
     pub fn new(state: Arc<StateStore>) -> Self {
         Self { state, known: Mutex::default() }
     }
@@ -46,7 +42,7 @@ impl Forks {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads what the state stream has.
+    /// Loads the stored proofs.
     pub async fn load(&self, stop: CancellationToken) {
         let reading = retry("failed to load recorded log forks", MAX_BACKOFF, || self.state.forks());
         let Some(stored) = stop.run_until_cancelled(reading).await else { return };
@@ -54,28 +50,25 @@ impl Forks {
         self.known().extend(forks.map(|(found, fork)| (fork.first().log(), (found, Arc::new(fork)))));
     }
 
-    /// All of them.
     pub fn list(&self) -> Vec<Arc<Fork>> {
         self.known().values().map(|(_, fork)| Arc::clone(fork)).collect()
     }
 
-    /// Those of these authors that an operator is told of. What an author does with the log since makes no difference: else
-    /// whoever has its key could end that.
+    /// These authors' recent forks. Only time clears one, or whoever has the author's key could hide it.
     pub fn told(&self, authors: &BTreeSet<PublicKey>) -> Vec<Arc<Fork>> {
         let (known, now) = (self.known(), now_millis());
-        let is_told = |(found, fork): &&(u64, Arc<Fork>)| {
-            now < found.saturating_add(TOLD_FOR) && authors.contains(&fork.first().author())
+        let is_recent = |(found, fork): &&(u64, Arc<Fork>)| {
+            now < found.saturating_add(REPORT_PERIOD_MS) && authors.contains(&fork.first().author())
         };
-        known.values().filter(is_told).map(|(_, fork)| Arc::clone(fork)).collect()
+        known.values().filter(is_recent).map(|(_, fork)| Arc::clone(fork)).collect()
     }
 
-    /// Compares a node's version of a log with this node's copy, and remembers what that proves. `told`: where the log ends
-    /// there, if it has said so. Returns whether something new is proven.
-    pub async fn examine(&self, connection: &Connection, held: &LogReplica, told: Option<Head>) -> bool {
-        if self.known().contains_key(&held.log) || self.known().len() >= MAX_FORKS {
+    /// Compares a peer's version of a log with the local replica. Returns whether that proved a new fork.
+    pub async fn examine(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> bool {
+        if self.known().contains_key(&replica.log) || self.known().len() >= MAX_FORKS {
             return false;
         }
-        let comparing = tokio::time::timeout(ANSWER, self.compare(connection, held, told));
+        let comparing = tokio::time::timeout(COMPARE_TIMEOUT, self.compare(connection, replica, theirs));
         let Ok(Some(fork)) = comparing.await else { return false };
         if let Err(error) = self.state.put_fork(&fork).await {
             warn!(
@@ -84,30 +77,30 @@ impl Forks {
                 "failed to store the evidence of a log fork; save it from /api/v1/forks before rhio restarts"
             );
         }
-        self.known().insert(held.log, (now_millis(), Arc::new(fork)));
+        self.known().insert(replica.log, (now_millis(), Arc::new(fork)));
         true
     }
 
-    async fn compare(&self, connection: &Connection, held: &LogReplica, told: Option<Head>) -> Option<Fork> {
-        let end = held.end().borrow().head?.seq;
+    async fn compare(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> Option<Fork> {
+        let end = replica.end().borrow().head?.seq;
         // The last number that both have.
-        let end = told.map_or(end, |told| told.seq.min(end));
-        let stored = self.state.find(&held.subject, end).await.ok()??;
+        let end = theirs.map_or(end, |theirs| theirs.seq.min(end));
+        let stored = self.state.find(&replica.subject, end).await.ok()??;
         let own = stored.operations(&self.state).ok()?.into_iter().find(|operation| operation.seq() == end)?;
-        if told == Some(own.head()) {
+        if theirs == Some(own.head()) {
             return None;
         }
-        let want = match &held.descriptor.about {
+        let want = match &replica.descriptor.about {
             About::Messages(source) => Want::Messages { filter: source.filter.clone(), floors: Vec::new() },
             About::Bucket(_) => Want::Bucket,
         };
-        // Without a word of what is here it shows what it has under the same number, and what follows.
-        let pull = Pull { log: held.log, next: end, held: None, want };
+        // Without a hash to match, the peer sends its own operation with this number, and the next.
+        let pull = Pull { log: replica.log, next: end, held: None, want };
         let (mut writer, mut reader) = stream::open(connection).await.ok()?;
         writer.send(&Frame::Pull(pull)).await.ok()?;
         for _ in 0..2 {
             let Some(Frame::Batch(batch)) = reader.next().await.ok()? else { return None };
-            // What it proves is kept for long, and the records that came along with it are not.
+            // Copied, so that the long-lived proof does not pin the batch's payloads.
             let other = Operation::verify(Bytes::copy_from_slice(&batch.operation)).ok()?;
             let fork = Fork::of(own.clone(), other);
             if fork.is_some() {

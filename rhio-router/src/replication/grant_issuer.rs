@@ -1,4 +1,4 @@
-//! Signs charters: one when what it says changes, and now and then, so that others have time left when this node goes away.
+//! Signs a forwarding grant when its terms change, and renews it so that replicas have time left if this node fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,94 +13,91 @@ use tracing::info;
 use super::context::Context;
 use crate::runtime::clock::now_millis;
 
-/// How often it is looked at what the author still has.
-const LOOK: Duration = Duration::from_secs(30);
-/// Most time between two charters that say the same.
-const RENEW: Duration = Duration::from_secs(3_600);
-/// A charter is renewed when this part of its time is over.
-const PARTS: u32 = 10;
+/// How often the retained range of the logs is checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_RENEW_INTERVAL: Duration = Duration::from_secs(3_600);
+const RENEWALS_PER_VALIDITY: u32 = 10;
 
-/// What a charter says, but for its times.
+/// A grant's content, without its times.
 #[derive(PartialEq, Eq)]
 pub struct Terms {
-    /// Who may read.
     pub readers: Readers,
-    /// The logs.
     pub logs: Vec<LogTerms>,
 }
 
-/// Signs the charters of one publication.
+/// Signs the grants of one publication.
 pub struct GrantIssuer {
     offer: Offer,
     renew: Duration,
-    last: Option<Said>,
-    /// The version of the last one, also when it was not kept.
+    last: Option<Issued>,
+    /// The last version signed, stored or not.
     version: Option<u64>,
 }
 
-/// What was said last.
-struct Said {
+/// The last stored grant.
+struct Issued {
     terms: Terms,
     at: Instant,
-    /// Until when others may forward it, by the clock as it was then.
+    /// Its expiry, by the clock at that time.
     until: u64,
 }
 
 impl GrantIssuer {
-    /// Nothing has been said of this yet.
     pub fn new(cx: &Context, offer: Offer) -> Self {
         let valid_for = cx.forwarding.valid_for;
-        let renew = if valid_for.is_zero() { RENEW } else { (valid_for / PARTS).min(RENEW) };
+        let renew = if valid_for.is_zero() {
+            MAX_RENEW_INTERVAL
+        } else {
+            (valid_for / RENEWALS_PER_VALIDITY).min(MAX_RENEW_INTERVAL)
+        };
         Self { offer, renew, last: None, version: None }
     }
 
-    /// How long to wait before the terms are looked at again, when nothing tells that they change.
+    /// How often to call [`issue`](Self::issue) when nothing signals a change.
     pub fn pause(&self) -> Duration {
-        LOOK.min(self.renew)
+        POLL_INTERVAL.min(self.renew)
     }
 
-    /// Signs a charter with these terms, if it is time for one.
+    /// Signs a grant with these terms, if one is due.
     pub fn issue(&mut self, cx: &Context, terms: Terms) -> Option<Arc<SignedCharter>> {
         let until = until(now_millis(), cx.forwarding.valid_for);
-        let due = self.last.as_ref().is_none_or(|said| {
-            let trimmed = said.terms != terms && said.at.elapsed() >= self.pause();
-            said.at.elapsed() >= self.renew
-                || is_off(said.until, until, self.renew)
+        let due = self.last.as_ref().is_none_or(|last| {
+            let trimmed = last.terms != terms && last.at.elapsed() >= self.pause();
+            last.at.elapsed() >= self.renew
+                || has_clock_jumped(last.until, until, self.renew)
                 || trimmed
-                || differs(&said.terms, &terms)
+                || is_urgent(&last.terms, &terms)
         });
         if !due {
             return None;
         }
         let signed = self.sign(cx, &terms, until);
-        self.last = Some(Said { terms, at: Instant::now(), until });
+        self.last = Some(Issued { terms, at: Instant::now(), until });
         Some(signed)
     }
 
-    /// Says who may read now, while nothing can be found out about the logs: what was said last of them stands. `told` is what this
-    /// process has said last.
+    /// Updates only the readers, while the logs cannot be inspected. `sent` is the last grant that this process sent.
     ///
-    /// This is told and not kept. As long as it is in doubt where a log ends, the charter that is kept must admit everybody who may
-    /// hold more of it: else the log would be continued without having asked them.
+    /// The result is not stored. Until a log is recovered, the stored grant has to admit every reader that may hold
+    /// more of it, or the log would continue without asking them.
     pub fn amend(
         &mut self,
         cx: &Context,
-        told: Option<Arc<SignedCharter>>,
+        sent: Option<Arc<SignedCharter>>,
         readers: &Readers,
     ) -> Option<Arc<SignedCharter>> {
-        let before = told.or_else(|| cx.grants.get(cx.me, self.offer.name()))?;
-        let said = before.said();
-        if said.until == 0 || said.admission.is_of(readers) {
+        let before = sent.or_else(|| cx.grants.get(cx.me, self.offer.name()))?;
+        let last = before.said();
+        if last.until == 0 || last.admission.is_of(readers) {
             return None;
         }
-        let version = self.next_version(Some(said.version));
+        let version = self.next_version(Some(last.version));
         let admission = Admission::of(readers, salt(cx, version));
-        // What is found out next is said at once, and kept.
+        // The next terms are issued and stored immediately.
         self.last = None;
-        Some(Arc::new(SignedCharter::sign(&cx.key, Charter { version, admission, ..said.clone() })))
+        Some(Arc::new(SignedCharter::sign(&cx.key, Charter { version, admission, ..last.clone() })))
     }
 
-    /// A greater one than any before.
     fn next_version(&mut self, before: Option<u64>) -> u64 {
         let version = next_epoch(now_millis(), before.max(self.version));
         self.version = Some(version);
@@ -109,61 +106,60 @@ impl GrantIssuer {
 
     fn sign(&mut self, cx: &Context, terms: &Terms, until: u64) -> Arc<SignedCharter> {
         let before = cx.grants.get(cx.me, self.offer.name());
-        let version = self.next_version(before.as_ref().map(|charter| charter.said().version));
-        let charter = Charter {
+        let version = self.next_version(before.as_ref().map(|grant| grant.said().version));
+        let grant = Charter {
             offer: self.offer.clone(),
             version,
             until,
             admission: Admission::of(&terms.readers, salt(cx, version)),
             logs: terms.logs.clone(),
         };
-        // Whoever may not read it any more is still to hear that.
+        // Readers that lose access still have to be notified.
         if let Some(before) = before.filter(|before| !before.said().admission.is_kept_by(&terms.readers)) {
             cx.grants.remember(before);
         }
-        let signed = SignedCharter::sign(&cx.key, charter);
+        let signed = SignedCharter::sign(&cx.key, grant);
         cx.grants.insert(signed.clone());
         failpoint::hit("charter-signed");
         Arc::new(signed)
     }
 }
 
-/// Ends the charters of what this node has published and publishes no more, so that whoever hears of it hands nothing of it on.
+/// Revokes the grants of publications that are no longer configured.
 pub fn end_unpublished(cx: &Context, offered: &BTreeSet<String>) {
-    for charter in cx.grants.of(cx.me) {
-        let said = charter.said();
-        if said.until > 0 && !offered.contains(&said.offer.name()) {
-            let version = next_epoch(now_millis(), Some(said.version));
-            let ended = Charter { version, until: 0, ..said.clone() };
+    for grant in cx.grants.of(cx.me) {
+        let last = grant.said();
+        if last.until > 0 && !offered.contains(&last.offer.name()) {
+            let version = next_epoch(now_millis(), Some(last.version));
+            let ended = Charter { version, until: 0, ..last.clone() };
             cx.grants.insert(SignedCharter::sign(&cx.key, ended));
             info!(
                 code = "forwarding_grant_revoked",
-                offer = %said.offer,
+                offer = %last.offer,
                 "publication was removed from the configuration; revoked its forwarding grant"
             );
         }
     }
 }
 
-/// Until when others may forward what is said now, in milliseconds since the Unix epoch. Not from the charter's version on, which
-/// may be far ahead after a clock was.
+/// The expiry of a grant signed `now`. It does not derive from the version, which stays ahead after the clock was.
 fn until(now: u64, valid_for: Duration) -> u64 {
     let valid_for = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
     if valid_for == 0 { 0 } else { now.saturating_add(valid_for) }
 }
 
-/// Whether a charter's time is another than it would be now by more than goes by until it is renewed: the clock was put right.
-fn is_off(said: u64, now: u64, renew: Duration) -> bool {
-    u128::from(said.abs_diff(now)) > renew.as_millis()
+/// Whether the last expiry differs from a new one by more than the renewal interval.
+fn has_clock_jumped(last: u64, now: u64, renew: Duration) -> bool {
+    u128::from(last.abs_diff(now)) > renew.as_millis()
 }
 
-/// Whether others must know at once: what was only trimmed since can wait.
-fn differs(said: &Terms, now: &Terms) -> bool {
+/// Whether the change has to be issued immediately. Trimming can wait.
+fn is_urgent(last: &Terms, now: &Terms) -> bool {
     let logs = |terms: &Terms| terms.logs.iter().map(|log| (log.epoch, log.created, log.closed)).collect::<Vec<_>>();
-    said.readers != now.readers || logs(said) != logs(now)
+    last.readers != now.readers || logs(last) != logs(now)
 }
 
-/// Another one for each charter, which nobody can foresee.
+/// A salt that is unpredictable and unique to the version.
 fn salt(cx: &Context, version: u64) -> [u8; 16] {
     let text = [&cx.key.as_bytes()[..], &version.to_be_bytes()].concat();
     let mut salt = [0; 16];
@@ -178,18 +174,18 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     #[test]
-    fn a_charter_is_signed_again_when_the_clock_was_put_right() {
-        let (then, renew) = (1_790_000_000_000, RENEW);
-        let is_off = |now: u64| is_off(until(then, DAY), until(now, DAY), renew);
-        assert!(!is_off(then) && !is_off(then + 3_600_000), "time goes by");
-        assert!(is_off(then + 3_600_001) && is_off(then + 10 * 86_400_000), "it was behind");
-        assert!(is_off(then - 3_600_001), "it was ahead");
+    fn a_grant_is_renewed_when_the_clock_jumps() {
+        let (then, renew) = (1_790_000_000_000, MAX_RENEW_INTERVAL);
+        let has_clock_jumped = |now: u64| has_clock_jumped(until(then, DAY), until(now, DAY), renew);
+        assert!(!has_clock_jumped(then) && !has_clock_jumped(then + 3_600_000), "time goes by");
+        assert!(has_clock_jumped(then + 3_600_001) && has_clock_jumped(then + 10 * 86_400_000), "it was behind");
+        assert!(has_clock_jumped(then - 3_600_001), "it was ahead");
     }
 
     #[test]
-    fn what_nobody_may_forward_needs_no_other_time() {
+    fn a_grant_that_forbids_forwarding_ignores_the_clock() {
         let never = |now| until(now, Duration::ZERO);
         assert_eq!([never(0), never(u64::MAX)], [0, 0]);
-        assert!(!is_off(never(5), never(1_790_000_000_000), RENEW));
+        assert!(!has_clock_jumped(never(5), never(1_790_000_000_000), MAX_RENEW_INTERVAL));
     }
 }

@@ -1,4 +1,4 @@
-//! A copy of another author's log, and how long its author lets this node hand it on to somebody.
+//! A replica of another author's log, served for as long as a grant admits the reader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +16,14 @@ use super::grants::{Grants, KnownGrants};
 use super::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 
-/// Notices when the copy grows, and when its author says something.
+/// Watches the replica's end and the grants.
 pub type Notice = (watch::Receiver<Tail>, watch::Receiver<KnownGrants>);
 
-/// One of them.
 pub struct GrantedLog {
     pub held: Arc<LogReplica>,
     interest: Interest,
     grants: Arc<Grants>,
-    /// The subscription that the copy belongs to is ended.
+    /// Cancelled when the replica's subscription stops.
     stop: CancellationToken,
 }
 
@@ -37,12 +36,12 @@ impl GrantedLog {
         Self { held, interest, grants: Arc::clone(&cx.grants), stop }
     }
 
-    /// Until when this reader may have it, in milliseconds since the Unix epoch; 0 when it may not.
+    /// When the reader's access expires, in Unix milliseconds; 0 if it has none.
     fn until(&self, reader: &PublicKey) -> u64 {
         let author = self.held.descriptor.author;
         let governing = self.grants.governing(author, &self.interest, reader);
-        let about = governing.iter().find(|charter| charter.said().terms(author, self.held.log).is_some());
-        about.map_or(0, |charter| charter.said().until)
+        let about = governing.iter().find(|grant| grant.said().terms(author, self.held.log).is_some());
+        about.map_or(0, |grant| grant.said().until)
     }
 
     pub fn admits(&self, reader: &PublicKey) -> bool {

@@ -1,6 +1,5 @@
-//! The charters that this node knows: its own, and those of the authors whose logs it reads. The newest about each
-//! publication counts. They are kept in the state stream, so that a node can hand on what it holds while the author is
-//! away, also after a restart.
+//! The newest forwarding grant of each publication: this node's own, and those of the authors that it reads. They are
+//! persisted, so that a restarted replica can forward while the author is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,35 +18,33 @@ use tracing::debug;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
-/// Publications of one author that charters are kept of.
+/// The maximum number of grants per author.
 const MAX_OFFERS: usize = 256;
-/// Own charters that are remembered because they admitted somebody who may not read any more.
+/// The maximum number of superseded grants that are remembered.
 const MAX_FORMER: usize = 64;
 
-/// Charters by author and publication.
+/// Grants by author and publication.
 pub type KnownGrants = BTreeMap<(PublicKey, String), Arc<SignedCharter>>;
 
-/// All of them.
 #[derive(Debug)]
 pub struct Grants {
     me: PublicKey,
     state: Arc<StateStore>,
     known: watch::Sender<KnownGrants>,
     loaded: watch::Sender<bool>,
-    /// Own ones that were replaced by some that admit fewer, oldest first. Others may still go by them.
+    /// Own grants that a narrower one has replaced, oldest first. Replicas may still apply them.
     former: Mutex<VecDeque<Arc<SignedCharter>>>,
-    /// Authors that turn this node away. It does not hear what they have said since, so what it knows admits nobody else.
-    outdated: Mutex<BTreeSet<PublicKey>>,
+    /// Authors that refuse this node. Their grants may be outdated, so they admit no other reader.
+    refusing: Mutex<BTreeSet<PublicKey>>,
 }
 
 impl Grants {
-    /// None is known until they are [kept](Self::keep).
     pub fn new(me: PublicKey, state: Arc<StateStore>) -> Self {
-        let (known, former, outdated) = Default::default();
-        Self { me, state, known, loaded: watch::Sender::new(false), former, outdated }
+        let (known, former, refusing) = Default::default();
+        Self { me, state, known, loaded: watch::Sender::new(false), former, refusing }
     }
 
-    /// Reads what the state stream has, and stores there what is learnt, until stopped.
+    /// Loads the stored grants and stores new ones, until stopped.
     pub async fn keep(&self, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -63,13 +60,13 @@ impl Grants {
             let new: Vec<_> = {
                 let known = known.borrow_and_update();
                 let is_new =
-                    |(name, charter): &(&_, &Arc<SignedCharter>)| stored.get(*name) != Some(&charter.said().version);
-                known.iter().filter(is_new).map(|(name, charter)| (name.clone(), Arc::clone(charter))).collect()
+                    |(name, grant): &(&_, &Arc<SignedCharter>)| stored.get(*name) != Some(&grant.said().version);
+                known.iter().filter(is_new).map(|(name, grant)| (name.clone(), Arc::clone(grant))).collect()
             };
             let mut failed = false;
-            for (name, charter) in new {
-                match self.state.put_charter(&charter).await {
-                    Ok(()) => drop(stored.insert(name, charter.said().version)),
+            for (name, grant) in new {
+                match self.state.put_charter(&grant).await {
+                    Ok(()) => drop(stored.insert(name, grant.said().version)),
                     Err(error) => {
                         debug!(%error, "failed to store a forwarding grant; retrying");
                         failed = true;
@@ -84,154 +81,145 @@ impl Grants {
         }
     }
 
-    /// Returns which versions the state stream has.
+    /// Returns the stored versions.
     async fn load(&self) -> Result<BTreeMap<(PublicKey, String), u64>, StateError> {
         let mut stored = BTreeMap::new();
         for raw in self.state.charters().await? {
-            // What another version of rhio wrote is replaced by the next one.
-            let Ok(charter) = SignedCharter::read(raw) else { continue };
-            stored.insert((charter.by(), charter.said().offer.name()), charter.said().version);
-            self.insert(charter);
+            // A grant in an unknown format is overwritten by the next one.
+            let Ok(grant) = SignedCharter::read(raw) else { continue };
+            stored.insert((grant.by(), grant.said().offer.name()), grant.said().version);
+            self.insert(grant);
         }
         Ok(stored)
     }
 
-    /// Waits until it is known what the state stream has.
+    /// Waits until the stored grants are loaded.
     pub async fn loaded(&self) {
-        // The sender is in here.
+        // It cannot fail while `self` holds the sender.
         let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
     }
 
-    /// Learns a charter that somebody brought, unless a newer one is known.
-    ///
-    /// # Errors
-    /// When it is none of this author's.
+    /// Verifies and inserts a grant that a peer sent.
     pub fn learn(&self, author: PublicKey, raw: Bytes) -> Result<(), StatementError> {
-        let charter = SignedCharter::read(raw)?;
-        if charter.by() != author {
+        let grant = SignedCharter::read(raw)?;
+        if grant.by() != author {
             return Err(StatementError::Signature(author));
         }
-        self.insert(charter);
+        self.insert(grant);
         Ok(())
     }
 
-    /// Takes a charter in, unless a newer one is known.
-    pub fn insert(&self, charter: SignedCharter) {
-        let name = (charter.by(), charter.said().offer.name());
+    /// Inserts a grant, unless a newer one is known.
+    pub fn insert(&self, grant: SignedCharter) {
+        let name = (grant.by(), grant.said().offer.name());
         self.known.send_if_modified(|known| {
-            let version = charter.said().version;
-            let has_room = || known.keys().filter(|(author, _)| *author == name.0).count() < MAX_OFFERS;
-            let is_new = known.get(&name).map_or_else(has_room, |before| before.said().version < version);
+            let version = grant.said().version;
+            let has_capacity = || known.keys().filter(|(author, _)| *author == name.0).count() < MAX_OFFERS;
+            let is_new = known.get(&name).map_or_else(has_capacity, |before| before.said().version < version);
             if is_new {
-                self.outdated().remove(&name.0);
-                known.insert(name, Arc::new(charter));
+                self.refusing().remove(&name.0);
+                known.insert(name, Arc::new(grant));
             }
             is_new
         });
     }
 
-    fn outdated(&self) -> std::sync::MutexGuard<'_, BTreeSet<PublicKey>> {
-        self.outdated.lock().unwrap_or_else(PoisonError::into_inner)
+    fn refusing(&self) -> std::sync::MutexGuard<'_, BTreeSet<PublicKey>> {
+        self.refusing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes whether an author turns this node away. Nothing of it is handed on until it does not, or a newer charter comes.
+    /// Records whether an author refuses this node. Its data is not forwarded until that ends or a newer grant arrives.
     pub fn set_refused(&self, author: PublicKey, refused: bool) {
         self.known.send_if_modified(|_| match refused {
-            true => self.outdated().insert(author),
-            false => self.outdated().remove(&author),
+            true => self.refusing().insert(author),
+            false => self.refusing().remove(&author),
         });
     }
 
-    /// Those that say what this node may hand on.
-    fn counting<'a>(&'a self, known: &'a KnownGrants) -> impl Iterator<Item = &'a Arc<SignedCharter>> {
-        known.values().filter(move |charter| !self.outdated().contains(&charter.by()))
+    /// The grants that this node may forward under.
+    fn current<'a>(&'a self, known: &'a KnownGrants) -> impl Iterator<Item = &'a Arc<SignedCharter>> {
+        known.values().filter(move |grant| !self.refusing().contains(&grant.by()))
     }
 
-    /// The charter of one publication.
     pub fn get(&self, author: PublicKey, offer: String) -> Option<Arc<SignedCharter>> {
         self.known.borrow().get(&(author, offer)).cloned()
     }
 
-    /// All charters of one author.
     pub fn of(&self, author: PublicKey) -> Vec<Arc<SignedCharter>> {
-        self.known.borrow().values().filter(|charter| charter.by() == author).cloned().collect()
+        self.known.borrow().values().filter(|grant| grant.by() == author).cloned().collect()
     }
 
-    /// Remembers whom an own charter admitted that does not count any more, for as long as others may go by it.
-    pub fn remember(&self, charter: Arc<SignedCharter>) {
+    /// Remembers a superseded own grant until it expires.
+    pub fn remember(&self, grant: Arc<SignedCharter>) {
         let mut former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
         let now = now_millis();
-        former.retain(|charter| charter.said().until > now);
+        former.retain(|grant| grant.said().until > now);
         if former.len() == MAX_FORMER {
             former.pop_front();
         }
-        former.push_back(charter);
+        former.push_back(grant);
     }
 
-    /// Those of this node's own that meet an interest and take something from a reader that once had it: nobody may forward it
-    /// any more, or not to that reader.
+    /// Own grants that revoke something from this reader: all forwarding, or its access.
     pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedCharter>> {
         let former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
         let had = |offer: &Offer| {
-            former.iter().any(|charter| charter.said().offer == *offer && charter.said().admission.admits(reader))
+            former.iter().any(|grant| grant.said().offer == *offer && grant.said().admission.admits(reader))
         };
         let mut own = self.of(self.me);
-        own.retain(|charter| {
-            let said = charter.said();
-            said.offer.meets(interest) && if said.admission.admits(reader) { said.until == 0 } else { had(&said.offer) }
+        own.retain(|grant| {
+            let body = grant.said();
+            body.offer.meets(interest) && if body.admission.admits(reader) { body.until == 0 } else { had(&body.offer) }
         });
         own
     }
 
-    /// Until when something of an author's may be forwarded, in milliseconds since the Unix epoch; `None` when it may not.
+    /// When forwarding of this interest expires, in Unix milliseconds; `None` if it is not allowed.
     pub fn until(&self, author: PublicKey, interest: &Interest) -> Option<u64> {
         let (known, now) = (self.known.borrow(), now_millis());
-        let said = self.counting(&known).filter(|charter| charter.by() == author).map(|charter| charter.said());
-        said.filter(|said| said.offer.meets(interest)).map(|said| said.until).filter(|until| *until > now).max()
+        let body = self.current(&known).filter(|grant| grant.by() == author).map(|grant| grant.said());
+        body.filter(|body| body.offer.meets(interest)).map(|body| body.until).filter(|until| *until > now).max()
     }
 
-    /// Whether somebody else may have a log of an author's from here, at this time in milliseconds since the Unix epoch.
+    /// Whether a grant lets `reader` have this log at `now`, in Unix milliseconds.
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
         let known = self.known.borrow();
-        let mut of_author =
-            self.counting(&known).filter(|charter| charter.by() == *author).map(|charter| charter.said());
-        of_author.any(|said| said.admits(reader, now) && said.terms(*author, log).is_some())
+        let mut of_author = self.current(&known).filter(|grant| grant.by() == *author).map(|grant| grant.said());
+        of_author.any(|body| body.admits(reader, now) && body.terms(*author, log).is_some())
     }
 
-    /// The subject filter or bucket that a log is about, when a charter tells of it.
+    /// A log's subject filter or bucket, if a grant lists the log.
     pub fn name_of(&self, author: &PublicKey, log: LogId) -> Option<String> {
         let known = self.known.borrow();
-        let mut of_author = known.values().filter(|charter| charter.by() == *author).map(|charter| charter.said());
-        of_author.find(|said| said.terms(*author, log).is_some()).map(|said| match &said.offer {
+        let mut of_author = known.values().filter(|grant| grant.by() == *author).map(|grant| grant.said());
+        of_author.find(|body| body.terms(*author, log).is_some()).map(|body| match &body.offer {
             Offer::Messages { filter, .. } => filter.to_string(),
             Offer::Bucket(bucket) => bucket.clone(),
         })
     }
 
-    /// All of them, now and whenever one is learnt.
     pub fn watch(&self) -> watch::Receiver<KnownGrants> {
         self.known.subscribe()
     }
 
-    /// Those under which a node may have at present what it asks for of an author.
+    /// The valid grants that admit `reader` to this interest.
     pub fn governing(&self, author: PublicKey, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedCharter>> {
         let known = self.known.borrow();
-        let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, charter)| charter);
-        let found = governing(of_author().map(|charter| &**charter), interest, reader, now_millis());
-        let is_found = |charter: &&Arc<SignedCharter>| found.iter().any(|one| std::ptr::eq(*one, &***charter));
+        let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, grant)| grant);
+        let found = governing(of_author().map(|grant| &**grant), interest, reader, now_millis());
+        let is_found = |grant: &&Arc<SignedCharter>| found.iter().any(|one| std::ptr::eq(*one, &***grant));
         match *reader == self.me {
             true => of_author().filter(is_found).cloned().collect(),
-            false => self.counting(&known).filter(is_found).cloned().collect(),
+            false => self.current(&known).filter(is_found).cloned().collect(),
         }
     }
 }
 
-/// Whoever may read something of another author's that this node may forward finds an open door here. Who may read what is
-/// its own, the directory says, and that takes effect at once.
+/// Admits the readers of other authors' data that this node forwards. The directory decides about its own readers.
 impl Guests for Grants {
     fn admits(&self, peer: &PublicKey) -> bool {
         let now = now_millis();
         let known = self.known.borrow();
-        self.counting(&known).any(|charter| charter.by() != self.me && charter.said().admits(peer, now))
+        self.current(&known).any(|grant| grant.by() != self.me && grant.said().admits(peer, now))
     }
 }

@@ -1,4 +1,4 @@
-//! Hears which logs of an author there are: from the author, or from a node that holds some of them.
+//! Watches the list of an author's logs, at the author or at a replica.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,36 +19,32 @@ use super::context::Context;
 use super::grants::Grants;
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 
-/// Something that happens once.
 pub type Event = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Hears which logs there are.
+/// An open watch.
 pub struct LogWatch {
-    // Held open: the other node goes on telling as long as it is.
+    // Dropping it ends the watch.
     _writer: FrameWriter,
     reader: FrameReader,
     first: Option<Vec<LogState>>,
     author: PublicKey,
     grants: Arc<Grants>,
     gossip: Arc<Gossip>,
-    holder: Option<Holder>,
+    replica: Option<Replica>,
     referred: Vec<PublicKey>,
 }
 
-/// What is needed to make something of a holder's words.
-struct Holder {
+/// The state for checking a replica's list against the grants.
+struct Replica {
     me: PublicKey,
     interest: Interest,
-    told: Vec<LogState>,
-    /// Somebody better can be asked.
-    over: Fuse<Event>,
+    logs: Vec<LogState>,
+    /// Completes when a better provider is available.
+    preempted: Fuse<Event>,
 }
 
 impl LogWatch {
-    /// Asks the author, and waits for the first answer.
-    ///
-    /// # Errors
-    /// When it refuses, does not answer, or the stream breaks.
+    /// Opens a watch on the author, and waits for the first list.
     pub async fn open<E>(
         cx: &Context,
         connection: &Connection,
@@ -58,13 +54,10 @@ impl LogWatch {
     where
         E: From<StreamError> + From<PeerTimeout>,
     {
-        Self::ask(cx, connection, author, Frame::Watch(interest), None).await
+        Self::request(cx, connection, author, Frame::Watch(interest), None).await
     }
 
-    /// The same for a reader that a holder feeds: it only wants to know, and is not sent away.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
+    /// Like [`open`](Self::open), for a reader that a replica feeds: the author does not redirect it.
     pub async fn listen<E>(
         cx: &Context,
         connection: &Connection,
@@ -74,69 +67,63 @@ impl LogWatch {
     where
         E: From<StreamError> + From<PeerTimeout>,
     {
-        Self::ask(cx, connection, author, Frame::Seek { author, interest }, None).await
+        Self::request(cx, connection, author, Frame::Seek { author, interest }, None).await
     }
 
-    /// Asks a node what it holds of the author's logs. That ends when `over` happens.
-    ///
-    /// # Errors
-    /// When it has nothing that this node may have, does not answer, or the stream breaks.
+    /// Opens a watch on a replica, which ends when `preempted` completes.
     pub async fn seek<E>(
         cx: &Context,
         connection: &Connection,
         (author, interest): (PublicKey, Interest),
-        over: Event,
+        preempted: Event,
     ) -> Result<Self, E>
     where
         E: From<StreamError> + From<PeerTimeout>,
     {
-        let question = Frame::Seek { author, interest: interest.clone() };
-        let holder = Holder { me: cx.me, interest, told: Vec::new(), over: over.fuse() };
-        Self::ask(cx, connection, author, question, Some(holder)).await
+        let request = Frame::Seek { author, interest: interest.clone() };
+        let replica = Replica { me: cx.me, interest, logs: Vec::new(), preempted: preempted.fuse() };
+        Self::request(cx, connection, author, request, Some(replica)).await
     }
 
-    async fn ask<E>(
+    async fn request<E>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
-        question: Frame,
-        holder: Option<Holder>,
+        request: Frame,
+        replica: Option<Replica>,
     ) -> Result<Self, E>
     where
         E: From<StreamError> + From<PeerTimeout>,
     {
-        let asking = async {
+        let requesting = async {
             let (mut writer, reader) = stream::open(connection).await?;
-            writer.send(&question).await?;
+            writer.send(&request).await?;
             let (grants, gossip) = (Arc::clone(&cx.grants), Arc::clone(&cx.gossip));
             let mut watch =
-                Self { _writer: writer, reader, first: None, author, grants, gossip, holder, referred: Vec::new() };
+                Self { _writer: writer, reader, first: None, author, grants, gossip, replica, referred: Vec::new() };
             watch.first = Some(watch.next().await?);
             Ok(watch)
         };
-        within(RESPONSE_TIMEOUT, asking).await
+        within(RESPONSE_TIMEOUT, requesting).await
     }
 
-    /// The logs that there are, now and then whenever that changes. Cancel-safe.
-    ///
-    /// # Errors
-    /// When the other node refuses, the stream breaks, or somebody better can be asked.
+    /// The first list of logs, and then each change. Cancel-safe.
     pub async fn next(&mut self) -> Result<Vec<LogState>, StreamError> {
         if let Some(first) = self.first.take() {
             return Ok(first);
         }
         loop {
-            let frame = match &mut self.holder {
+            let frame = match &mut self.replica {
                 None => self.reader.next().await?,
-                Some(holder) => tokio::select! {
+                Some(replica) => tokio::select! {
                     frame = self.reader.next() => frame?,
-                    () = &mut holder.over => return Err(StreamError::Closed(CloseCode::Done)),
+                    () = &mut replica.preempted => return Err(StreamError::Closed(CloseCode::Done)),
                 },
             };
             match frame {
                 Some(Frame::Logs(logs)) => {
-                    let Some(holder) = &mut self.holder else { return Ok(logs) };
-                    holder.told = logs;
+                    let Some(replica) = &mut self.replica else { return Ok(logs) };
+                    replica.logs = logs;
                     return self.listed();
                 }
                 Some(Frame::Charter(raw)) => {
@@ -144,23 +131,22 @@ impl LogWatch {
                         StatementError::Decode(error) => error,
                         StatementError::Signature(_) => DecodeError::Invalid("forwarding grant signature"),
                     })?;
-                    if self.holder.as_ref().is_some_and(|holder| !holder.told.is_empty()) {
+                    if self.replica.as_ref().is_some_and(|replica| !replica.logs.is_empty()) {
                         return self.listed();
                     }
                 }
-                // The author names who holds its logs, when it would rather not serve them itself.
-                Some(Frame::Claim(raw)) if self.holder.is_none() => {
+                // A redirect comes with the replicas' advertisements and addresses.
+                Some(Frame::Claim(raw)) if self.replica.is_none() => {
                     if let Some(claiming) = self.gossip.claiming() {
                         claiming.hear(self.author, raw)?;
                     }
                 }
-                // And where they are.
-                Some(Frame::Invitation(raw)) if self.holder.is_none() => {
+                Some(Frame::Invitation(raw)) if self.replica.is_none() => {
                     if let Some(inviting) = self.gossip.inviting() {
                         inviting.hear(self.author, raw)?;
                     }
                 }
-                Some(Frame::Referral(readers)) if self.holder.is_none() => self.referred = readers,
+                Some(Frame::Referral(readers)) if self.replica.is_none() => self.referred = readers,
                 Some(Frame::Refused { code, reason }) => return Err(StreamError::Refused { code, reason }),
                 Some(_) => return Err(StreamError::Unexpected),
                 None => return Err(StreamError::Closed(CloseCode::Done)),
@@ -168,18 +154,18 @@ impl LogWatch {
         }
     }
 
-    /// The readers from whom the author would have this one take small objects.
+    /// The replicas that the author has named for objects.
     pub fn referred(&self) -> &[PublicKey] {
         &self.referred
     }
 
-    /// The logs that the author tells of, as far as the holder has them. One that no charter lets us have anything of can't
-    /// keep us by talking on.
+    /// The replica's logs that a grant lists. Without a grant the watch fails, so that such a replica cannot keep it
+    /// open.
     fn listed(&self) -> Result<Vec<LogState>, StreamError> {
         let unavailable = StreamError::Closed(CloseCode::Unavailable);
-        let Some(holder) = &self.holder else { return Err(unavailable) };
-        let grants = self.grants.governing(self.author, &holder.interest, &holder.me);
-        let grants: Vec<&SignedCharter> = grants.iter().map(|charter| &**charter).collect();
-        if grants.is_empty() { Err(unavailable) } else { Ok(listed(&grants, &holder.told)) }
+        let Some(replica) = &self.replica else { return Err(unavailable) };
+        let grants = self.grants.governing(self.author, &replica.interest, &replica.me);
+        let grants: Vec<&SignedCharter> = grants.iter().map(|grant| &**grant).collect();
+        if grants.is_empty() { Err(unavailable) } else { Ok(listed(&grants, &replica.logs)) }
     }
 }

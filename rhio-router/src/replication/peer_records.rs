@@ -1,4 +1,4 @@
-//! Keeps in the state stream where other nodes are, so that this one finds them when it is started anew somewhere else.
+//! Persists signed peer records, so that a restarted node finds its peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,64 +13,62 @@ use tracing::debug;
 
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
-/// What says the same as before is kept anew after so many milliseconds, lest it gets too old to be of use.
-const KEEP_AGAIN: u64 = 86_400_000;
-/// What is new is kept at most this often.
-const PACE: Duration = Duration::from_secs(5);
+/// An unchanged record is rewritten this often, before it expires.
+const REFRESH_INTERVAL_MS: u64 = 86_400_000;
+const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the state stream has.
-type Kept = BTreeMap<PublicKey, Arc<SignedWhereabouts>>;
+type Stored = BTreeMap<PublicKey, Arc<SignedWhereabouts>>;
 
-/// Reads what was known before, and keeps what is heard, until stopped.
+/// Loads the stored records and stores new ones, until stopped.
 pub async fn keep(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
-        () = keep_all(&state, &discovery) => {}
+        () = store_all(&state, &discovery) => {}
     }
 }
 
-async fn keep_all(state: &StateStore, discovery: &Discovery) {
-    let mut kept = retry("failed to load stored peer addresses", MAX_BACKOFF, || load(state, discovery)).await;
+async fn store_all(state: &StateStore, discovery: &Discovery) {
+    let mut stored = retry("failed to load stored peer addresses", MAX_BACKOFF, || load(state, discovery)).await;
     let mut book = discovery.book();
     loop {
         let known: Vec<_> = book.borrow_and_update().said().cloned().collect();
         for signed in &known {
-            if !is_worth_keeping(kept.get(&signed.by()), signed) {
+            if !needs_write(stored.get(&signed.by()), signed) {
                 continue;
             }
             match state.put_whereabouts(signed).await {
-                Ok(()) => drop(kept.insert(signed.by(), Arc::clone(signed))),
+                Ok(()) => drop(stored.insert(signed.by(), Arc::clone(signed))),
                 Err(error) => debug!(%error, "failed to store a peer address; retrying"),
             }
         }
-        tokio::time::sleep(PACE).await;
-        let is_done = known.iter().all(|signed| !is_worth_keeping(kept.get(&signed.by()), signed));
+        tokio::time::sleep(WRITE_INTERVAL).await;
+        let is_done = known.iter().all(|signed| !needs_write(stored.get(&signed.by()), signed));
         if is_done && book.changed().await.is_err() {
             return;
         }
     }
 }
 
-fn is_worth_keeping(kept: Option<&Arc<SignedWhereabouts>>, signed: &SignedWhereabouts) -> bool {
-    kept.is_none_or(|kept| {
-        let (old, new) = (kept.said(), signed.said());
-        old.addresses != new.addresses || new.version > old.version.saturating_add(KEEP_AGAIN)
+fn needs_write(stored: Option<&Arc<SignedWhereabouts>>, signed: &SignedWhereabouts) -> bool {
+    stored.is_none_or(|stored| {
+        let (old, new) = (stored.said(), signed.said());
+        old.addresses != new.addresses || new.version > old.version.saturating_add(REFRESH_INTERVAL_MS)
     })
 }
 
-async fn load(state: &StateStore, discovery: &Discovery) -> Result<Kept, StateError> {
-    let mut kept = Kept::new();
+async fn load(state: &StateStore, discovery: &Discovery) -> Result<Stored, StateError> {
+    let mut stored = Stored::new();
     for raw in state.whereabouts().await? {
-        // What another version of rhio wrote is replaced by the next one.
+        // A record in an unknown format is overwritten by the next one.
         let Ok(signed) = SignedWhereabouts::read(raw) else { continue };
         if discovery.remember(signed.clone()) {
-            kept.insert(signed.by(), Arc::new(signed));
+            stored.insert(signed.by(), Arc::new(signed));
         } else {
-            // Nobody knows it any more, or it is too old.
+            // The peer is no longer known, or the record has expired.
             state.drop_whereabouts(signed.by()).await?;
         }
     }
-    Ok(kept)
+    Ok(stored)
 }
 
 #[cfg(test)]
@@ -82,14 +80,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_says_the_same_is_kept_once_a_day() {
+    fn an_unchanged_record_is_rewritten_once_a_day() {
         let at = |version, port: u16| {
-            let said = Whereabouts::new(version, &Readers::Anyone, [0; 16], &[([10, 0, 0, 1], port).into()]);
-            Arc::new(SignedWhereabouts::sign(&SigningKey::from_bytes(&[1; 32]), said))
+            let record = Whereabouts::new(version, &Readers::Anyone, [0; 16], &[([10, 0, 0, 1], port).into()]);
+            Arc::new(SignedWhereabouts::sign(&SigningKey::from_bytes(&[1; 32]), record))
         };
-        let kept = at(1, 1);
-        assert!(is_worth_keeping(None, &kept) && is_worth_keeping(Some(&kept), &at(2, 2)));
-        assert!(!is_worth_keeping(Some(&kept), &at(1 + KEEP_AGAIN, 1)));
-        assert!(is_worth_keeping(Some(&kept), &at(2 + KEEP_AGAIN, 1)));
+        let stored = at(1, 1);
+        assert!(needs_write(None, &stored) && needs_write(Some(&stored), &at(2, 2)));
+        assert!(!needs_write(Some(&stored), &at(1 + REFRESH_INTERVAL_MS, 1)));
+        assert!(needs_write(Some(&stored), &at(2 + REFRESH_INTERVAL_MS, 1)));
     }
 }

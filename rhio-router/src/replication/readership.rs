@@ -1,4 +1,4 @@
-//! Who may read a publication, and who reads it now. The second is kept in memory only, for whoever looks.
+//! Who may read a publication, and who reads it now. Sessions are kept in memory only.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -8,64 +8,60 @@ use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::policy::Readers;
 use rhio_core::subject::Filter;
 
-/// A node that reads.
+/// A peer with at least one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reader {
-    /// Which one.
     pub peer: PublicKey,
-    /// Since when.
+    /// When its oldest session began.
     pub since: SystemTime,
-    /// The last operation that it says to hold durably.
+    /// The last operation that it has acknowledged as durable.
     pub applied: Option<OpSeq>,
 }
 
 /// The readers of one publication.
 #[derive(Debug)]
 pub struct Readership {
-    may: RwLock<Readers>,
+    allowed: RwLock<Readers>,
     sessions: Arc<Sessions>,
 }
 
-/// Who is served in a session, and for which subjects, when it is about messages.
-type Served = (Reader, Option<Filter>);
+/// A session's reader and, for messages, its filter.
+type Session = (Reader, Option<Filter>);
 
-/// The next session's number, and who reads in each.
+/// The last session number, and the open sessions.
 #[derive(Debug, Default)]
-struct Sessions(Mutex<(u64, BTreeMap<u64, Served>)>);
+struct Sessions(Mutex<(u64, BTreeMap<u64, Session>)>);
 
 impl Sessions {
-    fn with<T>(&self, change: impl FnOnce(&mut (u64, BTreeMap<u64, Served>)) -> T) -> T {
+    fn with<T>(&self, change: impl FnOnce(&mut (u64, BTreeMap<u64, Session>)) -> T) -> T {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Readership {
-    /// Nobody reads yet; these may.
     pub fn new(readers: Readers) -> Self {
-        Self { may: RwLock::new(readers), sessions: Arc::default() }
+        Self { allowed: RwLock::new(readers), sessions: Arc::default() }
     }
 
-    /// Whether a node may read.
     pub fn admits(&self, peer: &PublicKey) -> bool {
-        self.may.read().unwrap_or_else(PoisonError::into_inner).admit(peer)
+        self.allowed.read().unwrap_or_else(PoisonError::into_inner).admit(peer)
     }
 
-    /// Whether readers may be anybody, so that it is not known who they are.
+    /// Whether any peer may read.
     pub fn is_open(&self) -> bool {
-        matches!(*self.may.read().unwrap_or_else(PoisonError::into_inner), Readers::Anyone)
+        matches!(*self.allowed.read().unwrap_or_else(PoisonError::into_inner), Readers::Anyone)
     }
 
-    /// Who may read.
     pub fn rule(&self) -> Readers {
-        self.may.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.allowed.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Changes who may read.
     pub fn allow(&self, readers: Readers) {
-        *self.may.write().unwrap_or_else(PoisonError::into_inner) = readers;
+        *self.allowed.write().unwrap_or_else(PoisonError::into_inner) = readers;
     }
 
-    /// A session begins, of messages for these subjects. It ends when what is returned goes.
+    /// Registers a session until the guard is dropped.
     pub fn enter(&self, peer: PublicKey, subjects: Option<Filter>) -> Presence {
         let number = self.sessions.with(|(next, sessions)| {
             *next += 1;
@@ -75,7 +71,7 @@ impl Readership {
         Presence { sessions: Arc::clone(&self.sessions), number }
     }
 
-    /// The readers, each once: a node may have a session for every epoch of the log.
+    /// Each reader once, though it may have a session for every epoch.
     pub fn list(&self) -> Vec<Reader> {
         let mut readers: BTreeMap<PublicKey, Reader> = BTreeMap::new();
         self.sessions.with(|(_, sessions)| {
@@ -88,16 +84,16 @@ impl Readership {
         readers.into_values().collect()
     }
 
-    /// Whether a node gets every message under this filter.
+    /// Whether one of the peer's sessions covers this filter.
     pub fn gets_all(&self, peer: &PublicKey, filter: &Filter) -> bool {
-        let is_all = |(reader, subjects): &Served| {
+        let is_all = |(reader, subjects): &Session| {
             reader.peer == *peer && subjects.as_ref().is_some_and(|subjects| subjects.covers(filter))
         };
         self.sessions.with(|(_, sessions)| sessions.values().any(is_all))
     }
 }
 
-/// A session that goes on.
+/// Keeps a session registered.
 #[derive(Debug)]
 pub struct Presence {
     sessions: Arc<Sessions>,
@@ -105,7 +101,7 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// The reader holds the log durably up to this operation.
+    /// Records an acknowledgement.
     pub fn applied(&self, seq: OpSeq) {
         self.sessions.with(|(_, sessions)| {
             if let Some((reader, _)) = sessions.get_mut(&self.number) {

@@ -1,5 +1,5 @@
-//! Gives an author back what this node holds of its log. The author pulls it, to settle, when its JetStream may have
-//! lost the end. Nothing of the author's moves here until it has asked all its readers.
+//! Returns a log to its author, whose JetStream may have lost the end. The author's subscriptions here are stopped
+//! until it has asked all its readers.
 
 use std::time::Duration;
 
@@ -19,38 +19,35 @@ use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
 use rhio_nats::state::LogSubject;
 
-/// Holds still whatever applies an author's logs, so that nothing is stored any more that it is not told of. `None` when
-/// something does not come to rest in time; the author then counts this node among those that did not answer.
+/// Stops the author's subscriptions, so that they store nothing that it is not sent. `None` on timeout; the author then
+/// counts this node as unresponsive.
 pub async fn hold(cx: &Context, author: PublicKey) -> Option<OwnedRwLockWriteGuard<()>> {
     tokio::time::timeout(RESPONSE_TIMEOUT, cx.recovery.hold(author)).await.ok()
 }
 
-/// Sends every operation of the peer's own log from `next` on, from these copies of it. They must be [held](hold) still.
-///
-/// # Errors
-/// When the stream breaks or the state can't be read.
+/// Sends the peer's own log from `next` on. The subscriptions must be [stopped](hold).
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
-    copies: &[LogSubject],
+    replicas: &[LogSubject],
     mut next: OpSeq,
 ) -> Result<(), SessionError> {
-    // Several subscriptions may each have a copy, and each may have got further than the others.
-    for subject in copies {
-        next = serve_copy(cx, incoming, subject, next).await?;
+    // Each subscription's replica may be the longest.
+    for subject in replicas {
+        next = serve_replica(cx, incoming, subject, next).await?;
     }
     within(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::End)).await
 }
 
-/// Waits until the author has asked everybody, which it says by leaving, or until it must not count on this node any more.
-pub async fn wait(incoming: &mut Incoming, asked: Instant) {
-    let _ = tokio::time::timeout_at(asked + HELD, incoming.reader.next()).await;
+/// Waits until the author closes the stream, or can no longer rely on this node being stopped.
+pub async fn wait(incoming: &mut Incoming, requested: Instant) {
+    let _ = tokio::time::timeout_at(requested + HELD, incoming.reader.next()).await;
     failpoint::hit("recall-over");
 }
 
-/// Sends what one copy has from `next` on, and says what comes then. Commits that were taken back count too: their
-/// operations were signed and seen. That leaves operations twice, and not in order, so the whole copy is read.
-async fn serve_copy(
+/// Sends one replica from `next` on, and returns the next number. Rolled-back commits count, because their operations
+/// were signed and seen. They leave duplicates out of order, so the whole replica is read.
+async fn serve_replica(
     cx: &Context,
     incoming: &mut Incoming,
     subject: &LogSubject,
@@ -60,7 +57,7 @@ async fn serve_copy(
     let mut begun = false;
     while let Some(stored) = reader.next().await? {
         for operation in stored.operations(&cx.state)? {
-            // Where the beginning was pruned, the author must learn that there is more than it can be given.
+            // If the start was pruned, the author still has to learn that there is more.
             let follows = operation.seq() == next || (!begun && operation.seq() > next);
             if follows {
                 let frame = Frame::Batch(Batch::bare(operation.raw().clone()));
@@ -73,17 +70,17 @@ async fn serve_copy(
     Ok(next)
 }
 
-/// Has a reader show an operation of an own log that it says to hold: see [`seal::shown`].
+/// Requests an operation of an own log that a reader claims to have: see [`seal::shown`].
 pub async fn shown(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
     let mut reader = RecoverySource { connection: connection.clone(), stream: None, timeout: FRAME_TIMEOUT };
     seal::shown(cx.me, log, seq, &mut reader).await
 }
 
-/// A reader that is asked what it holds.
+/// A reader that the author recovers from.
 pub struct RecoverySource {
     connection: Connection,
     stream: Option<(FrameWriter, FrameReader)>,
-    /// How long it may take for each answer.
+    /// Per response.
     timeout: Duration,
 }
 
@@ -95,12 +92,12 @@ impl RecoverySource {
 
 impl Holder for RecoverySource {
     async fn ask(&mut self, pull: Pull) -> bool {
-        let asking = async {
+        let requesting = async {
             let (mut writer, reader) = stream::open(&self.connection).await?;
             writer.send(&Frame::Pull(pull)).await?;
             Ok::<_, StreamError>((writer, reader))
         };
-        self.stream = tokio::time::timeout(RESPONSE_TIMEOUT, asking).await.ok().and_then(Result::ok);
+        self.stream = tokio::time::timeout(RESPONSE_TIMEOUT, requesting).await.ok().and_then(Result::ok);
         self.stream.is_some()
     }
 

@@ -1,4 +1,4 @@
-//! What a subscription holds of its author's logs, for whoever may have it from here.
+//! A subscription's replicas of its author's logs, shared with the sessions that forward them.
 
 use std::sync::Arc;
 
@@ -9,43 +9,37 @@ use rhio_core::subject::Filter;
 use rhio_nats::state::{LogSubject, StateError, StateStore};
 use tokio::sync::{Notify, watch};
 
-/// The copy of one log.
+/// The local replica of one log.
 #[derive(Debug)]
 pub struct LogReplica {
-    /// What the log is about.
     pub descriptor: LogDescriptor,
-    /// Its name.
     pub log: LogId,
-    /// Where its operations are.
+    /// Where its operations are stored.
     pub subject: LogSubject,
     end: watch::Sender<Tail>,
 }
 
 impl LogReplica {
-    /// How far it is committed here, now and whenever that moves.
+    /// Watches the committed end.
     pub fn end(&self) -> watch::Receiver<Tail> {
         self.end.subscribe()
     }
 
-    /// It is committed up to here.
     pub fn advance(&self, end: Tail) {
         self.end.send_replace(end);
     }
 }
 
-/// The copies that one subscription has; of messages, all for one life of the local stream.
+/// One subscription's replicas. For messages they all belong to one incarnation of the destination stream.
 #[derive(Debug, Default)]
 pub struct LogReplicas {
-    /// When the local stream was created, and the copies.
+    /// The destination stream's creation time, and the replicas.
     logs: watch::Sender<(Option<u64>, Vec<Arc<LogReplica>>)>,
     forgotten: Notify,
 }
 
 impl LogReplicas {
-    /// Finds out what the state stream has, unless that is known already. `id` names the subscription there.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Loads the replicas of subscription `id` from the state stream, once per incarnation.
     pub async fn load(
         &self,
         state: &StateStore,
@@ -65,25 +59,25 @@ impl LogReplicas {
             let subject = state.applied(author, descriptor.id(), id);
             let last = match state.last(&subject).await {
                 Ok(last) => last.map(|stored| stored.operations(state)).transpose()?,
-                // Nobody reads it any more.
+                // A format that is no longer read.
                 Err(StateError::Format { .. }) => None,
                 Err(error) => return Err(error),
             };
             if let Some(last) = last.as_ref().and_then(|operations| operations.last()) {
-                found.push(held(descriptor, subject, Tail::after(last)));
+                found.push(replica(descriptor, subject, Tail::after(last)));
             }
         }
         self.logs.send_replace((Some(created), found));
         Ok(())
     }
 
-    /// The copy of a log that is applied from here on.
+    /// Registers a log's replica, or advances it to `end`.
     pub fn hold(&self, descriptor: &LogDescriptor, subject: &LogSubject, end: Tail) -> Arc<LogReplica> {
         if let Some(known) = self.find(descriptor.id()).filter(|known| known.subject == *subject) {
             known.advance(end);
             return known;
         }
-        let new = held(descriptor.clone(), subject.clone(), end);
+        let new = replica(descriptor.clone(), subject.clone(), end);
         self.logs.send_modify(|(_, logs)| {
             logs.retain(|known| known.log != new.log);
             logs.push(Arc::clone(&new));
@@ -91,34 +85,30 @@ impl LogReplicas {
         new
     }
 
-    /// What is held of a log is dropped.
     pub fn drop(&self, log: LogId) {
-        self.logs.send_modify(|(_, logs)| logs.retain(|held| held.log != log));
+        self.logs.send_modify(|(_, logs)| logs.retain(|replica| replica.log != log));
     }
 
-    /// The state stream has lost what was committed, as a reader has found: while the author says nothing new, nobody else would
-    /// notice.
+    /// Reports that the state stream has lost commits. While the author is idle, only a forwarding session notices.
     pub fn forget(&self) {
-        // Whoever does not follow now reads the state stream before it does.
+        // A worker that is not waiting reloads the state anyway.
         self.forgotten.notify_waiters();
     }
 
-    /// Waits until copies have to be made anew.
+    /// Waits for [`forget`](Self::forget).
     pub async fn forgotten(&self) {
         self.forgotten.notified().await;
     }
 
-    /// All copies.
     pub fn all(&self) -> Vec<Arc<LogReplica>> {
         self.logs.borrow().1.clone()
     }
 
-    /// The copy of a log.
     pub fn find(&self, log: LogId) -> Option<Arc<LogReplica>> {
-        self.logs.borrow().1.iter().find(|held| held.log == log).cloned()
+        self.logs.borrow().1.iter().find(|replica| replica.log == log).cloned()
     }
 }
 
-fn held(descriptor: LogDescriptor, subject: LogSubject, end: Tail) -> Arc<LogReplica> {
+fn replica(descriptor: LogDescriptor, subject: LogSubject, end: Tail) -> Arc<LogReplica> {
     Arc::new(LogReplica { log: descriptor.id(), descriptor, subject, end: watch::Sender::new(end) })
 }

@@ -1,4 +1,4 @@
-//! Serves a log to a subscriber, whatever the log is about. Where the payloads come from, its [`ServedLog`] knows.
+//! Serves a log of any kind to a subscriber. A [`ServedLog`] supplies the payloads.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,105 +29,82 @@ use flow_control::FlowControl;
 
 mod flow_control;
 
-/// What is live goes after control frames.
+/// Live data goes after control frames.
 pub const LIVE_PRIORITY: i32 = 1;
-/// How long a subscriber has to apply what it was sent before a session ends that can't go on.
+/// How long a failing session waits for the subscriber to apply what was sent.
 const LINGER: Duration = Duration::from_secs(5);
-/// What is caught up goes after what is live.
+/// Catch-up data goes after live data.
 pub const CATCH_UP_PRIORITY: i32 = 0;
-/// Subscribers that a log and its payloads are read again for at once, in all and of one node. For each of them up to 3 MiB are
-/// read ahead.
+/// Concurrent catch-up sessions, in total and per peer. Each reads up to 3 MiB ahead.
 const MAX_CATCH_UPS: (usize, usize) = (256, 64);
-/// How long one waits for its turn. It takes the connection for dead when nothing comes for twice as long.
-const TURN: Duration = Duration::from_secs(10);
+/// Half the time after which a subscriber gives up on a silent connection.
+const CATCH_UP_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bounds how many subscribers logs are read again for at once.
 pub fn catch_ups() -> Quotas {
     Quotas::new(MAX_CATCH_UPS.0, MAX_CATCH_UPS.1)
 }
 
-/// What a subscriber asks for.
+/// A subscriber's request for a log.
 pub struct LogRequest {
-    /// The log.
     pub log: LogId,
-    /// The first operation that is lacking.
+    /// The first missing operation.
     pub next: OpSeq,
     /// The hash of the operation before that.
     pub held: Option<OpHash>,
 }
 
-/// An operation with what goes along, ready to be sent.
+/// An operation with its payloads, ready to send.
 pub struct EncodedBatch {
-    /// The frame.
     pub frame: Bytes,
-    /// What is counted as sent.
     pub count: Count,
 }
 
-/// Where what one subscriber gets of a log comes from. This is what a kind of log implements to be served.
-///
-/// A session has a [`Watch`](Self::Watch) on the log's end all the time, and an [`Again`](Self::Again) while it reads
-/// what the log and its payloads' place still hold.
+/// One subscriber's view of a log. Each kind of log implements it.
 pub trait ServedLog: Send + Sync {
-    /// Notices when the log moves.
+    /// Observes the log's head.
     type Watch: Send;
-    /// Reads payloads again, of one operation after the other.
+    /// Reads the payloads of consecutive operations during catch-up.
     type Again: Send;
-    /// The streams' priority while operations are read again.
+    /// The QUIC stream priority during catch-up.
     const PRIORITY: i32;
-    /// Whether old operations are dropped on purpose. Where they are not, one that is missing is lost.
+    /// Whether old operations are pruned. If not, a missing one is lost.
     const IS_PRUNED: bool = true;
 
-    /// The publication's state and counters.
     fn status(&self) -> &EntryStatus;
-    /// Who may read it, and who does.
     fn readership(&self) -> &Readership;
-    /// Whether a node may read it now.
     fn admits(&self, reader: &PublicKey) -> bool {
         self.readership().admits(reader)
     }
-    /// The subjects that the subscriber gets, of messages.
+    /// The subscriber's filter, for messages.
     fn wanted(&self) -> Option<&Filter> {
         None
     }
-    /// Where the log's operations are.
+    /// Where the operations are stored.
     fn subject(&self) -> &LogSubject;
 
-    /// What a subscriber is told whose copy is not a beginning of this log.
-    fn refuse(&self, refusal: Mismatch) -> CloseCode {
-        match refusal {
-            // It has got further elsewhere.
+    /// The code for a subscriber whose replica is not a prefix of this log.
+    fn refuse(&self, mismatch: Mismatch) -> CloseCode {
+        match mismatch {
+            // It got further through another provider.
             Mismatch::Behind => CloseCode::Unavailable,
             Mismatch::Diverged => CloseCode::Diverged,
         }
     }
-    /// Whether this node writes the log, so that it may have lost something of it.
+    /// Whether this node is the author, and so may have to recover the log.
     fn is_written(&self) -> bool {
         false
     }
-    /// A subscriber has shown an operation that this node has signed, and that the log lacks: it must be recovered.
+    /// A subscriber has proven that the log lacks an operation that this node signed.
     fn lacks(&self, _refusal: Mismatch) {}
 
-    /// Begins to watch the log.
     fn watch(&self) -> Self::Watch;
-    /// The log's last durable operation.
-    ///
-    /// # Errors
-    /// When the log is not served any more, with what the subscriber is told.
+    /// The last durable operation. Fails when the log is no longer served.
     fn head(&self, watch: &mut Self::Watch) -> Result<Option<Head>, CloseCode>;
-    /// Waits until the log has moved since it was last looked at, or until this reader may have lost the right to it.
-    ///
-    /// # Errors
-    /// When the log is not served any more, with what the subscriber is told.
+    /// Waits until the head or the reader's access may have changed. Fails when the log is no longer served.
     fn moved(&self, watch: &mut Self::Watch, reader: &PublicKey) -> impl Future<Output = Result<(), CloseCode>> + Send;
 
-    /// Begins to read payloads again.
     fn again(&self) -> Self::Again;
-    /// Takes the payloads of an operation that was read from the log, and makes sure that they are what was signed. With a
-    /// copy of somebody else's log comes what its author has signed to have left out.
-    ///
-    /// # Errors
-    /// When they can't be read, or are something else.
+    /// Reads an operation's payloads and verifies them. A replica passes the author's signed `omission`.
     fn load(
         &self,
         again: &mut Self::Again,
@@ -147,56 +124,53 @@ pub trait ServedLog: Send + Sync {
         None
     }
 
-    /// An operation has been handed to the connection, which began at this instant.
+    /// An operation has been written to the connection, starting at `begun`.
     fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count);
-    /// The subscriber has everything durably up to here.
+    /// The subscriber has acknowledged everything up to `head`.
     fn applied(&self, _head: Head) {}
 }
 
-/// An operation that nothing goes along with.
+/// An operation without payloads.
 pub fn bare(operation: &Operation, count: Count) -> EncodedBatch {
     EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count }
 }
 
 /// Serves a log until the subscriber leaves.
-///
-/// # Errors
-/// When the stream breaks, the log can't be read, or the pull is not served.
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
-    asked: &LogRequest,
+    request: &LogRequest,
     source: &impl ServedLog,
 ) -> Result<(), SessionError> {
     let Incoming { peer, writer, reader, connection } = incoming;
     let peer = *peer;
-    let session = match begin(cx, source, (asked.next, asked.held)).await? {
+    let session = match begin(cx, source, (request.next, request.held)).await? {
         Ok(session) => session,
-        Err(refusal) => {
+        Err(mismatch) => {
             if source.is_written() {
-                doubt(cx, peer, connection, asked, source, refusal).await?;
+                verify_mismatch(cx, peer, connection, request, source, mismatch).await?;
             }
-            return Err(SessionError::Refused(source.refuse(refusal)));
+            return Err(SessionError::Refused(source.refuse(mismatch)));
         }
     };
     debug!(
         parent: source.status().span(),
         peer = %peer,
-        log = %asked.log.short(),
+        log = %request.log.short(),
         from = session.next().0,
         "serving log"
     );
     let from = session.next();
-    let (session, lead) = (Mutex::new(session), Mutex::default());
-    let serving = ServerSession { cx, peer, connection, source, session, lead, from, heard: Notify::new() };
+    let (session, flow) = (Mutex::new(session), Mutex::default());
+    let serving = ServerSession { cx, peer, connection, source, session, flow, from, acked: Notify::new() };
     let presence = source.readership().enter(peer, source.wanted().cloned());
     tokio::select! {
         outcome = serving.send_or_linger(writer) => outcome,
-        outcome = serving.hear(reader, &presence) => outcome,
+        outcome = serving.receive_acks(reader, &presence) => outcome,
     }
 }
 
-/// Begins a session, unless a copy that ends before `next` with the operation `held` is not a beginning of the log.
+/// Opens a session, if a replica that ends before `next` with operation `held` is a prefix of the log.
 async fn begin(
     cx: &Context,
     source: &impl ServedLog,
@@ -207,36 +181,36 @@ async fn begin(
     Ok(Session::open((next, held), head, before))
 }
 
-/// A subscriber says that it holds what this node, which writes the log, does not have. Anybody can say so, and recovery stops
-/// the log for all. So it has to show an operation: nobody else can have signed that.
-async fn doubt(
+/// Handles a subscriber that reports operations that the author lacks. Recovery stops the log for all readers, so it
+/// starts only if the subscriber presents a signed one.
+async fn verify_mismatch(
     cx: &Context,
     peer: PublicKey,
     connection: &Connection,
-    asked: &LogRequest,
+    request: &LogRequest,
     source: &impl ServedLog,
-    refusal: Mismatch,
+    mismatch: Mismatch,
 ) -> Result<(), SessionError> {
-    let what = match refusal {
+    let reason = match mismatch {
         Mismatch::Behind => "ahead of this node",
         Mismatch::Diverged => "conflicting",
     };
-    let topic = format!("{}: {what}", source.status().name());
+    let topic = format!("{}: {reason}", source.status().name());
     if cx.log_throttle.should_log(peer, &topic) {
         warn!(
             parent: source.status().span(),
             code = "subscriber_log_mismatch",
             peer = %peer,
-            reason = what,
+            reason,
             "subscriber reports a log position that this node does not have; requesting signed proof before \
              recovering"
         );
     }
-    let Some(last) = asked.next.0.checked_sub(1).map(OpSeq) else { return Ok(()) };
-    if let Some(shown) = recovery::shown(cx, connection, asked.log, last).await
-        && let Err(refusal) = begin(cx, source, (shown.seq.next(), Some(shown.hash))).await?
+    let Some(last) = request.next.0.checked_sub(1).map(OpSeq) else { return Ok(()) };
+    if let Some(proof) = recovery::shown(cx, connection, request.log, last).await
+        && let Err(mismatch) = begin(cx, source, (proof.seq.next(), Some(proof.hash))).await?
     {
-        source.lacks(refusal);
+        source.lacks(mismatch);
     }
     Ok(())
 }
@@ -265,14 +239,13 @@ struct ServerSession<'a, S> {
     connection: &'a Connection,
     source: &'a S,
     session: Mutex<Session>,
-    lead: Mutex<FlowControl>,
-    /// The first operation that was to be sent.
+    flow: Mutex<FlowControl>,
+    /// The first operation requested.
     from: OpSeq,
-    /// The subscriber has said how far it is.
-    heard: Notify,
+    acked: Notify,
 }
 
-/// Reads the log and its payloads again.
+/// Reads stored operations and their payloads.
 struct CatchUp<A> {
     reader: StateReader,
     again: A,
@@ -285,18 +258,18 @@ impl<S: ServedLog> ServerSession<'_, S> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lead(&self) -> MutexGuard<'_, FlowControl> {
-        self.lead.lock().unwrap_or_else(PoisonError::into_inner)
+    fn flow(&self) -> MutexGuard<'_, FlowControl> {
+        self.flow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends what the subscriber lacks, for ever. When one operation can't be sent, the stream is broken off, and what is
-    /// on its way there is lost with it. It would be lost each time, so the subscriber is given time to apply it.
+    /// Runs [`send`](Self::send). An altered message resets the stream on every attempt, which discards the data in
+    /// flight, so the subscriber first gets time to apply that.
     async fn send_or_linger(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
         let outcome = self.send(writer).await;
         if matches!(outcome, Err(SessionError::Altered { .. })) {
             let applied = async {
                 while !self.is_applied() {
-                    self.heard.notified().await;
+                    self.acked.notified().await;
                 }
             };
             let _ = tokio::time::timeout(LINGER, applied).await;
@@ -304,13 +277,13 @@ impl<S: ServedLog> ServerSession<'_, S> {
         outcome
     }
 
-    /// Whether the subscriber has everything durably that it was sent.
+    /// Whether everything sent is acknowledged.
     fn is_applied(&self) -> bool {
         let session = self.session();
         session.next() == self.from || session.durable().is_some_and(|head| head.seq.next() >= session.next())
     }
 
-    /// Sends what the subscriber lacks, for ever.
+    /// Sends operations until an error occurs.
     async fn send(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
         let (mut watch, connected) = (self.source.watch(), Instant::now());
         let mut catch_up: Option<CatchUp<S::Again>> = None;
@@ -345,16 +318,16 @@ impl<S: ServedLog> ServerSession<'_, S> {
         }
     }
 
-    /// Begins to read the log at an operation, or behind it when it was pruned.
+    /// Starts reading at `seq`, or at the first operation that is not pruned.
     async fn open(&self, writer: &mut FrameWriter, seq: OpSeq) -> Result<CatchUp<S::Again>, SessionError> {
-        let share = tokio::time::timeout(TURN, self.cx.catch_ups.take(self.peer)).await;
+        let share = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.take(self.peer)).await;
         let share = share.ok().flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))?;
         let (state, subject) = (&self.cx.state, self.source.subject());
         let Some(stored) = state.find(subject, seq).await? else {
             self.source.forgotten();
             return Err(SessionError::Refused(CloseCode::Unavailable));
         };
-        // A holder's commit may go on behind a gap of its log.
+        // A replica's commit may span a gap.
         let held = stored.operations(state)?;
         let first = held.iter().map(Operation::seq).find(|held| *held >= seq).unwrap_or(seq);
         if first > seq {
@@ -369,7 +342,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
         Ok(CatchUp { reader, again: self.source.again(), next: first, _share: share })
     }
 
-    /// Sends the next commit's operations; `None` at what was the end when reading began.
+    /// Sends the next commit's operations; `None` when the read has to be reopened.
     async fn send_commit(
         &self,
         writer: &mut FrameWriter,
@@ -381,7 +354,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 continue;
             }
             if operation.seq() > open.next {
-                // What lies between was pruned meanwhile. The subscriber is told when reading begins again.
+                // Pruned meanwhile. Reopening reports it to the subscriber.
                 return Ok(None);
             }
             let begun = Instant::now();
@@ -399,29 +372,28 @@ impl<S: ServedLog> ServerSession<'_, S> {
         batch: EncodedBatch,
         begun: Instant,
     ) -> Result<(), SessionError> {
-        // Before it is under way: the answer may be here first.
+        // Recorded first, because the acknowledgement may arrive before the write returns.
         self.session().sent(operation.seq());
-        // As long as it moves, it may take as long as a thin link needs.
+        // No total timeout: a low-bandwidth link may take long.
         writer.send_bytes(batch.frame).await?;
         self.source.status().sent(batch.count);
         self.source.sent(operation, &self.peer, begun, batch.count);
-        self.lead().sent(operation.seq(), writer.written());
-        tokio::time::timeout(FRAME_TIMEOUT, self.room()).await.map_err(|_| PeerTimeout.into())
+        self.flow().sent(operation.seq(), writer.written());
+        tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout.into())
     }
 
-    /// Waits until the subscriber has applied enough of what it was sent.
-    async fn room(&self) {
+    async fn wait_for_capacity(&self) {
         loop {
             let applied = self.session().durable().map(|head| head.seq);
-            if self.lead().has_room(applied, self.connection.path_bytes()) {
+            if self.flow().has_capacity(applied, self.connection.path_bytes()) {
                 return;
             }
-            self.heard.notified().await;
+            self.acked.notified().await;
         }
     }
 
-    /// Hears what the subscriber has applied, until it leaves.
-    async fn hear(&self, reader: &mut FrameReader, presence: &Presence) -> Result<(), SessionError> {
+    /// Receives acknowledgements until the subscriber leaves.
+    async fn receive_acks(&self, reader: &mut FrameReader, presence: &Presence) -> Result<(), SessionError> {
         loop {
             let head = match reader.next().await? {
                 Some(Frame::Applied(head)) => head,
@@ -430,7 +402,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             };
             self.session().applied(head).map_err(|Unsent| SessionError::Refused(CloseCode::Protocol))?;
             presence.applied(head.seq);
-            self.heard.notify_one();
+            self.acked.notify_one();
             self.source.applied(head);
         }
     }

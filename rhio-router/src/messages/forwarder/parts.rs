@@ -1,4 +1,4 @@
-//! What the subscriptions of this node have of one log that somebody else wrote: each has the part that it asked for.
+//! The parts of a forwarded log: each local subscription has the records that match its filter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::messages::subscription::Subscription;
 use crate::replication::replica::LogReplica;
 use crate::replication::session_error::SessionError;
 
-/// How long one subscription is waited for that is about to get what another one has.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for an operation that another subscription already has.
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What one subscription has of the log.
 pub(super) struct Part {
@@ -32,7 +32,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// `None` when the local stream is gone, and all messages with it.
+    /// `None` if the destination stream is gone.
     pub(super) async fn open(
         cx: &Context,
         (subscription, held): (Arc<Subscription>, Arc<LogReplica>),
@@ -48,24 +48,23 @@ impl Part {
         }
     }
 
-    /// The last operation of which it has its part.
+    /// The last committed operation.
     pub(super) fn last(&self) -> Option<OpSeq> {
         self.held.end().borrow().head.map(|head| head.seq)
     }
 
-    /// Whether it has its part of an operation. Subscriptions get the same one at the same time, but one of them is first.
+    /// Whether the operation is committed. Waits briefly if it is the next one.
     pub(super) async fn has(&self, seq: OpSeq) -> bool {
         let is_next = self.last().map_or(OpSeq(0), OpSeq::next) == seq;
         if is_next && !self.subscription.stop.is_cancelled() {
             let mut end = self.held.end();
             let arrived = |end: &Tail| end.head.is_some_and(|head| head.seq >= seq);
-            let _ = tokio::time::timeout(PATIENCE, end.wait_for(arrived)).await;
+            let _ = tokio::time::timeout(SIBLING_TIMEOUT, end.wait_for(arrived)).await;
         }
         self.last() >= Some(seq) && !self.subscription.stop.is_cancelled()
     }
 
-    /// What its author has left out of an operation for this subscription, as whoever fed this node has handed it on; empty when
-    /// that is nothing. `None` for an operation that was pruned, because the local stream has nothing of it any more.
+    /// The author's omission for this subscription, empty if there is none. `None` if the operation is pruned.
     pub(super) async fn omission(
         &self,
         state: &StateStore,
@@ -76,14 +75,14 @@ impl Part {
         Ok(index.map(|index| stored.commit.omission(index).cloned().unwrap_or_default()))
     }
 
-    /// The same when the author has signed it, and it is about this operation and this subscription.
+    /// Verifies that the author signed this omission for this operation and subscription.
     pub(super) fn said(&self, operation: &Operation, omission: Bytes) -> Option<SignedOmission> {
         let signed = SignedOmission::read(omission).ok()?;
         let is_about = signed.said().concerns(operation.hash(), &self.subscription.filter);
         (is_about && signed.by() == operation.author()).then_some(signed)
     }
 
-    /// Those of an operation's records that are here as they were signed.
+    /// The wanted records that are present and unaltered.
     pub(super) async fn records(
         &self,
         state: &StateStore,
@@ -100,25 +99,24 @@ impl Part {
             Some(reader) => reader.records(wanted).await?,
             None => Vec::new(),
         };
-        // What somebody has altered here is not what was signed: another holder may have that.
+        // Another replica may have an altered record intact.
         records.retain(|record| is_signed(operation, record));
         Ok(records)
     }
 
-    /// Behind which place of the local stream an operation's records are.
+    /// The destination sequence number after which an operation's records are.
     async fn place(&self, state: &StateStore, seq: OpSeq) -> Result<LocalSeq, StateError> {
         let subject = &self.held.subject;
         let Some(stored) = state.find(subject, seq).await? else { return Ok(LocalSeq(0)) };
         let first = stored.operations(state)?.first().map(Operation::seq);
         let Some(before) = first.and_then(|first| first.0.checked_sub(1)) else { return Ok(LocalSeq(0)) };
         let before = state.find(subject, OpSeq(before)).await?;
-        // When that was pruned, the stream has nothing of it any more.
+        // If it was pruned, the stream no longer has its records.
         Ok(before.filter(|before| before.seq < stored.seq).map_or(LocalSeq(0), |before| before.commit.local))
     }
 }
 
-/// The records of an operation that are to be in a part, of those that no other one has given. What the author has left out is
-/// not looked for.
+/// The records that no earlier part has supplied and the author has not omitted.
 pub(super) fn lacking(
     operation: &Operation,
     selected: &[Selected],

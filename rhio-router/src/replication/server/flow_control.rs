@@ -1,34 +1,32 @@
-//! How far a session is ahead of what its subscriber has applied.
+//! Limits a session's unacknowledged bytes.
 //!
-//! QUIC's windows are made for the longest and fastest path. Over any other one they fill up at a subscriber whose NATS is slower
-//! than the link: that is memory there, and two such streams leave the connection no room for a third. So a session sends no
-//! more than keeps the path and the subscriber busy.
+//! QUIC's windows are sized for the longest and fastest path. A subscriber with a slow NATS would fill them, which
+//! costs it memory and starves the connection's other streams.
 
 use std::collections::VecDeque;
 
 use rhio_core::id::OpSeq;
 
-/// Bytes that keep a subscriber busy: what its applier takes at once, and half as much again.
-const AT_SUBSCRIBER: u64 = 6 << 20;
-/// Round trips until it is heard that something is applied, when a packet of it is lost and so is the repeat.
-const TRIPS: u64 = 4;
+/// One and a half times what the subscriber applies at once.
+const SUBSCRIBER_BUFFER: u64 = 6 << 20;
+/// Round trips until an acknowledgement arrives if a packet is lost twice.
+const ACK_RTTS: u64 = 4;
 
-/// Operations that are sent and not applied, each with the bytes that the stream had taken behind it.
+/// Operations in flight, each with the stream offset of its end.
 #[derive(Debug, Default)]
 pub(super) struct FlowControl(VecDeque<(OpSeq, u64)>);
 
 impl FlowControl {
-    /// An operation is sent, and with it so many bytes in all.
     pub fn sent(&mut self, seq: OpSeq, written: u64) {
         self.0.push_back((seq, written));
     }
 
-    /// Whether more may be sent, when the subscriber has applied so far and the path holds so many bytes. The oldest operation
-    /// does not count: however large it is, the next one travels while it is applied.
-    pub fn has_room(&mut self, applied: Option<OpSeq>, path: u64) -> bool {
+    /// Whether more may be sent; `path` is the bandwidth-delay product. The oldest operation does not count, so that
+    /// the next one travels while it is applied.
+    pub fn has_capacity(&mut self, applied: Option<OpSeq>, path: u64) -> bool {
         while self.0.pop_front_if(|(seq, _)| Some(*seq) <= applied).is_some() {}
         let Some(((_, first), (_, last))) = self.0.front().zip(self.0.back()) else { return true };
-        last - first < path.saturating_mul(TRIPS).saturating_add(AT_SUBSCRIBER)
+        last - first < path.saturating_mul(ACK_RTTS).saturating_add(SUBSCRIBER_BUFFER)
     }
 }
 
@@ -38,27 +36,27 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// Sends operations of one size as long as there is room.
+    /// Fills the window with operations of one size.
     fn filled(size: u64, path: u64) -> FlowControl {
-        let mut lead = FlowControl::default();
+        let mut flow = FlowControl::default();
         for seq in 0.. {
-            if !lead.has_room(None, path) {
+            if !flow.has_capacity(None, path) {
                 break;
             }
-            lead.sent(OpSeq(seq), (seq + 1) * size);
+            flow.sent(OpSeq(seq), (seq + 1) * size);
         }
-        lead
+        flow
     }
 
     #[test]
-    fn more_is_under_way_where_the_path_holds_more() {
+    fn the_window_grows_with_the_bandwidth_delay_product() {
         assert_eq!([0, 20 * MIB].map(|path| filled(MIB, path).0.len()), [7, 87]);
     }
 
     #[test]
-    fn two_operations_are_under_way_however_large_and_each_that_is_applied_makes_room() {
-        let mut lead = filled(64 * MIB, 0);
-        assert_eq!(lead.0.len(), 2);
-        assert!(lead.has_room(Some(OpSeq(0)), 0));
+    fn two_operations_of_any_size_are_in_flight_and_an_ack_frees_capacity() {
+        let mut flow = filled(64 * MIB, 0);
+        assert_eq!(flow.0.len(), 2);
+        assert!(flow.has_capacity(Some(OpSeq(0)), 0));
     }
 }
