@@ -1,1 +1,7 @@
-//! How an object is written to a destination bucket.
+//! How an object is written to a destination bucket, and what happens to one that is there already.
+
+mod capabilities;
+mod existing;
+
+pub use capabilities::{BucketCapabilities, Observations, WriteAttempts, WriteStrategy};
+pub use existing::{Check, Evidence, Existing, Origin, PutAction, Verification, is_folder_marker};
