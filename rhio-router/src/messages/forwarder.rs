@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::context::Context;
 use super::subscription::Subscription;
-use crate::replication::granted_log::{GrantedLog, Notice};
+use crate::replication::granted_log::{GrantedLog, GrantedLogWatch};
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplica;
 use crate::replication::server::{self, CATCH_UP_PRIORITY, EncodedBatch, LogRequest, ServedLog};
@@ -79,9 +79,9 @@ pub async fn serve(
 }
 
 impl ServedLog for Forwarded {
-    type Watch = Notice;
+    type Watch = GrantedLogWatch;
     /// One for each part.
-    type Again = Vec<Option<ReplicaReader>>;
+    type PayloadReader = Vec<Option<ReplicaReader>>;
     const PRIORITY: i32 = CATCH_UP_PRIORITY;
 
     fn status(&self) -> &EntryStatus {
@@ -97,39 +97,39 @@ impl ServedLog for Forwarded {
     }
 
     fn subject(&self) -> &LogSubject {
-        &self.granted.held.subject
+        &self.granted.replica.subject
     }
 
-    fn forgotten(&self) {
+    fn state_lost(&self) {
         self.subscription.held.forget();
     }
 
-    fn watch(&self) -> Notice {
+    fn watch(&self) -> GrantedLogWatch {
         self.granted.watch()
     }
 
-    fn head(&self, watch: &mut Notice) -> Result<Option<Head>, CloseCode> {
+    fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
         self.granted.head(watch)
     }
 
-    async fn moved(&self, watch: &mut Notice, reader: &PublicKey) -> Result<(), CloseCode> {
-        self.granted.moved(watch, reader).await
+    async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
+        self.granted.changed(watch, reader).await
     }
 
-    fn again(&self) -> Self::Again {
+    fn payload_reader(&self) -> Self::PayloadReader {
         self.parts.iter().map(|_| None).collect()
     }
 
     async fn load(
         &self,
-        again: &mut Self::Again,
+        payloads: &mut Self::PayloadReader,
         operation: &Operation,
         omission: Option<&Bytes>,
     ) -> Result<EncodedBatch, SessionError> {
         let mut records: Vec<SourceRecord> = Vec::new();
         let mut omitted: Option<SignedOmission> = None;
         let mut selected = self.selection.select_held(operation, &records, None);
-        for (part, reader) in self.parts.iter().zip(again) {
+        for (part, reader) in self.parts.iter().zip(payloads) {
             if !selected.contains(&Selected::Gone) {
                 break;
             }

@@ -129,7 +129,7 @@ where
 ///
 /// # Errors
 /// When the stream fails, or the provider does not read.
-pub async fn tell<E>(writer: &mut FrameWriter, head: Head) -> Result<(), E>
+pub async fn acknowledge<E>(writer: &mut FrameWriter, head: Head) -> Result<(), E>
 where
     E: From<StreamError> + From<PeerTimeout>,
 {
@@ -145,10 +145,10 @@ pub async fn compare(
     cx: &Context,
     status: &EntryStatus,
     provider: &Provider,
-    (held, told): (&LogReplicas, &[LogState]),
+    (held, reported): (&LogReplicas, &[LogState]),
     compared: &mut Compared,
 ) {
-    for state in told {
+    for state in reported {
         let log = state.descriptor.id();
         let (Some(held), Some(theirs)) = (held.find(log), state.head) else { continue };
         let is_ours = |ours: Head| ours.seq < theirs.seq || ours == theirs;
@@ -160,9 +160,9 @@ pub async fn compare(
     }
 }
 
-/// Checks whether the provider has a fork of the log, and reports it. `told` is the provider's head, if known.
-async fn examine(cx: &Context, status: &EntryStatus, provider: &Provider, held: &LogReplica, told: Option<Head>) {
-    if cx.forks.examine(&provider.connection, held, told).await {
+/// Checks whether the provider has a fork of the log, and reports it. `reported` is the provider's head, if known.
+async fn examine(cx: &Context, status: &EntryStatus, provider: &Provider, held: &LogReplica, reported: Option<Head>) {
+    if cx.forks.examine(&provider.connection, held, reported).await {
         let words = format!(
             "author {} signed two conflicting versions of log {}; the evidence is at /api/v1/forks",
             held.descriptor.author,
@@ -197,18 +197,18 @@ impl<F: LogConsumer> Subscriber<F> {
         if lasted > MAX_BACKOFF {
             self.providers.served(peer);
         }
-        (self.stuck, self.away) = (false, provider.is_holder());
+        (self.stuck, self.away) = (false, provider.is_replica());
         match F::fault(failure) {
             Fault::Lacking(gap) => self.stuck = !self.providers.lacks(peer, gap, now),
-            Fault::Violation(..) if provider.is_holder() => self.providers.lied(peer, now),
-            Fault::Stream(error) if provider.is_holder() && error.is_violation() => self.providers.lied(peer, now),
+            Fault::Violation(..) if provider.is_replica() => self.providers.lied(peer, now),
+            Fault::Stream(error) if provider.is_replica() && error.is_violation() => self.providers.lied(peer, now),
             // A better provider is available.
             Fault::Stream(StreamError::Closed(CloseCode::Done)) => {}
-            Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) if !provider.is_holder() => {
+            Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) if !provider.is_replica() => {
                 self.providers.crowded(now);
             }
             // A replica that delivered nothing ranks last, after the author.
-            Fault::Nothing | Fault::Stalled | Fault::PeerTimeout | Fault::Stream(_) if provider.is_holder() => {
+            Fault::Nothing | Fault::Stalled | Fault::PeerTimeout | Fault::Stream(_) if provider.is_replica() => {
                 self.providers.exhausted(peer, now);
             }
             Fault::Stream(StreamError::Closed(CloseCode::Unavailable))
@@ -277,7 +277,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
             author: consumer.author(),
             interest: consumer.interest(),
             status: consumer.entry().status(),
-            is_away: *away,
+            was_on_replica: *away,
         };
         let (provider, watch) = tokio::select! {
             found = find::<F::Failure>(cx, &wanted, providers) => found,

@@ -36,7 +36,7 @@ pub struct Context {
 
 impl Context {
     /// Explains why a peer is unreachable.
-    pub fn unreached(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
+    pub fn unreachable(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
         let (cause, message) = if refused {
             let message = format!(
                 "peer {peer} refused the connection: its 'nodes' does not list this node's public key {}",

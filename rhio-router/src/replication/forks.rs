@@ -55,7 +55,7 @@ impl Forks {
     }
 
     /// These authors' recent forks. Only time clears one, or whoever has the author's key could hide it.
-    pub fn told(&self, authors: &BTreeSet<PublicKey>) -> Vec<Arc<Fork>> {
+    pub fn recent(&self, authors: &BTreeSet<PublicKey>) -> Vec<Arc<Fork>> {
         let (known, now) = (self.known(), now_millis());
         let is_recent = |(found, fork): &&(u64, Arc<Fork>)| {
             now < found.saturating_add(REPORT_PERIOD_MS) && authors.contains(&fork.first().author())

@@ -54,7 +54,7 @@ impl GrantIssuer {
     }
 
     /// How often to call [`issue`](Self::issue) when nothing signals a change.
-    pub fn pause(&self) -> Duration {
+    pub fn poll_interval(&self) -> Duration {
         POLL_INTERVAL.min(self.renew)
     }
 
@@ -62,7 +62,7 @@ impl GrantIssuer {
     pub fn issue(&mut self, cx: &Context, terms: Terms) -> Option<Arc<SignedCharter>> {
         let until = until(now_millis(), cx.forwarding.valid_for);
         let due = self.last.as_ref().is_none_or(|last| {
-            let trimmed = last.terms != terms && last.at.elapsed() >= self.pause();
+            let trimmed = last.terms != terms && last.at.elapsed() >= self.poll_interval();
             last.at.elapsed() >= self.renew
                 || has_clock_jumped(last.until, until, self.renew)
                 || trimmed

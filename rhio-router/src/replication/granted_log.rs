@@ -17,10 +17,10 @@ use super::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 
 /// Watches the replica's end and the grants.
-pub type Notice = (watch::Receiver<Tail>, watch::Receiver<KnownGrants>);
+pub type GrantedLogWatch = (watch::Receiver<Tail>, watch::Receiver<KnownGrants>);
 
 pub struct GrantedLog {
-    pub held: Arc<LogReplica>,
+    pub replica: Arc<LogReplica>,
     interest: Interest,
     grants: Arc<Grants>,
     /// Cancelled when the replica's subscription stops.
@@ -28,19 +28,19 @@ pub struct GrantedLog {
 }
 
 impl GrantedLog {
-    pub fn new(cx: &Context, held: Arc<LogReplica>, stop: CancellationToken) -> Self {
-        let interest = match &held.descriptor.about {
+    pub fn new(cx: &Context, replica: Arc<LogReplica>, stop: CancellationToken) -> Self {
+        let interest = match &replica.descriptor.about {
             About::Messages(source) => Interest::Messages(source.filter.clone()),
             About::Bucket(bucket) => Interest::Bucket(bucket.clone()),
         };
-        Self { held, interest, grants: Arc::clone(&cx.grants), stop }
+        Self { replica, interest, grants: Arc::clone(&cx.grants), stop }
     }
 
     /// When the reader's access expires, in Unix milliseconds; 0 if it has none.
     fn until(&self, reader: &PublicKey) -> u64 {
-        let author = self.held.descriptor.author;
+        let author = self.replica.descriptor.author;
         let governing = self.grants.governing(author, &self.interest, reader);
-        let about = governing.iter().find(|grant| grant.said().terms(author, self.held.log).is_some());
+        let about = governing.iter().find(|grant| grant.said().terms(author, self.replica.log).is_some());
         about.map_or(0, |grant| grant.said().until)
     }
 
@@ -48,18 +48,18 @@ impl GrantedLog {
         now_millis() < self.until(reader)
     }
 
-    pub fn watch(&self) -> Notice {
-        (self.held.end(), self.grants.watch())
+    pub fn watch(&self) -> GrantedLogWatch {
+        (self.replica.end(), self.grants.watch())
     }
 
-    pub fn head(&self, (end, _): &mut Notice) -> Result<Option<Head>, CloseCode> {
+    pub fn head(&self, (end, _): &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
         if self.stop.is_cancelled() {
             return Err(CloseCode::Unavailable);
         }
         Ok(end.borrow_and_update().head)
     }
 
-    pub async fn moved(&self, (end, grants): &mut Notice, reader: &PublicKey) -> Result<(), CloseCode> {
+    pub async fn changed(&self, (end, grants): &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
         let left = Duration::from_millis(self.until(reader).saturating_sub(now_millis()));
         tokio::select! {
             changed = end.changed() => changed.map_err(|_| CloseCode::Unavailable),

@@ -64,7 +64,7 @@ pub trait ServedLog: Send + Sync {
     /// Observes the log's head.
     type Watch: Send;
     /// Reads the payloads of consecutive operations during catch-up.
-    type Again: Send;
+    type PayloadReader: Send;
     /// The QUIC stream priority during catch-up.
     const PRIORITY: i32;
     /// Whether old operations are pruned. If not, a missing one is lost.
@@ -91,29 +91,33 @@ pub trait ServedLog: Send + Sync {
         }
     }
     /// Whether this node is the author, and so may have to recover the log.
-    fn is_written(&self) -> bool {
+    fn is_author(&self) -> bool {
         false
     }
     /// A subscriber has proven that the log lacks an operation that this node signed.
-    fn lacks(&self, _refusal: Mismatch) {}
+    fn recover(&self, _refusal: Mismatch) {}
 
     fn watch(&self) -> Self::Watch;
     /// The last durable operation. Fails when the log is no longer served.
     fn head(&self, watch: &mut Self::Watch) -> Result<Option<Head>, CloseCode>;
     /// Waits until the head or the reader's access may have changed. Fails when the log is no longer served.
-    fn moved(&self, watch: &mut Self::Watch, reader: &PublicKey) -> impl Future<Output = Result<(), CloseCode>> + Send;
+    fn changed(
+        &self,
+        watch: &mut Self::Watch,
+        reader: &PublicKey,
+    ) -> impl Future<Output = Result<(), CloseCode>> + Send;
 
-    fn again(&self) -> Self::Again;
+    fn payload_reader(&self) -> Self::PayloadReader;
     /// Reads an operation's payloads and verifies them. A replica passes the author's signed `omission`.
     fn load(
         &self,
-        again: &mut Self::Again,
+        payloads: &mut Self::PayloadReader,
         operation: &Operation,
         omission: Option<&Bytes>,
     ) -> impl Future<Output = Result<EncodedBatch, SessionError>> + Send;
 
     /// The state stream has lost an operation that was durable.
-    fn forgotten(&self) {}
+    fn state_lost(&self) {}
 
     /// The hash of an operation that is cached in memory.
     fn cached_hash(&self, _seq: OpSeq) -> Option<OpHash> {
@@ -147,7 +151,7 @@ pub async fn serve(
     let session = match begin(cx, source, (request.next, request.held)).await? {
         Ok(session) => session,
         Err(mismatch) => {
-            if source.is_written() {
+            if source.is_author() {
                 verify_mismatch(cx, peer, connection, request, source, mismatch).await?;
             }
             return Err(SessionError::Refused(source.refuse(mismatch)));
@@ -210,7 +214,7 @@ async fn verify_mismatch(
     if let Some(proof) = recovery::shown(cx, connection, request.log, last).await
         && let Err(mismatch) = begin(cx, source, (proof.seq.next(), Some(proof.hash))).await?
     {
-        source.lacks(mismatch);
+        source.recover(mismatch);
     }
     Ok(())
 }
@@ -248,7 +252,7 @@ struct ServerSession<'a, S> {
 /// Reads stored operations and their payloads.
 struct CatchUp<A> {
     reader: StateReader,
-    again: A,
+    payloads: A,
     next: OpSeq,
     _share: Share,
 }
@@ -286,7 +290,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
     /// Sends operations until an error occurs.
     async fn send(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
         let (mut watch, connected) = (self.source.watch(), Instant::now());
-        let mut catch_up: Option<CatchUp<S::Again>> = None;
+        let mut catch_up: Option<CatchUp<S::PayloadReader>> = None;
         loop {
             let head = self.source.head(&mut watch).map_err(SessionError::Refused)?;
             if !self.source.admits(&self.peer) {
@@ -312,19 +316,19 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 }
                 Step::Wait => {
                     catch_up = None;
-                    self.source.moved(&mut watch, &self.peer).await.map_err(SessionError::Refused)?;
+                    self.source.changed(&mut watch, &self.peer).await.map_err(SessionError::Refused)?;
                 }
             }
         }
     }
 
     /// Starts reading at `seq`, or at the first operation that is not pruned.
-    async fn open(&self, writer: &mut FrameWriter, seq: OpSeq) -> Result<CatchUp<S::Again>, SessionError> {
+    async fn open(&self, writer: &mut FrameWriter, seq: OpSeq) -> Result<CatchUp<S::PayloadReader>, SessionError> {
         let share = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.take(self.peer)).await;
         let share = share.ok().flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))?;
         let (state, subject) = (&self.cx.state, self.source.subject());
         let Some(stored) = state.find(subject, seq).await? else {
-            self.source.forgotten();
+            self.source.state_lost();
             return Err(SessionError::Refused(CloseCode::Unavailable));
         };
         // A replica's commit may span a gap.
@@ -332,22 +336,22 @@ impl<S: ServedLog> ServerSession<'_, S> {
         let first = held.iter().map(Operation::seq).find(|held| *held >= seq).unwrap_or(seq);
         if first > seq {
             if !S::IS_PRUNED {
-                self.source.forgotten();
+                self.source.state_lost();
                 return Err(SessionError::Refused(CloseCode::Unavailable));
             }
             within::<_, SessionError>(RESPONSE_TIMEOUT, writer.send(&Frame::Pruned { first })).await?;
             self.session().skip_to(first);
         }
         let reader = state.read(subject, stored.seq).await?;
-        Ok(CatchUp { reader, again: self.source.again(), next: first, _share: share })
+        Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _share: share })
     }
 
     /// Sends the next commit's operations; `None` when the read has to be reopened.
     async fn send_commit(
         &self,
         writer: &mut FrameWriter,
-        mut open: CatchUp<S::Again>,
-    ) -> Result<Option<CatchUp<S::Again>>, SessionError> {
+        mut open: CatchUp<S::PayloadReader>,
+    ) -> Result<Option<CatchUp<S::PayloadReader>>, SessionError> {
         let Some(stored) = open.reader.next().await? else { return Ok(None) };
         for (index, operation) in stored.operations(&self.cx.state)?.into_iter().enumerate() {
             if operation.seq() < open.next {
@@ -358,7 +362,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 return Ok(None);
             }
             let begun = Instant::now();
-            let batch = self.source.load(&mut open.again, &operation, stored.commit.omission(index)).await?;
+            let batch = self.source.load(&mut open.payloads, &operation, stored.commit.omission(index)).await?;
             self.deliver(writer, &operation, batch, begun).await?;
             open.next = operation.seq().next();
         }

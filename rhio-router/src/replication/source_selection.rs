@@ -56,17 +56,17 @@ struct Replica {
     /// The gap that every reachable replica has.
     agreed: Option<Gap>,
     /// The author is available, and has redirected this reader.
-    spares_author: bool,
+    is_redirect_target: bool,
 }
 
 impl Provider {
-    pub fn is_holder(&self) -> bool {
+    pub fn is_replica(&self) -> bool {
         self.replica.is_some()
     }
 
     /// Whether this is a replica that the author has redirected to.
-    pub fn spares_author(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| replica.spares_author)
+    pub fn is_redirect_target(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.is_redirect_target)
     }
 
     /// What a replica may report as deleted; `None` for the author, who is trusted.
@@ -80,8 +80,8 @@ impl Provider {
     }
 
     /// How long it may deliver nothing; unlimited for the author.
-    pub fn turn(&self) -> Option<Duration> {
-        self.is_holder().then_some(if self.has_others { IDLE_TIMEOUT } else { SOLE_REPLICA_IDLE_TIMEOUT })
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        self.is_replica().then_some(if self.has_others { IDLE_TIMEOUT } else { SOLE_REPLICA_IDLE_TIMEOUT })
     }
 }
 
@@ -91,7 +91,7 @@ pub struct Wanted<'a> {
     pub interest: Interest,
     pub status: &'a EntryStatus,
     /// The last provider was a replica, so the author is not waited for.
-    pub is_away: bool,
+    pub was_on_replica: bool,
 }
 
 /// Finds a provider and opens a watch on it. Waits without limit for the author, and tries replicas meanwhile.
@@ -100,7 +100,7 @@ where
     E: From<StreamError> + From<PeerTimeout> + Send,
 {
     let author = wanted.author;
-    let mut timeout = if wanted.is_away { Duration::ZERO } else { AUTHOR_TIMEOUT };
+    let mut timeout = if wanted.was_on_replica { Duration::ZERO } else { AUTHOR_TIMEOUT };
     loop {
         // Replicas will refuse this node too once they have the new grant.
         let refused = cx.links.is_refused_by(&author);
@@ -138,7 +138,7 @@ where
         }
         // A gap that no replica has is the more useful diagnostic.
         if !providers.is_stuck(now_millis()) {
-            wanted.status.waiting(cx.unreached(&author, refused));
+            wanted.status.waiting(cx.unreachable(&author, refused));
         }
     }
 }
@@ -208,10 +208,11 @@ async fn try_replicas(
                     peer = %peer,
                     "replicating from a replica because the author is unavailable or at its fan-out limit"
                 );
-                let spares_author = providers.is_crowded(now_millis());
-                let replica = Some(Replica { grants: Arc::clone(&cx.grants), agreed: choice.agreed, spares_author });
+                let is_redirect_target = providers.is_crowded(now_millis());
+                let replica =
+                    Some(Replica { grants: Arc::clone(&cx.grants), agreed: choice.agreed, is_redirect_target });
                 // An author that has redirected is an alternative too.
-                let has_others = replicas.len() > 1 || spares_author;
+                let has_others = replicas.len() > 1 || is_redirect_target;
                 return Some((Provider { peer, connection, has_others, replica }, watch));
             }
             Err(Unserved::Stream(error)) if error.is_violation() => {

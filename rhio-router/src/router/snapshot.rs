@@ -139,7 +139,7 @@ pub fn take(layers: &Layers) -> Status {
         peers: peers(cx),
         transfers: objects.store.transfers.list(),
         forks: cx.forks.list(),
-        recent_forks: cx.forks.told(&cx.links.known()),
+        recent_forks: cx.forks.recent(&cx.links.known()),
         ..Status::default()
     };
     let mut degrade = |what: &str, conditions: Vec<Diagnostic>| {

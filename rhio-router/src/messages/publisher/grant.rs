@@ -72,7 +72,7 @@ async fn keep(cx: &Context, publication: &Publication) {
                     return;
                 }
             }
-            () = tokio::time::sleep(issuer.pause()) => {}
+            () = tokio::time::sleep(issuer.poll_interval()) => {}
         }
     }
 }

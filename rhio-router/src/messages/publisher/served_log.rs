@@ -215,7 +215,7 @@ impl ServedMessages {
 
 impl ServedLog for ServedMessages {
     type Watch = (watch::Receiver<LogProgress>, watch::Receiver<Logs>);
-    type Again = (Option<History>, Option<ReplicaReader>);
+    type PayloadReader = (Option<History>, Option<ReplicaReader>);
     const PRIORITY: i32 = CATCH_UP_PRIORITY;
 
     fn status(&self) -> &EntryStatus {
@@ -235,11 +235,11 @@ impl ServedLog for ServedMessages {
     }
 
     /// A subscriber that holds more of a closed log has what it can get.
-    fn is_written(&self) -> bool {
+    fn is_author(&self) -> bool {
         self.live.is_some()
     }
 
-    fn lacks(&self, refusal: Mismatch) {
+    fn recover(&self, refusal: Mismatch) {
         let Some(live) = &self.live else { return };
         match refusal {
             Mismatch::Behind => live.behind.notify_one(),
@@ -255,7 +255,7 @@ impl ServedLog for ServedMessages {
         Ok(progress.borrow_and_update().tail.head)
     }
 
-    async fn moved(&self, (progress, logs): &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
+    async fn changed(&self, (progress, logs): &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
         // What has changed while something was sent is seen here as well.
         if !self.is_served(&logs.borrow()) {
             return Err(CloseCode::Unavailable);
@@ -267,7 +267,7 @@ impl ServedLog for ServedMessages {
         changed.map_err(|_| CloseCode::Unavailable)
     }
 
-    fn again(&self) -> Self::Again {
+    fn payload_reader(&self) -> Self::PayloadReader {
         // A narrower filter reads less; a wider one must not read what the log does not cover.
         let wanted = self.selection.filter();
         let filter = if self.filter.covers(wanted) { wanted } else { &self.filter };
@@ -276,7 +276,7 @@ impl ServedLog for ServedMessages {
 
     async fn load(
         &self,
-        (history, returned): &mut Self::Again,
+        (history, returned): &mut Self::PayloadReader,
         operation: &Operation,
         _: Option<&Bytes>,
     ) -> Result<EncodedBatch, SessionError> {

@@ -220,7 +220,7 @@ impl Resync<'_> {
                 return Ok(head);
             }
             // Only for flow control: the source is no queue.
-            client::tell::<ApplyError>(&mut acks, head).await?;
+            client::acknowledge::<ApplyError>(&mut acks, head).await?;
         }
     }
 

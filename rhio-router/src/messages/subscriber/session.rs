@@ -107,7 +107,7 @@ fn end_of(cursor: &Cursor) -> Tail {
 /// Whether to leave an idle replica: the author advertises more, or is unreachable. If it advertises no more, no other
 /// replica can help.
 fn is_short(cx: &Context, provider: &Provider, author: PublicKey, log: LogId, here: Total) -> bool {
-    let claiming = cx.replication.gossip.claiming().filter(|_| provider.is_holder());
+    let claiming = cx.replication.gossip.claiming().filter(|_| provider.is_replica());
     claiming.and_then(|claiming| claiming.end(&author, log, ADVERTISEMENT_TTL)).is_none_or(|end| end.items > here.items)
 }
 
@@ -185,7 +185,7 @@ impl Session<'_> {
                 biased;
                 advanced = self.advance(committing) => {
                     if let Some(head) = advanced? {
-                        client::tell::<ApplyError>(&mut self.writer, head).await?;
+                        client::acknowledge::<ApplyError>(&mut self.writer, head).await?;
                         self.note_lag(known.borrow().iter().find(|state| state.descriptor.id() == self.log));
                         failpoint::hit("applied-sent");
                     }

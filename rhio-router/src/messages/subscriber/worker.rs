@@ -357,7 +357,7 @@ impl MessageSubscriber<'_> {
                 });
             }
             let is_over = |log: &LogState| log.closed && (done.contains(&log.descriptor.id()) || is_deferred(log));
-            let has_no_log = list.is_empty() || !provider.is_holder() && list.iter().all(is_over);
+            let has_no_log = list.is_empty() || !provider.is_replica() && list.iter().all(is_over);
             tokio::select! {
                 list = next_logs(subscription, watch) => {
                     logs.send_replace(list?);
@@ -367,7 +367,7 @@ impl MessageSubscriber<'_> {
                     done.insert(completed?);
                 }
                 () = subscription.control.changed(requests) => return Err(ApplyError::Command),
-                () = &mut behind, if provider.spares_author() => return Err(ApplyError::Behind(provider.peer)),
+                () = &mut behind, if provider.is_redirect_target() => return Err(ApplyError::Behind(provider.peer)),
                 () = tokio::time::sleep(NO_LOG_TIMEOUT), if has_no_log => {
                     if provider.has_others {
                         // The author's NATS may be down, and a replica may have more.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::replication::granted_log::{GrantedLog, Notice};
+use crate::replication::granted_log::{GrantedLog, GrantedLogWatch};
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplica;
 use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, ServedLog, bare};
@@ -43,8 +43,8 @@ pub async fn serve(
 }
 
 impl ServedLog for Forwarded {
-    type Watch = Notice;
-    type Again = ();
+    type Watch = GrantedLogWatch;
+    type PayloadReader = ();
     const PRIORITY: i32 = LIVE_PRIORITY;
     const IS_PRUNED: bool = false;
 
@@ -61,26 +61,26 @@ impl ServedLog for Forwarded {
     }
 
     fn subject(&self) -> &LogSubject {
-        &self.granted.held.subject
+        &self.granted.replica.subject
     }
 
-    fn forgotten(&self) {
+    fn state_lost(&self) {
         self.subscription.held.forget();
     }
 
-    fn watch(&self) -> Notice {
+    fn watch(&self) -> GrantedLogWatch {
         self.granted.watch()
     }
 
-    fn head(&self, watch: &mut Notice) -> Result<Option<Head>, CloseCode> {
+    fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
         self.granted.head(watch)
     }
 
-    async fn moved(&self, watch: &mut Notice, reader: &PublicKey) -> Result<(), CloseCode> {
-        self.granted.moved(watch, reader).await
+    async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
+        self.granted.changed(watch, reader).await
     }
 
-    fn again(&self) {}
+    fn payload_reader(&self) {}
 
     async fn load(&self, (): &mut (), operation: &Operation, _: Option<&Bytes>) -> Result<EncodedBatch, SessionError> {
         let count = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };

@@ -46,7 +46,7 @@ async fn keep(cx: &Context, publication: &BucketPublication) {
                     return;
                 }
             }
-            () = tokio::time::sleep(issuer.pause()) => {}
+            () = tokio::time::sleep(issuer.poll_interval()) => {}
         }
     }
 }

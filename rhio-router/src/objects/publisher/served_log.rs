@@ -35,7 +35,7 @@ impl ServedCatalog {
 
 impl ServedLog for ServedCatalog {
     type Watch = watch::Receiver<Option<View>>;
-    type Again = ();
+    type PayloadReader = ();
     /// Catalogs are small, and tell what there is to do: they go with live messages.
     const PRIORITY: i32 = LIVE_PRIORITY;
     const IS_PRUNED: bool = false;
@@ -57,15 +57,15 @@ impl ServedLog for ServedCatalog {
         CloseCode::Unavailable
     }
 
-    fn is_written(&self) -> bool {
+    fn is_author(&self) -> bool {
         true
     }
 
-    fn lacks(&self, _: Mismatch) {
-        self.forgotten();
+    fn recover(&self, _: Mismatch) {
+        self.state_lost();
     }
 
-    fn forgotten(&self) {
+    fn state_lost(&self) {
         // It was durable, so the state stream is another one now, or has forgotten it: nothing else would tell as long as
         // the bucket does not change.
         if self.publication.view().borrow().as_ref().is_some_and(|now| now.log == self.log) {
@@ -83,11 +83,11 @@ impl ServedLog for ServedCatalog {
         view.as_ref().filter(|view| view.log == self.log).map(|view| view.head).ok_or(CloseCode::Unavailable)
     }
 
-    async fn moved(&self, watch: &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
+    async fn changed(&self, watch: &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
         watch.changed().await.map_err(|_| CloseCode::Unavailable)
     }
 
-    fn again(&self) {}
+    fn payload_reader(&self) {}
 
     async fn load(&self, (): &mut (), operation: &Operation, _: Option<&Bytes>) -> Result<EncodedBatch, SessionError> {
         let count = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };

@@ -53,7 +53,7 @@ pub(super) async fn keep(cx: &Context, subscription: &BucketSubscription, provid
     loop {
         let lag = *lack.borrow_and_update();
         backlog_at.take_if(|at| at.elapsed() > LINGER);
-        if provider.is_holder() || is_large(&lag) || (backlog_at.is_some() && lag.objects > 0) {
+        if provider.is_replica() || is_large(&lag) || (backlog_at.is_some() && lag.objects > 0) {
             backlog_at = Some(Instant::now());
         }
         let before = std::mem::replace(&mut referred, sources.referred());

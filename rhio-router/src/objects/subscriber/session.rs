@@ -196,7 +196,7 @@ impl Session<'_> {
     /// it for.
     async fn hear(&mut self, logs: Vec<LogState>) -> Result<bool, SubscribeError> {
         let violation = |what: &str| SubscribeError::Violation(Rejection::Protocol, what.to_owned());
-        let (state, is_holder) = (logs.into_iter().next(), self.provider.is_holder());
+        let (state, is_holder) = (logs.into_iter().next(), self.provider.is_replica());
         if let Some(state) = &state {
             let descriptor = &state.descriptor;
             if descriptor.author != self.subscription.author
@@ -271,7 +271,7 @@ impl Session<'_> {
         }
         self.show_lag();
         if let (Some(writer), Some(last)) = (&mut self.writer, stored.last()) {
-            client::tell::<SubscribeError>(writer, last.head()).await?;
+            client::acknowledge::<SubscribeError>(writer, last.head()).await?;
         }
         Ok(())
     }
@@ -307,7 +307,7 @@ impl Session<'_> {
     }
 
     fn check(&mut self) -> Result<(), SubscribeError> {
-        if self.provider.is_holder() && self.subscription.sources.has_lied(&self.provider.peer) {
+        if self.provider.is_replica() && self.subscription.sources.has_lied(&self.provider.peer) {
             let words = "object content that does not match the author's signed hash".to_owned();
             return Err(SubscribeError::Violation(Rejection::Digest, words));
         }
@@ -323,7 +323,7 @@ impl Session<'_> {
             );
             self.subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, words));
         } else if self.held.listed().is_some() {
-            match self.provider.is_holder() && self.in_flight.is_empty() && !self.held.lacks_operations() {
+            match self.provider.is_replica() && self.in_flight.is_empty() && !self.held.lacks_operations() {
                 true => self.rest()?,
                 false => self.subscription.status.active(),
             }
@@ -350,7 +350,7 @@ impl Session<'_> {
 
     pub(super) fn show_lag(&mut self) {
         show(self.subscription, &mut self.held);
-        if self.provider.is_holder() {
+        if self.provider.is_replica() {
             // What the author has said since nobody knows.
             self.awaited.explain(&self.subscription.failures, 0);
             self.subscription.status.set_lag(Lag::default());

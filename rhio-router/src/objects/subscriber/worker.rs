@@ -136,7 +136,7 @@ impl LogConsumer for Objects {
         let cx = &self.cx;
         let subscription = &self.subscription;
         let mut questions = subscription.queries.questions.lock().await;
-        subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_holder());
+        subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
         let mut run = Session {
             cx,
             subscription,

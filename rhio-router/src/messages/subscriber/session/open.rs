@@ -224,7 +224,7 @@ async fn wait_for_more(
     loop {
         let waiting = async { known.wait_for(has_more).await.map(|_| ()) };
         tokio::select! {
-            outcome = tokio::time::timeout(provider.turn().unwrap_or(STALL_TIMEOUT), waiting) => match outcome {
+            outcome = tokio::time::timeout(provider.idle_timeout().unwrap_or(STALL_TIMEOUT), waiting) => match outcome {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(_)) => return Err(StreamError::Closed(CloseCode::Done).into()),
                 Err(_) if is_short() => return Err(ApplyError::Exhausted(provider.peer)),

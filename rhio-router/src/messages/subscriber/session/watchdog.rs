@@ -72,7 +72,7 @@ pub fn lag(
     state: Option<&LogState>,
     applied: Total,
 ) -> Lag {
-    let end = if provider.is_holder() {
+    let end = if provider.is_replica() {
         // A replica may be behind itself, so only the author's advertisement counts.
         let advertised =
             cx.replication.gossip.claiming().and_then(|claims| claims.end(&author, log, ADVERTISEMENT_TTL));
@@ -141,7 +141,7 @@ impl Session<'_> {
     /// Whether a holder is to be left for another one. Only what is committed counts: anybody can say to have more, and send
     /// bytes that never become an operation.
     fn check_holder(&mut self, watchdog: &mut Watchdog, behind: bool) -> Result<(), ApplyError> {
-        let Some(turn) = self.provider.turn() else { return Ok(()) };
+        let Some(turn) = self.provider.idle_timeout() else { return Ok(()) };
         let (durable, peer) = (self.applier.durable(), self.provider.peer);
         let is_fed = durable.next() > watchdog.next;
         if is_fed {
