@@ -216,15 +216,7 @@ async fn try_replicas(
                 return Some((Provider { peer, connection, has_others, replica }, watch));
             }
             Err(Unserved::Stream(error)) if error.is_violation() => {
-                wanted.status.refused(Rejection::Protocol, &Diagnostic::from(&error));
-                warn!(
-                    parent: wanted.status.span(),
-                    code = "peer_data_rejected",
-                    peer = %peer,
-                    %error,
-                    "rejected invalid data from a peer and closed the connection; check that peer's version and log"
-                );
-                stream::close(&connection, error.code());
+                reject(wanted.status, peer, &connection, &error);
                 providers.lied(peer, now_millis());
             }
             Err(unserved) => {
@@ -239,6 +231,19 @@ async fn try_replicas(
         }
     }
     None
+}
+
+/// Reports a replica's protocol violation, and closes the connection.
+pub fn reject(status: &EntryStatus, peer: PublicKey, connection: &Connection, error: &StreamError) {
+    status.refused(Rejection::Protocol, &Diagnostic::from(error));
+    warn!(
+        parent: status.span(),
+        code = "peer_data_rejected",
+        peer = %peer,
+        %error,
+        "rejected invalid data from a peer and closed the connection; check that peer's version and log"
+    );
+    stream::close(connection, error.code());
 }
 
 /// Completes when the author's backoff is over and it is connected.

@@ -15,17 +15,14 @@ use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::id::PublicKey;
 use rhio_core::providers::distance;
 use rhio_core::wire::Interest;
-use rhio_net::stream;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::error::SubscribeError;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::log_watch::LogWatch;
-use crate::replication::source_selection::{CONNECT_TIMEOUT, Provider, possible_replicas};
-use crate::status::Rejection;
-use crate::status::diagnostic::Diagnostic;
+use crate::replication::source_selection::{CONNECT_TIMEOUT, Provider, possible_replicas, reject};
 
 /// Replicas that are watched concurrently. Those that the author names have as many slots again.
 const MAX_WATCHED: usize = 8;
@@ -123,16 +120,8 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
     let Err(failure): Result<Infallible, SubscribeError> = watching.await;
     match &failure {
         SubscribeError::Stream(error) if error.is_violation() => {
-            subscription.status.refused(Rejection::Protocol, &Diagnostic::from(error));
-            warn!(
-                parent: subscription.status.span(),
-                code = "peer_data_rejected",
-                peer = %peer,
-                %error,
-                "rejected invalid data from a peer and closed the connection; check that peer's version and log"
-            );
+            reject(&subscription.status, peer, &connection, error);
             subscription.sources.lied(peer);
-            stream::close(&connection, error.code());
         }
         _ => {
             debug!(parent: subscription.status.span(), peer = %peer, error = %failure, "replica stopped serving the bucket")

@@ -1,5 +1,5 @@
-//! A range of an object's content on its way here: from one node, and from the next one where that fails, lies or is slow.
-//! What has come is verified, so that the next one goes on where the one before left off.
+//! Downloads a range of an object, and switches to another source if one fails, sends invalid data or is slow. Received
+//! bytes are verified, so the next source continues behind them.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,35 +26,34 @@ use crate::runtime::timeouts::{IdleTimeout, within};
 use crate::status::Rejection;
 use crate::status::diagnostic::Diagnostic;
 
-/// How often it is looked at whether somebody else is faster, and whether anything comes.
-const LOOK: Duration = Duration::from_secs(1);
-/// So many times [`stall`] a single request may stand still, whatever else comes.
-const MAX_BACKOFF: u32 = 10;
-/// How often another node takes over only because it is faster.
-const MAX_CHANGES: u32 = 4;
+/// How often the transfer is checked for a stall or a faster source.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A request times out after this many [`stall`] periods, even if the connection carries other data.
+const MAX_STALLS: u32 = 10;
+/// The maximum number of switches for speed alone.
+const MAX_SWITCHES: u32 = 4;
 
-/// One range.
+/// The download of one range.
 pub(super) struct Delivery {
     subscription: Arc<BucketSubscription>,
-    /// The entry that asks for it.
+    /// The catalog entry that needs it.
     wanted: WantedContent,
     /// A replica advertised it before any peer was asked.
     was_advertised: bool,
     put: Put,
-    /// What has not come.
+    /// The bytes not received yet.
     left: Range<u64>,
-    /// Who sends now, and what.
     current: Option<(ContentSource, Fetch)>,
-    /// Who was asked in vain.
+    /// Sources that have failed.
     tried: BTreeSet<PublicKey>,
-    /// Why, of whoever has most to say about it.
+    /// The author's error, or else the first.
     failure: Option<WriteError>,
-    changes: u32,
-    looked: Instant,
+    switches: u32,
+    checked: Instant,
 }
 
 impl Delivery {
-    /// Asks for a range. Returns when somebody has taken the question.
+    /// Returns once a source has accepted the request.
     pub(super) async fn begin(
         subscription: Arc<BucketSubscription>,
         wanted: WantedContent,
@@ -70,8 +69,8 @@ impl Delivery {
             current: None,
             tried: BTreeSet::new(),
             failure: None,
-            changes: 0,
-            looked: Instant::now(),
+            switches: 0,
+            checked: Instant::now(),
         };
         delivery.ask().await?;
         Ok(delivery)
@@ -79,44 +78,43 @@ impl Delivery {
 
     /// The next bytes; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
-        let mut patience = patient();
+        let mut idle = idle_timeout();
         loop {
             if self.is_slow() {
-                (self.current, self.changes) = (None, self.changes + 1);
-                // Who is faster may be the author.
+                (self.current, self.switches) = (None, self.switches + 1);
+                // The faster source may be the author.
                 self.wanted.spares_author = false;
             }
             let Some((source, body)) = &mut self.current else {
                 self.ask().await?;
-                patience = patient();
+                idle = idle_timeout();
                 continue;
             };
-            match tokio::time::timeout(LOOK, body.next()).await {
+            match tokio::time::timeout(POLL_INTERVAL, body.next()).await {
                 Ok(Some(Ok(bytes))) => {
                     source.came(bytes.len() as u64);
                     self.left.start += bytes.len() as u64;
                     return Ok(Some(bytes));
                 }
                 Ok(None) => return Ok(None),
-                Ok(Some(Err(error))) => self.give_up(error.into())?,
-                Err(_) if patience.is_over(&source.connection) => self.give_up(WriteError::Stalled)?,
+                Ok(Some(Err(error))) => self.abandon_source(error.into())?,
+                Err(_) if idle.is_over(&source.connection) => self.abandon_source(WriteError::Stalled)?,
                 Err(_) => {}
             }
         }
     }
 
-    /// Whether somebody else should send the rest.
+    /// Whether to switch to a faster source.
     fn is_slow(&mut self) -> bool {
-        // Of what has come there is no rest.
-        if self.left.is_empty() || self.changes == MAX_CHANGES || self.looked.elapsed() < LOOK {
+        if self.left.is_empty() || self.switches == MAX_SWITCHES || self.checked.elapsed() < POLL_INTERVAL {
             return false;
         }
-        self.looked = Instant::now();
+        self.checked = Instant::now();
         let Some((source, _)) = &self.current else { return false };
         self.subscription.sources.has_faster(source, &self.tried, self.wanted)
     }
 
-    /// Asks whoever should be asked for what is left.
+    /// Requests the rest from the best source that has not failed.
     async fn ask(&mut self) -> Result<(), WriteError> {
         loop {
             let len = self.left.end - self.left.start;
@@ -133,22 +131,22 @@ impl Delivery {
                     self.current = Some((source, body));
                     return Ok(());
                 }
-                Err(error) => self.note(source.peer, error),
+                Err(error) => self.record_failure(source.peer, error),
             }
         }
     }
 
-    /// Whoever sends now does not go on. That is an end when everything has come, and more than that.
-    fn give_up(&mut self, error: WriteError) -> Result<(), WriteError> {
+    /// Drops the current source. Fails if the error came after the last byte, because nothing is left to retry.
+    fn abandon_source(&mut self, error: WriteError) -> Result<(), WriteError> {
         let Some((source, _)) = self.current.take() else { return Err(error) };
-        self.note(source.peer, error);
+        self.record_failure(source.peer, error);
         match self.left.is_empty() && self.put.size > 0 {
             true => Err(self.failure.take().unwrap_or(WriteError::Nowhere)),
             false => Ok(()),
         }
     }
 
-    fn note(&mut self, peer: PublicKey, error: WriteError) {
+    fn record_failure(&mut self, peer: PublicKey, error: WriteError) {
         let (subscription, key) = (&self.subscription, &self.put.key);
         let is_author = peer == subscription.author;
         if !error.is_crowded() {
@@ -188,7 +186,7 @@ impl Delivery {
         self.wanted.is_rare |= !is_author && error.is_unavailable();
         let error = match error {
             error if is_author => error,
-            // Whoever else has it can be asked, also when that one comes back.
+            // A replica's lost connection does not end the session.
             error if error.is_connection() && subscription.provider() != Some(peer) => WriteError::Nowhere,
             error if error.is_unavailable() => WriteError::Nowhere,
             error => error,
@@ -199,35 +197,33 @@ impl Delivery {
     }
 }
 
-/// How long a node is waited for that was asked for content.
-fn patient() -> IdleTimeout {
-    IdleTimeout::new(stall(), stall() * MAX_BACKOFF)
+fn idle_timeout() -> IdleTimeout {
+    IdleTimeout::new(stall(), stall() * MAX_STALLS)
 }
 
-/// Waits for what a node was asked for, as long as there is a point in it.
-pub(crate) async fn patiently<T>(connection: &Connection, coming: impl Future<Output = T>) -> Result<T, WriteError> {
-    let mut patience = patient();
-    let mut coming = pin!(coming);
+/// Waits for a response until the connection is idle for too long.
+pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Output = T>) -> Result<T, WriteError> {
+    let mut idle = idle_timeout();
+    let mut future = pin!(future);
     loop {
-        match tokio::time::timeout(LOOK, coming.as_mut()).await {
-            Ok(came) => return Ok(came),
-            Err(_) if patience.is_over(connection) => return Err(WriteError::Stalled),
+        match tokio::time::timeout(POLL_INTERVAL, future.as_mut()).await {
+            Ok(output) => return Ok(output),
+            Err(_) if idle.is_over(connection) => return Err(WriteError::Stalled),
             Err(_) => {}
         }
     }
 }
 
-/// Opens a stream on which a node is asked for content.
+/// Opens a content stream.
 pub(crate) async fn ask(connection: &Connection) -> Result<(FrameWriter, FrameReader), WriteError> {
-    let asking = async {
+    let opening = async {
         let (mut writer, reader) = stream::open(connection).await?;
         writer.send(&Frame::Blob).await?;
         Ok((writer, reader))
     };
-    within(stall(), asking).await
+    within(stall(), opening).await
 }
 
-/// Asks a node for a range.
 async fn open(source: &ContentSource, put: &Put, range: Range<u64>) -> Result<Fetch, WriteError> {
     let (writer, reader) = ask(&source.connection).await?;
     Ok(fetch(reader.into_stream()?, writer.into_stream()?, put.hash, put.size, range))
