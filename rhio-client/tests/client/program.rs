@@ -166,7 +166,7 @@ async fn wrong_calls_are_told_from_failures() {
     assert!(status == Some(2) && why.contains("--subject"), "{why}");
     assert_eq!(said(&["--endpoint", "http://x", "sub", "-s", "a"], b"").0, Some(2));
     let (status, why) = said(&["verify", "--stream", "None"], b"");
-    assert!(status == Some(1) && why.contains("'None': it does not exist"), "{why}");
+    assert!(status == Some(1) && why.contains("'None': stream not found"), "{why}");
     let (status, why) = said(&["-s", "a b"], b"x\n");
     assert!(status == Some(1) && why.contains("whitespace"), "{why}");
     let made = run(&home, &server, &["keygen", "-k", &home.path().join("new.txt").to_string_lossy()], b"");
