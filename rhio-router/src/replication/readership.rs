@@ -11,6 +11,7 @@ use rhio_core::subject::Filter;
 /// A peer with at least one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reader {
+    /// Its key.
     pub peer: PublicKey,
     /// When its oldest session began.
     pub since: SystemTime,
