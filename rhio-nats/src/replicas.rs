@@ -173,14 +173,15 @@ impl Replicas {
 
     /// The record that a message was at its source, if it came from this life of the author's stream and the log covers it.
     fn restored(&self, message: &Scanned) -> Option<SourceRecord> {
-        let subject = self.subject(message)?;
-        let (block, origin) = headers::restore(&message.headers)?;
-        if origin.life != self.life.as_bytes() {
-            return None;
-        }
-        let record = CanonicalRecord::encode(&subject, &block, &message.payload).ok()?;
-        Some(SourceRecord { position: origin.position, record })
+        restore(message, &self.subject(message)?, &self.life)
     }
+}
+
+/// The record that a replicated message was at its source, under `subject`, if it came from this incarnation of the source stream.
+pub fn restore(message: &Scanned, subject: &[u8], life: &str) -> Option<SourceRecord> {
+    let (block, origin) = headers::restore(&message.headers).filter(|(_, origin)| origin.life == life.as_bytes())?;
+    let record = CanonicalRecord::encode(subject, &block, &message.payload).ok()?;
+    Some(SourceRecord { position: origin.position, record })
 }
 
 impl ReplicaReader {

@@ -1,11 +1,15 @@
 //! The streams that are published: following them as they grow, and reading again what an operation covers.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use async_nats::jetstream::stream::{Config, Info, RetentionPolicy, Stream};
 use rhio_core::headers::Marks;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::manifest::ManifestEntry;
 use rhio_core::record::{CanonicalRecord, Position, RecordError, SourceRecord};
 use rhio_core::subject::Filter;
+use rhio_policy::publisher::gaps::GapCounter;
+use rhio_policy::publisher::recovery::Bounds;
 use thiserror::Error;
 
 use super::client::{Ack, Client};
@@ -19,15 +23,11 @@ use super::state::is_missing;
 use super::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_losses};
 use super::survey::StreamFacts;
 
+mod consumer;
 mod lineage;
-mod numbers;
-mod order;
+mod lossy_subject;
 mod queue;
-mod untold;
-mod worker;
 
-use numbers::Numbers;
-pub use numbers::most_within;
 use queue::{Fetch, QueueReader};
 
 /// Reads of single messages that are under way at once.
@@ -105,31 +105,6 @@ pub struct SourceStream {
     id: u64,
     /// Messages leave the stream when they are acknowledged.
     queue: bool,
-}
-
-/// What a stream holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
-    /// When it was created, in nanoseconds since the Unix epoch.
-    pub created: u64,
-    /// Its first sequence number.
-    pub first: SourceSeq,
-    /// Its last one.
-    pub last: SourceSeq,
-    /// Numbers between them that it does not hold, where nothing but a loss explains that.
-    pub holes: u64,
-    /// How many messages it holds.
-    pub messages: u64,
-    /// Messages leave it when they are acknowledged.
-    pub is_queue: bool,
-    /// Its retention has not been changed to one that is read in another way.
-    pub read_alike: bool,
-    /// A sequence number that is missing tells of a message that was lost.
-    pub tells_losses: bool,
-    /// Where it does not, one that is missing may be lost all the same; `false` where it went as its stream is meant to work.
-    pub may_lose: bool,
-    /// What nobody had a consumer for is not there.
-    pub needs_interest: bool,
 }
 
 /// A message that was delivered.
@@ -220,8 +195,8 @@ impl SourceStream {
             holes: holes(&info),
             messages: info.state.messages,
             is_queue: self.queue,
-            read_alike: is_queue(&info.config) == self.queue,
-            tells_losses: tells_losses(&info.config, &self.filter),
+            is_retention_changed: is_queue(&info.config) != self.queue,
+            gaps_are_losses: tells_losses(&info.config, &self.filter),
             may_lose: !forgets_by_design(&info.config) || is_limited(&info.config),
             needs_interest: matches!(info.config.retention, RetentionPolicy::Interest),
         })
@@ -251,7 +226,7 @@ impl SourceStream {
         // Its subject is told only where it is delivered.
         if matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue) {
             // No other consumer may read it. A new one gets everything that is there, in order.
-            self.dismiss_worker(consumer).await?;
+            self.delete_consumer(consumer).await?;
             return Err(SourceError::Interrupted(
                 "recreating it so that the work queue redelivers a message".to_owned(),
             ));
@@ -288,19 +263,16 @@ impl SourceStream {
     /// When NATS does not answer or refuses the consumer.
     pub async fn follow(&self, node: PublicKey, from: SourceSeq, former: &[Filter]) -> Result<Follower, SourceError> {
         let filter = &self.filter;
-        let first = self.first_ever().0;
-        let tells = tells_losses(&self.stream.cached_info().config, filter);
+        let gaps_are_losses = tells_losses(&self.stream.cached_info().config, filter);
+        let gaps = GapCounter::new(gaps_are_losses, self.queue, from.0, self.first_ever().0, self.created);
         if self.queue {
-            // What others have worked off before the log began is not lost.
-            let next = (from.0 > first).then_some(from.0);
-            return self.work(node, filter, from, (Numbers::new(tells, next, self.created), former)).await;
+            return self.follow_queue(node, from, gaps, former).await;
         }
-        let expected = Numbers::new(tells, Some(from.0.max(first)), self.created);
-        let name = format!("reader-{}", worker::name(node, filter));
+        let name = format!("reader-{}", consumer::name(node, filter));
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &name);
         let reader = Box::pin(reader).await?;
-        let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader), expected));
-        Ok(Follower { pending, kind, worker: None })
+        let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader)));
+        Ok(Follower { pending, kind, gaps, consumer: None })
     }
 
     /// A queue keeps its consumer for ever under one name: a second one for the same subjects would be refused, and
@@ -308,30 +280,30 @@ impl SourceStream {
     ///
     /// What was delivered and not acknowledged comes again, perhaps behind newer messages. So that the order holds, it is read
     /// from the stream before anything that the consumer delivers.
-    async fn work(
+    async fn follow_queue(
         &self,
         node: PublicKey,
-        filter: &Filter,
         from: SourceSeq,
-        (numbers, former): (Numbers, &[Filter]),
+        gaps: GapCounter,
+        former: &[Filter],
     ) -> Result<Follower, SourceError> {
-        let name = worker::name(node, filter);
-        let consumer = self.hire(node, filter, &name, former).await?;
+        let filter = &self.filter;
+        let name = consumer::name(node, filter);
+        let consumer = self.ensure_consumer(node, filter, &name, former).await?;
         let info = consumer.get_info().await.map_err(|e| self.failed(e))?;
         let (pending, delivered, limit) = (info.num_pending, info.delivered, info.config.max_ack_pending);
         if info.num_ack_pending > 0 {
             self.deliver_again(filter, &name, limit).await?;
         }
         let puller = Puller::open(&self.client, &self.name, &name).await?;
-        let worker = Worker { source: self.clone(), name: name.clone(), filter: filter.clone(), limit };
+        let consumer = QueueConsumer { source: self.clone(), name: name.clone(), filter: filter.clone(), limit };
         let source = self.clone();
         let fetch: Fetch<SourceError> = Box::new(move |from, window| {
             let (source, name) = (source.clone(), name.clone());
             Box::pin(async move { source.read_queued(&name, from, window).await })
         });
         let reader = QueueReader::new(puller, fetch, from.0, &delivered, pending);
-        let kind = Kind::Work(Box::new(reader), numbers);
-        Ok(Follower { kind, pending, worker: Some(worker) })
+        Ok(Follower { kind: Kind::Queue(Box::new(reader)), gaps, pending, consumer: Some(consumer) })
     }
 
     /// Begins to read again what operations cover.
@@ -341,13 +313,13 @@ impl SourceStream {
 }
 
 enum Kind {
-    Ordered(Box<StreamReader>, Numbers),
-    Work(Box<QueueReader<SourceError>>, Numbers),
+    Ordered(Box<StreamReader>),
+    Queue(Box<QueueReader<SourceError>>),
 }
 
 /// The consumer that a queue has for a publication.
 #[derive(Clone, Debug)]
-pub struct Worker {
+pub struct QueueConsumer {
     source: SourceStream,
     name: String,
     filter: Filter,
@@ -358,39 +330,39 @@ pub struct Worker {
 /// Follows a stream.
 pub struct Follower {
     kind: Kind,
+    gaps: GapCounter,
     /// Messages that waited when following began.
     pub pending: u64,
-    worker: Option<Worker>,
+    consumer: Option<QueueConsumer>,
 }
 
 impl Follower {
     /// The consumer of a queue.
-    pub fn worker(&self) -> Option<&Worker> {
-        self.worker.as_ref()
+    pub fn consumer(&self) -> Option<&QueueConsumer> {
+        self.consumer.as_ref()
     }
 
     /// Whether [`Delivered::gone`] tells of everything that the stream has lost since following began, its first message included.
     pub fn counts_losses(&self) -> bool {
-        match &self.kind {
-            Kind::Ordered(_, numbers) | Kind::Work(_, numbers) => numbers.counts(),
-        }
+        self.gaps.is_complete()
     }
 
     /// How many messages the stream has lost before its first one, which no message may ever come to tell. To be asked now and
     /// then, while there is nothing else to do. It says nothing of queues, whose messages others may have worked off.
     pub fn gone_before(&mut self, first: SourceSeq) -> u64 {
-        match &mut self.kind {
-            Kind::Ordered(_, numbers) => numbers.gone_at_beginning(first.0),
-            Kind::Work(..) => 0,
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        match self.kind {
+            Kind::Ordered(_) => self.gaps.gone_at_head(first.0, u64::try_from(now).unwrap_or(u64::MAX)),
+            Kind::Queue(_) => 0,
         }
     }
 
-    /// Whether deliveries of a queue's consumer went elsewhere, so that it should [redeliver](Worker::redeliver). To be called
-    /// periodically with its [count](Worker::deliveries). `is_idle`: the caller has been waiting for messages.
+    /// Whether deliveries of a queue's consumer went elsewhere, so that it should [redeliver](QueueConsumer::redeliver). To be called
+    /// periodically with its [count](QueueConsumer::deliveries). `is_idle`: the caller has been waiting for messages.
     pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
         match &mut self.kind {
             Kind::Ordered(..) => false,
-            Kind::Work(reader, _) => reader.poll_missed(deliveries, is_idle),
+            Kind::Queue(reader) => reader.sequencer.poll_missed(deliveries, is_idle),
         }
     }
 
@@ -400,17 +372,17 @@ impl Follower {
     /// When following can't go on; it must be begun anew.
     pub async fn next(&mut self) -> Result<Delivered, SourceError> {
         match &mut self.kind {
-            Kind::Ordered(reader, expected) => {
+            Kind::Ordered(reader) => {
                 let Some(scanned) = reader.next_unbroken().await? else {
                     return Err(SourceError::Interrupted(reader.interruption().to_owned()));
                 };
-                let gone = expected.gone_before(scanned.position());
+                let gone = self.gaps.gone_before(scanned.position());
                 Ok(Delivered { gone, ..delivered(&scanned, reader.left(), None) })
             }
-            Kind::Work(reader, numbers) => {
+            Kind::Queue(reader) => {
                 let (scanned, ack) = reader.next().await?;
-                let gone = numbers.gone_before(scanned.position());
-                Ok(Delivered { gone, ..delivered(&scanned, reader.pending(), ack) })
+                let gone = self.gaps.gone_before(scanned.position());
+                Ok(Delivered { gone, ..delivered(&scanned, reader.pending, ack) })
             }
         }
     }
@@ -490,7 +462,7 @@ impl History {
             for (entry, single) in some.iter().zip(found) {
                 let Some(mut single) = single else { continue };
                 if let Err(shown) = &single.subject {
-                    let subject = untold::by_digest(shown, &single.headers, &single.payload, entry.digest);
+                    let subject = lossy_subject::by_digest(shown, &single.headers, &single.payload, entry.digest);
                     single.subject = Ok(subject.ok_or(ReadError::Untold(single.seq))?);
                 }
                 records.extend(recorded(&single.into()));

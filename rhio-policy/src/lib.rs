@@ -5,6 +5,7 @@
 
 pub mod backfill;
 pub mod bucket;
+pub mod publisher;
 pub mod queue;
 pub mod sources;
 pub mod start;

@@ -5,10 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rhio_core::charter::SignedCharter;
 use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_core::id::{LogId, SourceSeq};
+use rhio_core::id::LogId;
 use rhio_core::policy::Readers;
-use rhio_core::record::Position;
-use rhio_core::seal::SeenCheckpoint;
 use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
@@ -47,12 +45,6 @@ pub struct Publication {
     logs: watch::Sender<Logs>,
     charter: Mutex<Option<Arc<SignedCharter>>>,
     signatures: Mutex<Signatures>,
-    /// The last message that was taken. Those behind the end of the log are taken again after a break.
-    taken: Mutex<Position>,
-    /// What was lost before this message is counted.
-    missed: Mutex<SourceSeq>,
-    /// How far the stream was looked at while this log was written.
-    seen: Mutex<Option<(LogId, SeenCheckpoint)>>,
     /// Who may read it, and who does now.
     pub readership: Readership,
     /// Most readers that this node serves itself, when others can serve the rest.
@@ -76,9 +68,6 @@ impl Publication {
             logs: watch::Sender::default(),
             charter: Mutex::default(),
             signatures: Mutex::default(),
-            taken: Mutex::default(),
-            missed: Mutex::default(),
-            seen: Mutex::default(),
             readership: Readership::new(readers),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
             redirects: Redirector::default(),
@@ -112,48 +101,6 @@ impl Publication {
     /// What is asked of apps' signatures.
     pub fn signatures(&self) -> Signatures {
         *self.signatures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Notes that a message is taken. Returns whether it is for the first time, so that what it tells of losses counts.
-    pub fn takes(&self, position: Position) -> bool {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        // After a power cut the stream gives smaller numbers again.
-        let is_new = (position.time, position.seq) > (taken.time, taken.seq);
-        if is_new {
-            if position.seq <= taken.seq {
-                *self.missed.lock().unwrap_or_else(PoisonError::into_inner) = SourceSeq::default();
-            }
-            *taken = position;
-        }
-        is_new
-    }
-
-    /// Notes that the stream lost so many messages before this one. Returns how many of them were not noted yet.
-    pub fn misses(&self, before: SourceSeq, gone: u64) -> u64 {
-        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = before.0.saturating_sub(missed.0).min(gone);
-        *missed = before.max(*missed);
-        new
-    }
-
-    /// The same of messages that may be lost, nobody knows which: the stream was looked at from one number to before another.
-    pub fn may_miss(&self, (from, before): (SourceSeq, SourceSeq), count: u64) -> u64 {
-        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
-        // Another log that begins earlier than the last one ended finds again what that one told of.
-        let new = if *missed <= from { count } else { before.0.saturating_sub(missed.0).min(count) };
-        *missed = before.max(*missed);
-        new
-    }
-
-    /// How far the stream was looked at while this log was written; `None` when this process has not written it.
-    pub fn seen(&self, log: LogId) -> Option<SeenCheckpoint> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.filter(|(of, _)| *of == log).map(|(_, seen)| seen)
-    }
-
-    /// Keeps that.
-    pub fn note_seen(&self, log: LogId, seen: SeenCheckpoint) {
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some((log, seen));
     }
 
     /// Its logs, now and whenever they change.

@@ -1,26 +1,13 @@
-//! Why sealing stopped, and what that makes doubtful.
+//! Why a publisher stopped signing.
 
+use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
+use rhio_policy::publisher::recovery::Recovery;
 use thiserror::Error;
 
 use crate::status::diagnostic::ErrorCode;
 
-use rhio_nats::source::SourceError;
-
-/// What a subscriber's word has made doubtful.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doubt {
-    /// Nothing.
-    None,
-    /// It holds more than this node.
-    Behind,
-    /// It holds something else.
-    Diverged,
-    /// Nothing; but the log tells of far more than the stream holds, so that another one is to take its place.
-    Outgrown,
-}
-
-/// Why sealing stopped.
+/// Why a publisher stopped signing.
 #[derive(Debug, Error)]
 pub enum PublishError {
     /// The source's stream.
@@ -32,12 +19,12 @@ pub enum PublishError {
     /// Another process with this key.
     #[error("another process with the same private key is writing this log; backing off")]
     OtherWriter,
-    /// NATS takes nothing.
+    /// The NATS connection is blocked.
     #[error("timeout sending an acknowledgement to NATS")]
-    Stuck,
-    /// Something happened that makes it necessary to look where the log ends.
-    #[error("{0}")]
-    Recover(&'static str, Doubt),
+    AckTimeout,
+    /// The end of the log has to be recovered.
+    #[error(transparent)]
+    Recover(#[from] Recovery),
 }
 
 impl From<&PublishError> for ErrorCode {
@@ -46,7 +33,7 @@ impl From<&PublishError> for ErrorCode {
             PublishError::Source(error) => error.into(),
             PublishError::State(error) => error.into(),
             PublishError::OtherWriter => Self::SameKey,
-            PublishError::Stuck => Self::NatsSilent,
+            PublishError::AckTimeout => Self::NatsSilent,
             PublishError::Recover(..) => Self::StateFailed,
         }
     }

@@ -9,10 +9,11 @@ use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::start::next_epoch;
-use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_core::record::Position;
 use rhio_core::seal::{Sealer, Tail};
 use rhio_identity::source::precedes;
 use rhio_nats::reader::Scanned;
+use rhio_nats::replicas::restore;
 use rhio_nats::source::{SourceError, SourceStream};
 use tracing::info;
 
@@ -158,8 +159,10 @@ impl Backfill<'_> {
             let is_unlisted = |(life, position): (&[u8], Position)| {
                 life == returned.life.as_bytes() && !tails.iter().any(|tail| precedes(position, *tail))
             };
-            let record = origin(&message, &me).is_some_and(is_unlisted).then(|| restore(&message)).flatten();
-            let Some(record) = record else { continue };
+            let unlisted = origin(&message, &me).filter(|origin| is_unlisted(*origin));
+            let Some(record) = unlisted.and_then(|_| restore(&message, &message.subject, &returned.life)) else {
+                continue;
+            };
             let position = record.position;
             if let Some(log) = signing.as_mut().filter(|log| position.seq <= log.last.seq) {
                 if position.time <= log.last.time || begun == MAX_LOGS {
@@ -226,11 +229,4 @@ impl Backfill<'_> {
         }
         Ok(())
     }
-}
-
-/// A returned message as it was in the earlier stream.
-fn restore(message: &Scanned) -> Option<SourceRecord> {
-    let (block, stamped) = headers::restore(&message.headers)?;
-    let record = CanonicalRecord::encode(&message.subject, &block, &message.payload).ok()?;
-    Some(SourceRecord { position: stamped.position, record })
 }

@@ -10,6 +10,8 @@ use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 use rhio_identity::source::{Listing, SourceEvidence, precedes};
 use rhio_nats::source::{SourceError, SourceStream};
+use rhio_nats::state::Note;
+use rhio_nats::state::subject::StateSubject;
 use tracing::info;
 
 use super::error::PublishError;
@@ -94,18 +96,19 @@ pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) ->
     logs
 }
 
-/// Gives the stream the id that is stored for it, if any. Writes nothing.
-///
-/// # Errors
-/// When NATS does not reply.
-pub(super) async fn known(
-    cx: &Context,
-    publication: &Publication,
-    source: SourceStream,
-) -> Result<SourceStream, PublishError> {
-    let (_, alias) = cx.state.record::<Alias>(&records::source_alias(&publication.stream, source.created())).await?;
-    let id = alias.map_or(source.id(), |alias| alias.id);
-    Ok(source.with_id(id))
+/// The id that is stored for a stream's `Created` time.
+pub(super) struct StoredAlias {
+    subject: StateSubject,
+    note: Note,
+    pub id: Option<u64>,
+}
+
+impl StoredAlias {
+    pub async fn load(cx: &Context, stream: &str, created: u64) -> Result<Self, PublishError> {
+        let subject = records::source_alias(stream, created);
+        let (note, alias) = cx.state.record::<Alias>(&subject).await?;
+        Ok(Self { subject, note, id: alias.map(|alias| alias.id) })
+    }
 }
 
 /// Gives the stream the id under which `logs`, this node's [own](own_logs), know it.
@@ -119,10 +122,9 @@ pub(super) async fn resolve(
     logs: &[KnownLog],
 ) -> Result<SourceStream, PublishError> {
     let created = source.created();
-    let subject = records::source_alias(&publication.stream, created);
-    let (note, alias) = cx.state.record::<Alias>(&subject).await?;
-    if let Some(alias) = alias {
-        return Ok(source.with_id(alias.id));
+    let StoredAlias { subject, note, id } = StoredAlias::load(cx, &publication.stream, created).await?;
+    if let Some(id) = id {
+        return Ok(source.with_id(id));
     }
     // Messages that predate their stream were restored, perhaps without the state stream.
     let is_restored = logs.is_empty() && source.oldest().is_some_and(|oldest| oldest < created);

@@ -5,6 +5,7 @@ use rhio_nats::source::SourceStream;
 use rhio_nats::state::{LogSubject, StateStore};
 
 use super::error::PublishError;
+use super::identity::StoredAlias;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 
@@ -18,10 +19,11 @@ pub(super) async fn make_room(
     publication: &Publication,
     source: &SourceStream,
 ) -> Result<(), PublishError> {
+    let id = StoredAlias::load(cx, &publication.stream, source.created()).await?.id.unwrap_or(source.id());
     let first_held = source.bounds().await?.first;
     for log in cx.state.descriptors(cx.me).await? {
         let is_of_this = log.source().is_some_and(|about| {
-            about.stream == publication.stream && about.filter == publication.filter && about.created == source.id()
+            about.stream == publication.stream && about.filter == publication.filter && about.created == id
         });
         let subject = cx.state.own(log.id());
         let last = if is_of_this { cx.state.last(&subject).await? } else { None };

@@ -6,14 +6,14 @@ use rhio_core::charter::Offer;
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
-use rhio_core::log::session::Mismatch;
 use rhio_core::record::Position;
 use rhio_core::seal::{self, Answer, KnownLog, Origin, OwnLog, OwnLogs, SourceEnd, Tail, Unsettled};
 use rhio_nats::state::{LogSubject, StateError};
+use rhio_policy::publisher::recovery::Recovery;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::error::{Doubt, PublishError};
+use super::error::PublishError;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::replication::recovery::RecoverySource;
@@ -34,15 +34,10 @@ pub async fn find_log(
     cx: &Context,
     publication: &Publication,
     source: &SourceStream,
-    doubt: Doubt,
+    cause: Recovery,
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
-    let max_closed = if doubt == Doubt::Outgrown { 0 } else { seal::MAX_CLOSED };
-    let doubt = match doubt {
-        Doubt::None | Doubt::Outgrown => None,
-        Doubt::Behind => Some(Mismatch::Behind),
-        Doubt::Diverged => Some(Mismatch::Diverged),
-    };
+    let (doubt, max_closed) = (cause.mismatch(), cause.max_closed());
     let wanted = seal::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
     let logs = Logs { cx, publication, server: cx.keeper() };
     let found = seal::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;

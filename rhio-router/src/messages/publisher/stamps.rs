@@ -19,10 +19,6 @@ use crate::messages::publication::Publication;
 /// Replicated messages in each of the two generations that are remembered.
 const GENERATION: usize = 2048;
 
-/// Why such a message is not replicated.
-pub(super) const COPIED_HEADERS: &str = "it has an X-Rhio-PublicKey header that rhio did not add; applications must \
-     remove X-Rhio-* headers before republishing a received message";
-
 /// Classifies the messages with rhio's headers in one publication's stream.
 #[derive(Debug, Default)]
 pub(super) struct Stamps {

@@ -1,12 +1,27 @@
-//! Decides whether a queue consumer's delivery may be passed on, or earlier messages must be read from the stream first. No IO.
+//! Puts a queue consumer's deliveries into stream order, by reading earlier messages from the stream where needed.
 //!
 //! The log lists messages in stream order, but a consumer does not deliver them that way: deliveries go to the expired pull
 //! request of a previous connection, and redeliveries come in any order. A gap in the sequence numbers is accepted only with
 //! proof that it holds no message under the filter: two first deliveries with no delivery missed between them.
 
+use std::collections::VecDeque;
+
+/// Most requests of a backfill in flight.
+const MAX_WINDOW: usize = 64;
+/// Bytes that the replies to one window should stay below, estimated from the previous one.
+const WINDOW_BYTES: usize = 2 * 1024 * 1024;
+
+/// A message of the stream.
+pub trait Sequenced {
+    /// Its sequence number.
+    fn seq(&self) -> u64;
+    /// The size of its payload.
+    fn size(&self) -> usize;
+}
+
 /// The numbers of one delivery.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Numbered {
+pub struct Numbered {
     /// The message's sequence number in the stream.
     pub seq: u64,
     /// The delivery's sequence number at the consumer.
@@ -15,9 +30,95 @@ pub(super) struct Numbered {
     pub is_first: bool,
 }
 
+/// A range that is read from the stream before the next delivery.
+struct Backfill<A> {
+    next: u64,
+    through: u64,
+    /// Of the delivery of `through`. The messages before it get theirs when they are redelivered.
+    ack: Option<A>,
+    is_first_delivery: bool,
+    window: usize,
+}
+
+/// What a [`Sequencer`] yields or needs next.
+pub enum Step<M, A> {
+    /// The next message, with its acknowledgement handle if the consumer delivered it.
+    Ready(M, Option<A>),
+    /// Read the stream, and pass the result to [`Sequencer::fetched`].
+    Fetch {
+        /// The first sequence number to read.
+        from: u64,
+        /// The most messages to read.
+        window: u64,
+    },
+    /// Wait for the consumer, and pass its delivery to [`Sequencer::delivered`].
+    Pull,
+}
+
+/// Yields every message under the consumer's filter before any later one, and redeliveries as they come.
+pub struct Sequencer<M, A> {
+    order: DeliveryOrder,
+    backfill: Option<Backfill<A>>,
+    ready: VecDeque<(M, Option<A>)>,
+}
+
+impl<M: Sequenced, A> Sequencer<M, A> {
+    /// Starts at sequence number `from`. The consumer has made `deliveries`, of messages up to `through`; those are backfilled.
+    pub fn new(from: u64, through: u64, deliveries: u64) -> Self {
+        let backfill = Some(Backfill { next: from, through, ack: None, is_first_delivery: false, window: 1 });
+        Self { order: DeliveryOrder::new(from, deliveries), backfill, ready: VecDeque::new() }
+    }
+
+    /// The next step. [`Step::Fetch`] and [`Step::Pull`] repeat until they are answered.
+    pub fn step(&mut self) -> Step<M, A> {
+        if let Some((message, ack)) = self.ready.pop_front() {
+            return Step::Ready(message, ack);
+        }
+        self.backfill.take_if(|backfill| backfill.next > backfill.through);
+        self.backfill.as_ref().map_or(Step::Pull, |Backfill { next, through, window, .. }| Step::Fetch {
+            from: *next,
+            window: (*window as u64).min(through - next + 1),
+        })
+    }
+
+    /// Takes a delivery. `message` is `None` when it came without its payload; it is then read from the stream.
+    pub fn delivered(&mut self, numbers: Numbered, message: Option<M>, ack: Option<A>) {
+        let (next, Numbered { seq, is_first, .. }) = (self.order.delivered(numbers), numbers);
+        match message.filter(|_| next == seq) {
+            Some(message) => {
+                self.order.passed_on(seq, is_first);
+                self.ready.push_back((message, ack));
+            }
+            None => self.backfill = Some(Backfill { next, through: seq, ack, is_first_delivery: is_first, window: 1 }),
+        }
+    }
+
+    /// Takes the next messages under the filter, in order. Empty at the end of the stream.
+    pub fn fetched(&mut self, messages: Vec<M>) {
+        let Some(backfill) = &mut self.backfill else { return };
+        let through = backfill.through;
+        // Under a sparse filter most requests of a wide window return the same message.
+        let largest = messages.iter().map(M::size).max().unwrap_or_default();
+        backfill.window = (2 * messages.len()).min(WINDOW_BYTES / largest.max(1)).clamp(1, MAX_WINDOW);
+        backfill.next = messages.last().map_or(through, M::seq) + 1;
+        for message in messages.into_iter().take_while(|message| message.seq() <= through) {
+            let is_last = message.seq() == through;
+            self.order.passed_on(message.seq(), is_last && backfill.is_first_delivery);
+            self.ready.push_back((message, backfill.ack.take_if(|_| is_last)));
+        }
+    }
+
+    /// Whether deliveries went elsewhere, so that the consumer should redeliver. To be called periodically with its count of
+    /// deliveries. `is_idle`: the caller has been waiting for messages.
+    pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
+        // Redeliveries would only pile up behind a backfill.
+        self.backfill.is_none() && self.order.poll_missed(deliveries, is_idle)
+    }
+}
+
 /// The position of a queue's reader.
 #[derive(Debug)]
-pub(super) struct DeliveryOrder {
+struct DeliveryOrder {
     /// Every message under the filter before this sequence number has been passed on, or has left the stream.
     next: u64,
     last_delivery: u64,
@@ -31,13 +132,13 @@ pub(super) struct DeliveryOrder {
 
 impl DeliveryOrder {
     /// Starts at sequence number `next`, after the consumer's delivery `last_delivery`.
-    pub fn new(next: u64, last_delivery: u64) -> Self {
+    fn new(next: u64, last_delivery: u64) -> Self {
         Self { next, last_delivery, in_sync: false, missed: false, polled: (0, 0) }
     }
 
     /// Records a delivery. Returns the sequence number from which the stream must be read before it; that is the message's own
     /// when nothing can be missing.
-    pub fn delivered(&mut self, message: Numbered) -> u64 {
+    fn delivered(&mut self, message: Numbered) -> u64 {
         if message.delivery != self.last_delivery + 1 {
             (self.in_sync, self.missed) = (false, true);
         }
@@ -52,15 +153,14 @@ impl DeliveryOrder {
 
     /// Records that a message was passed on, after all earlier ones. `is_first_delivery`: the consumer's last delivery was the
     /// first one of this message.
-    pub fn passed_on(&mut self, seq: u64, is_first_delivery: bool) {
+    fn passed_on(&mut self, seq: u64, is_first_delivery: bool) {
         if seq >= self.next {
             (self.next, self.in_sync) = (seq + 1, is_first_delivery);
         }
     }
 
-    /// Compares with the consumer's own count of deliveries; to be called periodically. Returns whether deliveries went
-    /// elsewhere. The last ones leave no gap, so they count as missed when an idle reader received nothing between two polls.
-    pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
+    /// The last deliveries leave no gap, so they count as missed when an idle reader received nothing between two polls.
+    fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
         let (sent, received) = std::mem::replace(&mut self.polled, (deliveries, self.last_delivery));
         if is_idle && received == self.last_delivery && received < sent {
             (self.last_delivery, self.in_sync, self.missed) = (sent, false, true);

@@ -1,5 +1,5 @@
-//! The consumer that a queue has for a publication: made, put right, and kept from filling up with messages that nobody
-//! acknowledges.
+//! A publication's durable consumer on a queue: creates it, restores its settings, and frees it of deliveries that are never
+//! acknowledged.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::{SourceError, SourceStream, Worker};
+use super::{QueueConsumer, SourceError, SourceStream};
 use crate::client::Ack;
 use crate::fault::ServerFault;
 use crate::reader::limits;
@@ -60,7 +60,7 @@ impl SourceStream {
     /// A work queue allows one for each subject. Those of `former` filters, which are not published any more, would stand in
     /// its way; at a stream for those who are interested they would keep every message there. What they have not had
     /// acknowledged comes to the new one.
-    pub(super) async fn hire(
+    pub(super) async fn ensure_consumer(
         &self,
         node: PublicKey,
         filter: &Filter,
@@ -69,17 +69,17 @@ impl SourceStream {
     ) -> Result<Consumer<pull::Config>, SourceError> {
         let is_exclusive = matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue);
         if is_exclusive {
-            self.dismiss(node, former.iter().filter(|former| former.overlaps(filter))).await?;
+            self.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
             if self.deliveries(name, filter).await?.is_none() {
                 // What it has passed over it never delivers. A new one gets everything that is there, in order.
-                self.dismiss_worker(name).await?;
+                self.delete_consumer(name).await?;
             }
         }
         let wanted = limits::unacknowledged(&self.stream, MAX_UNACKNOWLEDGED);
-        let consumer = match self.create_worker(name, filter, wanted, Redelivery::Late).await {
+        let consumer = match self.put_consumer(name, filter, wanted, Redelivery::Late).await {
             Err(error) => match allowed(error) {
-                Ok(limit) if limit < wanted => self.create_worker(name, filter, limit, Redelivery::Late).await,
-                Ok(_) => self.create_worker(name, filter, wanted, Redelivery::Late).await,
+                Ok(limit) if limit < wanted => self.put_consumer(name, filter, limit, Redelivery::Late).await,
+                Ok(_) => self.put_consumer(name, filter, wanted, Redelivery::Late).await,
                 Err(error) => Err(error),
             },
             created => created,
@@ -87,14 +87,18 @@ impl SourceStream {
         let consumer = consumer.map_err(|error| self.refused(filter, error))?;
         if !is_exclusive {
             // The new one is interested in all that they were.
-            self.dismiss(node, former.iter().filter(|former| filter.covers(former))).await?;
+            self.delete_consumers(node, former.iter().filter(|former| filter.covers(former))).await?;
         }
         Ok(consumer)
     }
 
-    async fn dismiss(&self, node: PublicKey, former: impl Iterator<Item = &Filter>) -> Result<(), SourceError> {
+    async fn delete_consumers(
+        &self,
+        node: PublicKey,
+        former: impl Iterator<Item = &Filter>,
+    ) -> Result<(), SourceError> {
         for filter in former {
-            if self.dismiss_worker(&name(node, filter)).await? {
+            if self.delete_consumer(&name(node, filter)).await? {
                 info!(
                     code = "nats_consumer_removed",
                     stream = self.name,
@@ -107,7 +111,7 @@ impl SourceStream {
     }
 
     /// Removes a consumer. Returns whether it was there.
-    pub(super) async fn dismiss_worker(&self, name: &str) -> Result<bool, SourceError> {
+    pub(super) async fn delete_consumer(&self, name: &str) -> Result<bool, SourceError> {
         match self.stream.delete_consumer(name).await {
             Ok(_) => Ok(true),
             Err(error) if self.has_consumer(name).await? => Err(self.failed(error)),
@@ -149,14 +153,14 @@ impl SourceStream {
     /// When the consumer can't be put right behind that. Whoever follows the stream next does so.
     pub(super) async fn deliver_again(&self, filter: &Filter, name: &str, limit: i64) -> Result<(), SourceError> {
         // An error does not say that nothing was changed. Without the change they come after the wait.
-        let _ = self.create_worker(name, filter, limit, Redelivery::Soon).await;
+        let _ = self.put_consumer(name, filter, limit, Redelivery::Soon).await;
         sleep(SHORT).await;
-        let restored = self.create_worker(name, filter, limit, Redelivery::Late).await;
+        let restored = self.put_consumer(name, filter, limit, Redelivery::Late).await;
         restored.map(drop).map_err(|error| self.refused(filter, error))
     }
 
     /// Creates a queue's consumer, or changes it.
-    pub(super) async fn create_worker(
+    pub(super) async fn put_consumer(
         &self,
         name: &str,
         filter: &Filter,
@@ -195,7 +199,7 @@ fn allowed(error: ConsumerError) -> Result<i64, ConsumerError> {
     limit.ok_or(error)
 }
 
-impl Worker {
+impl QueueConsumer {
     /// So many messages may be delivered and not acknowledged; then no more are.
     pub fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(usize::MAX)
@@ -229,7 +233,7 @@ impl Worker {
         let source = &self.source;
         let failed = |error| source.refused(&self.filter, error);
         let consumer =
-            source.create_worker(&self.name, &self.filter, self.limit, Redelivery::Never).await.map_err(failed)?;
+            source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Never).await.map_err(failed)?;
         let before = consumer.get_info().await.map_err(|error| source.failed(error))?;
         let count = passed.len();
         for Ack(subject) in passed {
@@ -245,7 +249,7 @@ impl Worker {
             }
             sleep(LOOK).await;
         }
-        source.create_worker(&self.name, &self.filter, self.limit, Redelivery::Late).await.map_err(failed)?;
+        source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Late).await.map_err(failed)?;
         Ok(())
     }
 }

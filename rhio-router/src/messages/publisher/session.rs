@@ -1,0 +1,188 @@
+//! The event loop that signs one log: deliveries in; operations and acknowledgements out.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, OptionFuture};
+use rhio_core::budget::Allotment;
+use rhio_core::id::SourceSeq;
+use rhio_core::log::commit::Commit;
+use rhio_nats::client::Ack;
+use rhio_nats::source::Follower;
+use rhio_nats::state::StateError;
+use rhio_policy::publisher::Ingest;
+use rhio_policy::publisher::admission::Rejection;
+use rhio_policy::publisher::losses::LossHistory;
+use rhio_policy::publisher::recovery::Recovery;
+use tokio::time::{Instant, MissedTickBehavior, timeout};
+
+use super::error::PublishError;
+use super::queue::Streams;
+use super::stamps::Stamps;
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+use crate::messages::publication::live_log::LiveLog;
+use crate::runtime::clock::now_micros;
+use crate::status::Count;
+
+mod deliveries;
+mod open;
+mod poll;
+
+/// Timeout for sending an acknowledgement, and for the last append of a session.
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval for polling the source stream.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Signs one log, from a recovery to the next error.
+pub(super) struct Session {
+    cx: Arc<Context>,
+    publication: Arc<Publication>,
+    /// The run of the NATS server that all reads must come from.
+    server: String,
+    live: Arc<LiveLog>,
+    ingest: Ingest<Ack>,
+    stamps: Stamps,
+    /// The sequence of the last message that a failback has copied back.
+    last_returned: SourceSeq,
+    /// The memory budget for records that wait to be signed.
+    memory: Allotment,
+    /// The log's last sequence in the state stream.
+    state_seq: u64,
+    /// The append in flight.
+    append: Option<BoxFuture<'static, Result<u64, StateError>>>,
+    opened_at: Instant,
+    signed_at: Instant,
+    pruned_at: Instant,
+    /// The status reports a stalled queue.
+    is_stalled: bool,
+}
+
+impl Session {
+    /// Signs until something fails.
+    pub async fn run(&mut self, mut follower: Follower) -> Result<Infallible, PublishError> {
+        let (mut poll, mut lookup, mut redeliver) = (None, None, false);
+        let mut committed = self.live.committed();
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let is_ahead = self.live.is_ahead();
+            if self.append.is_none() && !is_ahead {
+                self.sign();
+            }
+            self.memory.hold(self.ingest.sealer.held());
+            if lookup.is_none()
+                && let Some(wanted) = self.ingest.lookup()
+            {
+                let streams = Streams { state: Arc::clone(&self.cx.state), live: Arc::clone(&self.live) };
+                lookup = Some(Box::pin(wanted.run(streams)));
+            }
+            if poll.is_none() && self.ingest.ledger.is_congested() {
+                tick.reset_immediately();
+            }
+            tokio::select! {
+                biased;
+                Some(result) = OptionFuture::from(self.append.as_mut()) => {
+                    self.append = None;
+                    self.appended(result)?;
+                }
+                _ = committed.changed() => self.acknowledge().await?,
+                Some(outcomes) = OptionFuture::from(lookup.as_mut()) => {
+                    lookup = None;
+                    let now = self.now();
+                    for seq in self.ingest.ledger.resolve(outcomes?, now) {
+                        self.reject(seq, &Rejection::Skipped);
+                    }
+                    self.acknowledge().await?;
+                }
+                () = self.live.behind.notified() => return Err(Recovery::SubscriberAhead.into()),
+                () = self.live.diverged.notified() => return Err(Recovery::SubscriberDiverged.into()),
+                Some(result) = OptionFuture::from(poll.as_mut()) => {
+                    poll = None;
+                    let (bounds, deliveries) = result?;
+                    self.polled(&mut follower, &bounds);
+                    redeliver = follower.poll_missed(deliveries, self.ingest.sealer.is_idle());
+                }
+                () = self.live.wait_for_pace(), if is_ahead => {}
+                _ = tick.tick(), if poll.is_none() => {
+                    self.check_server()?;
+                    poll = Some(self.poll(follower.consumer().cloned(), redeliver));
+                }
+                delivered = follower.next(), if self.ingest.sealer.has_room_within(self.memory.limit()) => {
+                    let delivered = delivered?;
+                    // A restarted server may deliver other messages under sequences that are already signed.
+                    self.check_server()?;
+                    self.take_burst(delivered, &mut follower).await?;
+                }
+            }
+        }
+    }
+
+    /// Waits for the append in flight. Returns what the next session must not count again.
+    pub async fn drain(mut self: Box<Self>) -> LossHistory {
+        if let Some(append) = self.append.take()
+            && let Ok(result) = timeout(SEND_TIMEOUT, append).await
+        {
+            // The next recovery finds whatever went wrong.
+            let _ = self.appended(result);
+        }
+        self.ingest.finish()
+    }
+
+    /// The clock of the policies, in milliseconds.
+    fn now(&self) -> u64 {
+        u64::try_from(self.opened_at.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn check_server(&self) -> Result<(), Recovery> {
+        if self.cx.server_id() == self.server { Ok(()) } else { Err(Recovery::ServerRestarted) }
+    }
+
+    /// Signs the next operation, if records wait, and starts its append.
+    fn sign(&mut self) {
+        let Some(operation) = self.ingest.sealer.seal(now_micros()) else { return };
+        let commit = Commit::own(operation.raw().clone());
+        let (state, live, expected) = (Arc::clone(&self.cx.state), Arc::clone(&self.live), self.state_seq);
+        let append = async move { state.append_own(&live.descriptor, &state.own(live.log), &commit, expected).await };
+        self.append = Some(Box::pin(append));
+        self.signed_at = Instant::now();
+    }
+
+    /// Releases the operation that the state stream has stored to subscribers.
+    fn appended(&mut self, result: Result<u64, StateError>) -> Result<(), PublishError> {
+        // A restarted server that has lost the end of the log refuses the append too.
+        if let Err(StateError::Refused { .. }) = result {
+            self.check_server()?;
+        }
+        self.state_seq = result?;
+        failpoint::hit("operation-stored");
+        if let Some(sealed) = self.ingest.stored() {
+            let bytes = sealed.operation.body().content.amount().bytes;
+            self.publication.status.progress(Count { messages: sealed.records.len() as u64, bytes });
+            self.publication.status.sealed_operation();
+            self.cx.metrics.seal_seconds.observe(self.signed_at.elapsed().as_secs_f64());
+            self.cx.traces.sealed(&self.live.descriptor, &sealed, self.signed_at);
+            self.live.release(sealed);
+            failpoint::hit("operation-released");
+        }
+        Ok(())
+    }
+
+    /// Acknowledges the queue's messages that a subscriber has stored.
+    async fn acknowledge(&mut self) -> Result<(), PublishError> {
+        let now = self.now();
+        let acks = self.ingest.ledger.release(&self.live.committed().borrow(), now);
+        for ack in acks {
+            // If it is lost, the message is redelivered after the ack wait and acknowledged then.
+            timeout(SEND_TIMEOUT, self.cx.client.acknowledge(ack)).await.map_err(|_| PublishError::AckTimeout)?;
+            failpoint::hit("queue-acknowledged");
+        }
+        Ok(())
+    }
+
+    /// Reports a message that is not replicated.
+    fn reject(&self, seq: SourceSeq, rejection: &Rejection) {
+        self.publication.status.unreplicable(&format!("cannot replicate source message {seq}: {rejection}"));
+    }
+}

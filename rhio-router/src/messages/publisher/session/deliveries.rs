@@ -1,0 +1,77 @@
+//! Passes deliveries to [`Ingest`](rhio_policy::publisher::Ingest), with the reads that its decisions need.
+//!
+//! Those reads are rare and their futures large, so they are boxed: the future of [`Session::take`] is made for each message.
+
+use futures_util::FutureExt;
+use rhio_core::apply::Lost;
+use rhio_core::record::Position;
+use rhio_core::signed::Signatures;
+use rhio_nats::source::{Delivered, Follower};
+use rhio_policy::publisher::Gap;
+use rhio_policy::publisher::admission::Content;
+
+use super::Session;
+use crate::messages::publisher::error::PublishError;
+use crate::messages::publisher::failback;
+use crate::status::Absence;
+
+/// Most buffered messages that are taken before the event loop runs again.
+const MAX_BURST: usize = 512;
+
+impl Session {
+    /// Takes a message, and those that are buffered behind it.
+    pub(super) async fn take_burst(&mut self, first: Delivered, follower: &mut Follower) -> Result<(), PublishError> {
+        let (signatures, limit, now) = (self.publication.signatures(), self.memory.limit(), self.now());
+        let mut pending = first.pending;
+        self.take(first, signatures, now).await?;
+        for _ in 0..MAX_BURST {
+            if !self.ingest.sealer.has_room_within(limit) {
+                break;
+            }
+            let Some(delivered) = follower.next().now_or_never().transpose()? else { break };
+            pending = delivered.pending;
+            self.take(delivered, signatures, now).await?;
+        }
+        self.live.set_pending(Some(pending));
+        Ok(())
+    }
+
+    async fn take(&mut self, delivered: Delivered, signatures: Signatures, now: u64) -> Result<(), PublishError> {
+        let Delivered { position, record, stamped, is_signed, gone, ack, .. } = delivered;
+        let is_new = self.ingest.arrived(position)?;
+        if gone > 0 {
+            if self.ingest.needs_attribution(self.now()) {
+                let bounds = Box::pin(self.live.source.bounds()).await?;
+                self.ingest.attribute(&bounds, self.now());
+            }
+            self.report_gap(position, gone);
+        }
+        let source = &self.live.source;
+        let is_copied = match &stamped {
+            Some(message) => Box::pin(self.stamps.is_copied(&self.cx, &self.publication, source, message)).await?,
+            None => false,
+        };
+        let content = match record {
+            _ if is_copied => Content::CopiedHeaders,
+            Ok(Some(record)) => {
+                let is_superseded = position.seq < self.last_returned
+                    && Box::pin(failback::is_superseded(source, record.subject(), self.cx.me)).await?;
+                if is_superseded { Content::Foreign } else { Content::Record { record, is_signed } }
+            }
+            Ok(None) => Content::Foreign,
+            Err(error) => Content::Malformed(error),
+        };
+        if let Some(rejection) = self.ingest.admit(position, content, ack, signatures, now).filter(|_| is_new) {
+            self.reject(position.seq, &rejection);
+        }
+        Ok(())
+    }
+
+    /// Reports that `gone` messages are missing before `next`, if they were the publication's.
+    pub(super) fn report_gap(&mut self, next: Position, gone: u64) {
+        if let Some(Gap { count, is_history }) = self.ingest.gap(next, gone) {
+            let absence = if is_history { Absence::History } else { Absence::Loss };
+            self.publication.status.missing(Lost { unsealed: count, ..Lost::default() }, absence);
+        }
+    }
+}

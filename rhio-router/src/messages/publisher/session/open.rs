@@ -1,0 +1,113 @@
+//! Identifies the source stream, recovers the end of its log, and starts a session there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rhio_core::id::SourceSeq;
+use rhio_core::seal::Sealer;
+use rhio_core::subject::Filter;
+use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
+use rhio_policy::publisher::losses::LossHistory;
+use rhio_policy::publisher::recovery::Recovery;
+use rhio_policy::publisher::{Ingest, Source};
+use rhio_policy::queue::Ledger;
+use tokio::time::Instant;
+
+use super::Session;
+use crate::messages::context::Context;
+use crate::messages::publication::live_log::LiveLog;
+use crate::messages::publication::{Logs, Publication};
+use crate::messages::publisher::error::PublishError;
+use crate::messages::publisher::recovery::{Recovered, find_log};
+use crate::messages::publisher::stamps::Stamps;
+use crate::messages::publisher::{failback, identity, lost_logs, pruning};
+use crate::status::diagnostic::Diagnostic;
+
+impl Session {
+    /// Recovers the log and offers it to subscribers.
+    pub async fn open(
+        cx: &Arc<Context>,
+        publication: &Arc<Publication>,
+        cause: Recovery,
+        losses: LossHistory,
+    ) -> Result<(Self, Follower), PublishError> {
+        let server = cx.server_id();
+        cx.state.ensure().await?;
+        let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
+        if publication.status.lacks_room() {
+            pruning::make_room(cx, publication, &stream).await?;
+        }
+        lost_logs::find(cx, publication).await?;
+        let logs = identity::own_logs(cx, &publication.stream).await?;
+        let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;
+        let lineage = Arc::new(Box::pin(failback::prepare(cx, publication, &stream, &logs)).await?);
+        let Recovered { descriptor, tail, after, state_seq, closed, .. } =
+            find_log(cx, publication, &stream, cause).await?;
+        if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
+            return Err(Recovery::FailbackDropped.into());
+        }
+        let former = if stream.is_queue() { former_filters(cx, publication).await? } else { Vec::new() };
+        let follower = stream.follow(cx.me, after.seq.next(), &former).await?;
+        if cx.server_id() != server {
+            return Err(Recovery::ServerRestarted.into());
+        }
+        let checkpoint = match losses.checkpoint(descriptor.id()) {
+            Some(checkpoint) => checkpoint,
+            None => cx.state.seen(descriptor.id()).await?.unwrap_or_default(),
+        };
+        let source = Source {
+            created: stream.created(),
+            first_ever: stream.first_ever(),
+            is_empty: stream.range().1 == SourceSeq(0),
+            is_destination: cx.registry.subscriptions().iter().any(|other| other.stream == publication.stream),
+            after: after.seq,
+            counts_gaps: follower.counts_losses(),
+            checkpoint,
+            process_started: cx.started,
+        };
+        let sealer = Sealer::new(cx.key.clone(), descriptor.clone(), tail, after);
+        let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), 0);
+        let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
+        live.set_pending(Some(follower.pending));
+        let now = Instant::now();
+        let session = Self {
+            cx: Arc::clone(cx),
+            publication: Arc::clone(publication),
+            server,
+            live: Arc::clone(&live),
+            ingest: Ingest::new(sealer, ledger, &closed, source, losses),
+            stamps: Stamps::default(),
+            last_returned: SourceSeq(lineage.returned.iter().map(|returned| returned.last).max().unwrap_or_default()),
+            memory: cx.budgets.unsealed.join(),
+            state_seq,
+            append: None,
+            opened_at: now,
+            signed_at: now,
+            pruned_at: now,
+            is_stalled: false,
+        };
+        publication.set_logs(Logs { closed, live: Some(live), lineage });
+        publication.status.active();
+        if let Some(diagnostic) = Diagnostic::foreseen(&session.live.source.info()) {
+            publication.status.diagnostic(&diagnostic);
+        }
+        Ok((session, follower))
+    }
+}
+
+/// Filters under which this node has published messages of the same stream, and no longer does.
+async fn former_filters(cx: &Context, publication: &Publication) -> Result<Vec<Filter>, PublishError> {
+    let published = cx.registry.publications();
+    let is_published = |filter: &Filter| {
+        *filter == publication.filter
+            || published.iter().any(|other| {
+                // A removed publication stays in the list for a moment.
+                other.stream == publication.stream && other.filter == *filter && !other.stop.is_cancelled()
+            })
+    };
+    let logs = cx.state.descriptors(cx.me).await?;
+    let sources = logs.iter().filter_map(|log| log.source()).filter(|source| source.stream == publication.stream);
+    let filters: BTreeSet<&str> = sources.map(|source| source.filter.as_str()).collect();
+    let former = filters.into_iter().filter_map(|filter| Filter::parse(filter).ok());
+    Ok(former.filter(|filter| !is_published(filter)).collect())
+}

@@ -1,0 +1,107 @@
+//! The periodic work of a session: polls the source stream, maintains a queue's consumer, and prunes the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rhio_core::apply::Lost;
+use rhio_core::record::Position;
+use rhio_core::seal::Tail;
+use rhio_nats::source::{Follower, QueueConsumer};
+use rhio_nats::state::StateStore;
+use rhio_policy::publisher::recovery::{Bounds, Recovery};
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::Session;
+use crate::messages::publication::live_log::LiveLog;
+use crate::messages::publisher::error::PublishError;
+use crate::messages::publisher::pruning::prune_log;
+use crate::messages::publisher::queue;
+use crate::runtime::clock::{now_millis, now_nanos};
+
+/// Interval for pruning the log.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
+/// The age before which an outgrown log is not replaced: a new log interrupts its subscribers.
+const MIN_LOG_AGE: Duration = Duration::from_secs(600);
+
+impl Session {
+    /// Starts a poll. It returns the stream's bounds, and how many deliveries a queue's consumer has made.
+    pub(super) fn poll(
+        &mut self,
+        consumer: Option<QueueConsumer>,
+        redeliver: bool,
+    ) -> BoxFuture<'static, Result<(Bounds, u64), PublishError>> {
+        let (live, state, now) = (Arc::clone(&self.live), Arc::clone(&self.cx.state), self.now());
+        live.make_room();
+        let passed = self.ingest.ledger.take_passed(now);
+        let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
+        let (prunes, mut checkpoint) = (self.pruned_at.elapsed() >= interval, None);
+        if prunes {
+            (self.pruned_at, checkpoint) = (Instant::now(), self.ingest.take_checkpoint());
+        }
+        Box::pin(async move {
+            if let Some((consumer, passed)) = consumer.as_ref().zip(passed) {
+                consumer.forget(passed).await?;
+            }
+            if let Some(consumer) = consumer.as_ref().filter(|_| redeliver) {
+                consumer.redeliver().await?;
+            }
+            // In this order: see `Bounds::check`.
+            let tail = live.progress().borrow().tail;
+            let bounds = live.source.bounds().await?;
+            let deliveries = match consumer {
+                Some(consumer) => consumer.deliveries().await?.ok_or(Recovery::ConsumerModified)?,
+                None => 0,
+            };
+            bounds.check(live.source.created(), tail)?;
+            if prunes {
+                prune(&state, &live, &bounds, tail).await?;
+            }
+            // Without it the next process only reports more possible losses, so a full state stream must not stop signing.
+            if let Some(checkpoint) = checkpoint
+                && let Err(error) = state.put_seen(live.log, checkpoint).await
+            {
+                debug!(%error, "failed to store the scan position");
+            }
+            Ok((bounds, deliveries))
+        })
+    }
+
+    /// Reports the losses and the stall that a poll reveals.
+    pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &Bounds) {
+        // Pending messages that have left the stream will not be delivered.
+        if bounds.first > bounds.last && self.ingest.sealer.is_idle() {
+            self.live.set_pending(Some(0));
+        }
+        let has_backlog = self.live.progress().borrow().pending != Some(0);
+        let unsealed = self.ingest.polled(bounds, has_backlog, now_nanos());
+        self.publication.status.may_have_lost(Lost { unsealed, ..Lost::default() });
+        if self.ingest.counts_head_gap(bounds) {
+            self.report_gap(Position { seq: bounds.first, time: 0 }, follower.gone_before(bounds.first));
+        }
+        let stall = self.ingest.ledger.stall(self.now());
+        let was_stalled = std::mem::replace(&mut self.is_stalled, stall.is_some());
+        match stall {
+            Some(stall) => self.publication.status.waiting(queue::diagnose(stall)),
+            None if was_stalled => self.publication.status.active(),
+            None => {}
+        }
+    }
+}
+
+/// Drops the operations whose messages have left the stream, and replaces a log that has outgrown it.
+async fn prune(state: &StateStore, live: &LiveLog, bounds: &Bounds, tail: Tail) -> Result<(), PublishError> {
+    let (Some(head), subject) = (tail.head, state.own(live.log)) else { return Ok(()) };
+    if live.source.is_queue() {
+        queue::store_drained(state, &live.descriptor, Position { seq: bounds.first, ..tail.through }).await;
+    }
+    prune_log(state, &subject, bounds.first, head.seq).await?;
+    // Where newer messages replace older ones, the first may stay forever and block pruning.
+    let age = Duration::from_millis(now_millis().saturating_sub(live.descriptor.epoch));
+    let min_age = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(MIN_LOG_AGE, Duration::from_secs);
+    if age >= min_age && state.is_outgrown(&subject, tail.total.items, bounds.messages).await? {
+        return Err(Recovery::LogOutgrown.into());
+    }
+    Ok(())
+}
