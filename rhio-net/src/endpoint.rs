@@ -144,7 +144,9 @@ impl Network {
         };
         let mut picks = 1..PICKS;
         let inner = loop {
-            match open(key, &alpns, claim(port)?, &windows, (&relays, detour.as_ref(), transport)).await {
+            let opened =
+                async { open(key, &alpns, claim(port)?, &windows, (&relays, detour.as_ref(), transport)).await };
+            match opened.await {
                 // It was free for IPv4; another pick may be free for both.
                 Err(NetworkError::Port { .. }) if port == 0 && picks.next().is_some() => {}
                 opened => break opened?,
@@ -175,6 +177,11 @@ impl Network {
     /// Whether nodes can be reached whose addresses are unknown.
     pub(crate) fn has_relays(&self) -> bool {
         !self.relays.is_empty()
+    }
+
+    /// The relays' URLs, without credentials.
+    pub(crate) fn relays(&self) -> Vec<String> {
+        self.relays.iter().map(|url| url.origin().ascii_serialization()).collect()
     }
 
     /// The addresses of this machine, each with the port that is bound.

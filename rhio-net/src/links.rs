@@ -3,6 +3,7 @@
 mod dialling;
 mod guests;
 mod incoming;
+mod joining;
 mod negotiation;
 mod path_probe;
 
@@ -10,14 +11,14 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use rhio_core::id::PublicKey;
 use rhio_core::policy::Readers;
 use rhio_core::wire::CloseCode;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,6 +32,7 @@ use super::settings::NodeEndpoint;
 use super::stream::{FrameReader, FrameWriter, close};
 
 pub use incoming::Incoming;
+pub use joining::{Inviter, JoinError};
 
 /// Connections with one peer; a node that restarts leaves old ones behind for a moment.
 const MAX_PER_PEER: usize = 4;
@@ -52,6 +54,9 @@ const REPEAT: Duration = Duration::from_secs(60);
 pub struct Directory {
     /// Nodes with the addresses to dial; some are known by key alone.
     pub nodes: BTreeMap<PublicKey, Vec<NodeEndpoint>>,
+    /// The local names of nodes. A connection is kept with each of them that can be dialled, because a peer that has invited
+    /// this node knows no address for it.
+    pub names: BTreeMap<PublicKey, String>,
     /// Any node of the network may connect.
     pub open: bool,
     /// Nodes that some publication lists by itself.
@@ -103,6 +108,8 @@ pub trait Counters: Send + Sync {
 enum Purpose {
     /// Something is subscribed there.
     Wanted,
+    /// It has a name, and may depend on this node to dial.
+    Named,
     /// It may know where others are, and wants to know where this node is.
     Company,
 }
@@ -141,6 +148,9 @@ struct Inner {
     directory: RwLock<Directory>,
     learnt: RwLock<Learnt>,
     guests: OnceLock<Arc<dyn Guests>>,
+    inviter: OnceLock<Weak<dyn Inviter>>,
+    /// Limits the unknown nodes that may be about to join.
+    candidates: Arc<Semaphore>,
     live: Mutex<HashMap<PublicKey, Vec<Link>>>,
     /// Locked only while nothing else waits for `live`, or after it.
     records: Mutex<PeerRecords>,
@@ -169,6 +179,8 @@ impl Links {
             directory: RwLock::default(),
             learnt: RwLock::default(),
             guests: OnceLock::new(),
+            inviter: OnceLock::new(),
+            candidates: Arc::new(Semaphore::new(joining::MAX_CANDIDATES)),
             live: Mutex::default(),
             records: Mutex::new(PeerRecords::new(MAX_LINKS)),
             counters,
@@ -258,6 +270,11 @@ impl Links {
     /// Every node that this one knows by its key.
     pub fn known(&self) -> BTreeSet<PublicKey> {
         self.read_directory().known()
+    }
+
+    /// A peer's local name.
+    pub fn name(&self, peer: &PublicKey) -> Option<String> {
+        self.read_directory().names.get(peer).cloned()
     }
 
     /// Whom this node has anything to do with.
@@ -433,8 +450,11 @@ impl Links {
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
         let wanted = directory.wanted.iter().filter(others).map(|peer| (*peer, Purpose::Wanted));
         let known = if directory.keeps_company { directory.known() } else { BTreeSet::new() };
-        let company = known.iter().filter(|peer| !directory.wanted.contains(peer)).filter(others).take(MAX_COMPANY);
-        let kept: BTreeSet<_> = wanted.chain(company.map(|peer| (*peer, Purpose::Company))).collect();
+        let unwanted = |peer: &&PublicKey| !directory.wanted.contains(peer) && others(peer);
+        let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, Purpose::Named));
+        let company =
+            known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_COMPANY);
+        let kept: BTreeSet<_> = wanted.chain(named).chain(company.map(|peer| (*peer, Purpose::Company))).collect();
         dials.retain(|link, stop| {
             let keep = kept.contains(link) && !stop.is_cancelled();
             if !keep {
@@ -455,15 +475,7 @@ impl Links {
     fn accept(&self, connection: Connection) {
         let Ok(peer) = PublicKey::from_bytes(*connection.quic().remote_id().as_bytes()) else { return };
         if !self.admits(&self.read_directory(), &peer) {
-            if self.note_refusal(peer, TurnedAway::ByUs) {
-                warn!(
-                    code = "peer_unknown",
-                    peer = %peer,
-                    "rejected a connection from an unknown peer; to allow it, add its public key to 'nodes'"
-                );
-            }
-            close(&connection, CloseCode::Refused);
-            return;
+            return self.screen(peer, connection);
         }
         if !self.has_room_for(&peer) {
             debug!(peer = %peer, "rejected a connection: the limit for introduced peers is reached");
@@ -471,6 +483,17 @@ impl Links {
             return;
         }
         self.register(peer, connection, false);
+    }
+
+    fn refuse_unknown(&self, peer: PublicKey, connection: &Connection) {
+        if self.note_refusal(peer, TurnedAway::ByUs) {
+            warn!(
+                code = "peer_unknown",
+                peer = %peer,
+                "rejected a connection from an unknown peer; to allow it, add its public key to 'nodes' or run `rhio invite`"
+            );
+        }
+        close(connection, CloseCode::Refused);
     }
 
     fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
@@ -519,7 +542,8 @@ impl Links {
     /// Passes on the streams that the peer opens, until the connection is gone.
     async fn serve(&self, peer: PublicKey, connection: Connection, dialled: bool) {
         let mut taken = pin!(is_taken(&connection, dialled));
-        let mut stands = false;
+        // A removed peer has no name by the time it is disconnected.
+        let (mut stands, peer_name) = (false, self.name(&peer));
         let mut exchange = pin!(negotiation::exchange(peer, &connection).fuse());
         loop {
             let accepted = tokio::select! {
@@ -531,6 +555,7 @@ impl Links {
                     info!(
                         code = "peer_connected",
                         peer = %peer,
+                        peer_name,
                         direction = if dialled { "out" } else { "in" },
                         "connected to peer"
                     );
@@ -556,11 +581,14 @@ impl Links {
                         warn!(
                             code = "peer_rejected_this_node",
                             peer = %peer,
+                            peer_name,
                             "peer rejected the connection; add this node's public key {me} to the peer's 'nodes'"
                         );
                     }
                 }
-                reason if stands => info!(code = "peer_disconnected", peer = %peer, %reason, "disconnected from peer"),
+                reason if stands => {
+                    info!(code = "peer_disconnected", peer = %peer, peer_name, %reason, "disconnected from peer")
+                }
                 reason => debug!(peer = %peer, %reason, "connection closed right after the handshake"),
             }
         } else {

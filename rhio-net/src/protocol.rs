@@ -2,6 +2,8 @@
 
 mod capabilities;
 mod header;
+pub mod join;
+pub mod token;
 mod version;
 
 pub use capabilities::Capabilities;

@@ -141,6 +141,25 @@ impl FrameReader {
         Ok(Some(header.frame(payload)?))
     }
 
+    /// The header of the next frame, which stays unread; `None` when the stream ends first.
+    pub(crate) async fn peek_header(&mut self) -> Result<Option<[u8; HEADER_LEN]>, StreamError> {
+        self.fill(HEADER_LEN, HEADER_LEN).await?;
+        Ok(self.buffer.first_chunk().copied())
+    }
+
+    /// The next frame with its header, undecoded. The caller sets the timeout.
+    pub(crate) async fn next_raw(&mut self, max_len: usize) -> Result<Bytes, StreamError> {
+        let [_, _, len @ ..] = self.peek_header().await?.ok_or(StreamError::Truncated)?;
+        let whole = HEADER_LEN.saturating_add(u32::from_be_bytes(len) as usize);
+        if whole > max_len {
+            return Err(DecodeError::TooLarge { what: "frame length", got: whole as u64, max: max_len as u64 }.into());
+        }
+        if !self.fill(whole, whole).await? {
+            return Err(StreamError::Truncated);
+        }
+        Ok(self.buffer.split_to(whole).freeze())
+    }
+
     /// Reads until `len` bytes are there, and takes what else has come of `whole`; `false` when the stream ends before.
     async fn fill(&mut self, len: usize, whole: usize) -> Result<bool, StreamError> {
         while self.buffer.len() < len {

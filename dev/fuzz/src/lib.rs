@@ -14,6 +14,7 @@ mod applier;
 mod blob_request;
 mod decode;
 mod filter;
+mod join;
 mod landing;
 pub mod mutate;
 mod nats;
@@ -37,8 +38,10 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 22] = [
+pub const TARGETS: [Target; 24] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
+    Target { name: "join_token", run: join::token, seeds: join::tokens },
+    Target { name: "join_frame", run: join::frame, seeds: join::frames },
     Target { name: "record", run: decode::record, seeds: seeds::records },
     Target { name: "body", run: decode::body, seeds: seeds::bodies },
     Target { name: "descriptor", run: decode::descriptor, seeds: seeds::descriptors },

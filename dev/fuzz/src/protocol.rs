@@ -55,7 +55,7 @@ fn frame(format: u8, kind: u8, payload: &[u8]) -> Bytes {
     [&[format, kind][..], &(payload.len() as u32).to_be_bytes(), payload].concat().into()
 }
 
-fn with_fields(plain: &[u8]) -> Bytes {
+pub fn with_fields(plain: &[u8]) -> Bytes {
     let fields = [0, 10, 0, 1, 0, 2, 7, 7, 0, 2, 0, 0];
     frame(plain[0], plain[1] | 0x40, &[&fields[..], &plain[HEADER_LEN..]].concat())
 }

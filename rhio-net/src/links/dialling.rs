@@ -28,7 +28,7 @@ const REFUSED: Duration = Duration::from_secs(600);
 impl Purpose {
     fn longest(self) -> Duration {
         match self {
-            Self::Wanted => LATER,
+            Self::Wanted | Self::Named => LATER,
             Self::Company => COMPANY_LATER,
         }
     }
@@ -36,13 +36,13 @@ impl Purpose {
 
 impl Links {
     /// Keeps a connection with a node, for ever: dials when there is none, with growing waits, and at once when other
-    /// addresses of it become known. One that is only company may have made the connection itself.
+    /// addresses of it become known. One that is not wanted may have made the connection itself.
     pub(super) async fn keep(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
         let mut wait = SOON;
         let mut logged: Option<Instant> = None;
         loop {
             let endpoints = self.endpoints(&peer);
-            let theirs = self.get(&peer).filter(|_| purpose == Purpose::Company);
+            let theirs = self.get(&peer).filter(|_| purpose != Purpose::Wanted);
             let is_theirs = theirs.is_some();
             let connection = match theirs {
                 Some(connection) => Some(connection),
@@ -68,6 +68,7 @@ impl Links {
                         info!(
                             code = "peer_path_stalled",
                             peer = %peer,
+                            peer_name = self.name(&peer),
                             "no acknowledgement from peer after a network path change; reconnecting"
                         );
                         close(&connection, CloseCode::Stalled);
@@ -113,16 +114,15 @@ impl Links {
             let addresses: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let addresses = addresses.join(", ");
             match purpose {
-                Purpose::Wanted => warn!(
+                Purpose::Wanted if self.get(&peer).is_none() => warn!(
                     code = "peer_connect_failed",
                     peer = %peer,
+                    peer_name = self.name(&peer),
                     addresses,
                     %error,
                     "failed to connect to peer; retrying; check that it is running and reachable over UDP"
                 ),
-                Purpose::Company => {
-                    debug!(peer = %peer, addresses, %error, "failed to connect to peer for gossip; retrying")
-                }
+                _ => debug!(peer = %peer, addresses, %error, "failed to connect to peer; retrying"),
             }
             *logged = Some(Instant::now());
         }

@@ -5,7 +5,7 @@ use rhio_core::wire::Frame;
 use tracing::debug;
 
 use crate::connection::Connection;
-use crate::protocol::{Version, is_unknown_request};
+use crate::protocol::{Version, is_unknown_request, join};
 use crate::stream::{FrameReader, FrameWriter, StreamError, reject_unsupported};
 
 /// A stream that a peer opened.
@@ -21,6 +21,14 @@ pub struct Incoming {
 }
 
 impl Incoming {
+    /// Whether the request is a join. It stays unread.
+    ///
+    /// # Errors
+    /// When the stream breaks.
+    pub async fn is_join(&mut self) -> Result<bool, StreamError> {
+        Ok(self.connection.version() >= Version::V2 && self.reader.peek_header().await?.is_some_and(join::is_request))
+    }
+
     /// Reads the request. `None` when there is nothing to serve: the stream is empty, or the request is unknown and the
     /// stream has been reset with `Unsupported`.
     ///

@@ -6,11 +6,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::wire::{HEADER_LEN, VERSION};
 
-use super::header::{Header, MAX_FIELDS_OVERHEAD};
-use super::version::Version;
+use super::header::{MAX_FIELDS_OVERHEAD, payload_of};
+use super::join;
 
 /// What this node advertises. A feature that adds a frame or a request adds its name here.
-const LOCAL: &[&str] = &[];
+const LOCAL: &[&str] = &[join::CAPABILITY];
 /// The frame's kind.
 const KIND: u8 = 17;
 /// Most bytes of a name.
@@ -58,14 +58,7 @@ impl Capabilities {
     /// # Errors
     /// When it is another frame, or breaks its layout or a bound.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
-        let head = frame.first_chunk().ok_or(DecodeError::Truncated("frame header"))?;
-        let header = Header::unchecked(*head, Version::V2)?;
-        if header.kind != KIND {
-            return Err(DecodeError::Invalid("frame kind"));
-        }
-        let mut rest = Decoder::new(frame.slice(HEADER_LEN..));
-        let mut payload = Decoder::new(header.skip_fields(rest.take(header.len, "capabilities")?)?);
-        rest.finish()?;
+        let mut payload = Decoder::new(payload_of(KIND, frame)?);
         let (mut names, mut count) = (BTreeSet::new(), 0);
         while payload.remaining() > 0 {
             count += 1;

@@ -62,7 +62,7 @@ impl Header {
     }
 
     /// The rest of a payload after its optional fields.
-    pub(super) fn skip_fields(self, payload: Bytes) -> Result<Bytes, DecodeError> {
+    fn skip_fields(self, payload: Bytes) -> Result<Bytes, DecodeError> {
         if !self.has_fields {
             return Ok(payload);
         }
@@ -86,6 +86,18 @@ impl Header {
         let [a, b, c, d] = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
         FrameHeader::decode([VERSION, self.kind, a, b, c, d])
     }
+}
+
+/// The payload of exactly one version 2 frame of this kind, without its optional fields.
+pub(super) fn payload_of(kind: u8, frame: Bytes) -> Result<Bytes, DecodeError> {
+    let head = frame.first_chunk().ok_or(DecodeError::Truncated("frame header"))?;
+    let header = Header::unchecked(*head, Version::V2)?;
+    if header.kind != kind {
+        return Err(DecodeError::Invalid("frame kind"));
+    }
+    let mut rest = Decoder::new(frame.slice(HEADER_LEN..));
+    let payload = header.skip_fields(rest.take(header.len, "frame payload")?)?;
+    rest.finish().map(|()| payload)
 }
 
 /// Whether a stream's first frame failed to decode because it asks for something that a later release added: a kind of frame,

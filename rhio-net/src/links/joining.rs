@@ -1,0 +1,178 @@
+//! Both sides of a join. The joiner uses a connection of its own, which carries one request and is then closed.
+//!
+//! While an invite is open, an unknown node gets a short time to send that request. Its connection is never registered, keeps
+//! the receive window of a stranger, and is sent nothing but a verdict.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rhio_core::id::PublicKey;
+use rhio_core::whereabouts::is_usable;
+use rhio_core::wire::CloseCode;
+use thiserror::Error;
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::{Incoming, Links};
+use crate::connection::{Connection, Ended};
+use crate::endpoint::NetworkError;
+use crate::protocol::Version;
+use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
+use crate::protocol::token::Token;
+use crate::settings::NodeEndpoint;
+use crate::stream::{self, FrameReader, FrameWriter, StreamError};
+
+/// Unknown nodes that are screened at once.
+pub(super) const MAX_CANDIDATES: usize = 32;
+/// How long a request may take to arrive. Shorter than `TAKEN`, so that a refused node never believes it is connected.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the verdict may take.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the joiner may take to read the verdict and close the connection.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// Decides about joins.
+pub trait Inviter: Send + Sync {
+    /// Whether an unused invite is valid now.
+    fn has_open_invite(&self) -> bool;
+    /// Redeems a token for this peer. It may be dropped at any point.
+    fn redeem(&self, peer: PublicKey, proof: Proof) -> BoxFuture<'_, Verdict>;
+}
+
+/// Why a join has no verdict.
+#[derive(Debug, Error)]
+pub enum JoinError {
+    /// No connection.
+    #[error(transparent)]
+    Dial(#[from] NetworkError),
+    /// The inviter was rolled back.
+    #[error("the inviter runs a version of rhio without invites")]
+    Unsupported,
+    /// The inviter may have accepted.
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+}
+
+impl Links {
+    /// Lets unknown nodes join through `inviter`.
+    pub fn set_inviter(&self, inviter: Weak<dyn Inviter>) {
+        let _ = self.inner.inviter.set(inviter);
+    }
+
+    /// This host's addresses, with loopback last: as many as a token takes.
+    pub fn own_endpoints(&self) -> Vec<NodeEndpoint> {
+        let others = self.own_addresses().into_iter().filter(|own| is_usable(own) && !own.ip().is_loopback());
+        let port = self.sockets().into_iter().find(SocketAddr::is_ipv4).map(|socket| socket.port());
+        let loopback = port.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        others.take(Token::MAX_ADDRESSES - 1).chain(loopback).map(NodeEndpoint::from).collect()
+    }
+
+    /// The URLs of this node's relays.
+    pub fn relays(&self) -> Vec<String> {
+        self.inner.network.relays()
+    }
+
+    /// Presents a token to its inviter. Returns the verdict, and the endpoints that are worth dialling later.
+    ///
+    /// # Errors
+    /// When there is no verdict within 18 s.
+    pub async fn join(&self, token: &Token) -> Result<(Verdict, Vec<NodeEndpoint>), JoinError> {
+        let own: Vec<IpAddr> = self.own_addresses().iter().map(SocketAddr::ip).collect();
+        let is_local = |ip: IpAddr| ip.is_loopback() || own.contains(&ip);
+        // Two hosts share loopback and bridge addresses, and often the port. This node would answer first, with the wrong key.
+        let ports: Vec<u16> = self.sockets().iter().map(SocketAddr::port).collect();
+        let mut endpoints = token.endpoints.clone();
+        endpoints.retain(|at| !(ports.contains(&at.port) && at.host.parse().is_ok_and(is_local)));
+
+        let connection = self.inner.network.dial(token.inviter, &endpoints).await?;
+        if connection.version() < Version::V2 {
+            return Err(JoinError::Unsupported);
+        }
+        let is_loopback = |at: &NodeEndpoint| at.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let is_same_host = connection.remote_address().is_some_and(|remote| is_local(remote.ip()));
+        if !is_same_host && !endpoints.iter().all(is_loopback) {
+            endpoints.retain(|at| !is_loopback(at));
+        }
+        let reply = timeout(REPLY_TIMEOUT, ask(&connection, token.proof())).await.unwrap_or(Err(StreamError::Timeout));
+        let verdict = match (reply, connection.close_reason()) {
+            // Without an open invite it refuses every unknown node.
+            (Err(_), Some(Ended::ByPeer(CloseCode::Refused))) => Ok(Verdict::Invalid),
+            (Err(_), Some(Ended::ByPeer(CloseCode::Unavailable))) => Ok(Verdict::Unavailable),
+            (reply, _) => reply,
+        };
+        connection.close(CloseCode::Done);
+        Ok((verdict?, endpoints))
+    }
+
+    /// Answers a stream for which [`Incoming::is_join`] holds.
+    ///
+    /// # Errors
+    /// When the stream breaks, or the request is invalid or late.
+    pub async fn serve_join(&self, mut incoming: Incoming) -> Result<(), StreamError> {
+        let proof = timeout(REQUEST_TIMEOUT, read_proof(&mut incoming)).await.map_err(|_| StreamError::Timeout)??;
+        self.answer(incoming, proof).await
+    }
+
+    async fn answer(&self, mut incoming: Incoming, proof: Proof) -> Result<(), StreamError> {
+        let reply = async {
+            let verdict = match self.inviter() {
+                Some(inviter) => inviter.redeem(incoming.peer, proof).await,
+                None => Verdict::Invalid,
+            };
+            incoming.writer.send_bytes(verdict.encode()).await
+        };
+        timeout(REPLY_TIMEOUT, reply).await.map_err(|_| StreamError::Timeout)?
+    }
+
+    fn inviter(&self) -> Option<Arc<dyn Inviter>> {
+        self.inner.inviter.get()?.upgrade()
+    }
+
+    /// Refuses an unknown node, unless an invite is open and it asks to join.
+    pub(super) fn screen(&self, peer: PublicKey, connection: Connection) {
+        if connection.version() < Version::V2 || !self.inviter().is_some_and(|inviter| inviter.has_open_invite()) {
+            return self.refuse_unknown(peer, &connection);
+        }
+        let Ok(slot) = Arc::clone(&self.inner.candidates).try_acquire_owned() else {
+            debug!(peer = %peer, "rejected a connection: too many unknown nodes are being screened");
+            return connection.close(CloseCode::Unavailable);
+        };
+        let links = self.clone();
+        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(async move {
+            match timeout(REQUEST_TIMEOUT, first_request(peer, &connection)).await {
+                Ok(Some((incoming, proof))) => {
+                    if let Err(error) = links.answer(incoming, proof).await {
+                        debug!(peer = %peer, %error, "failed to reply to a join request");
+                    }
+                    let _ = timeout(LINGER, connection.closed()).await;
+                    connection.close(CloseCode::Done);
+                }
+                // It has joined or been listed in the meantime, and dials again.
+                _ if links.admits(&links.read_directory(), &peer) => connection.close(CloseCode::Unavailable),
+                _ => links.refuse_unknown(peer, &connection),
+            }
+            drop(slot);
+        }));
+    }
+}
+
+async fn ask(connection: &Connection, proof: Proof) -> Result<Verdict, StreamError> {
+    let (mut writer, mut reader) = stream::open(connection).await?;
+    writer.send_bytes(proof.encode()).await?;
+    Ok(Verdict::decode(reader.next_raw(MAX_FRAME_LEN).await?)?)
+}
+
+async fn read_proof(incoming: &mut Incoming) -> Result<Proof, StreamError> {
+    Ok(Proof::decode(incoming.reader.next_raw(MAX_FRAME_LEN).await?)?)
+}
+
+/// `None` unless the first stream of a connection holds a join request.
+async fn first_request(peer: PublicKey, connection: &Connection) -> Option<(Incoming, Proof)> {
+    let (send, recv) = connection.accept_bi().await.ok()?;
+    let (writer, reader) = (FrameWriter::on(connection, send), FrameReader::on(connection, recv));
+    let mut incoming = Incoming { peer, writer, reader, connection: connection.clone() };
+    let proof = read_proof(&mut incoming).await.ok()?;
+    Some((incoming, proof))
+}
