@@ -41,6 +41,7 @@ mod intake;
 mod messages;
 mod notes;
 mod opening;
+mod other_key;
 pub mod subject;
 
 pub use notes::Note;

@@ -13,6 +13,7 @@
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `start.<key>` | JSON: the resolved `start` of a subscription |
+//! | `peers` | JSON: the joined peers and the hashes of invites |
 //! | `server.<log>` | id of the NATS server that acknowledged the end of an own log |
 //! | `seen.<log>` | how far an own log's stream was looked at, of which not every message is in the log; only the last one counts |
 //! | `landed.<log>.<subscription>` | which entries of a bucket's log are settled; only the last message counts |
@@ -73,6 +74,8 @@ pub enum StateSubject {
     Control(String),
     /// A subscription's resolved start position.
     Start(String),
+    /// The joined peers and the invites.
+    Peers,
     /// Which server acknowledged the end of an own log.
     Server(LogId),
     /// How far the stream of an own log was looked at.
@@ -127,6 +130,7 @@ impl StateSubject {
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
             Self::Start(key) => format!("{prefix}.start.{key}"),
+            Self::Peers => format!("{prefix}.peers"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
             Self::Seen(log) => format!("{prefix}.seen.{log}"),
             Self::Landed { log, subscription } => format!("{prefix}.landed.{log}.{subscription}"),
@@ -162,6 +166,7 @@ impl StateSubject {
             ["peaks", key] => Self::Peaks(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),
             ["start", key] => Self::Start(key.to_owned()),
+            ["peers"] => Self::Peers,
             ["server", log] => Self::Server(log.parse().ok()?),
             ["seen", log] => Self::Seen(log.parse().ok()?),
             ["landed", log, id] => Self::Landed { log: log.parse().ok()?, subscription: id.to_owned() },

@@ -1,18 +1,22 @@
 //! Operators' commands.
 
-use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rhio_core::id::PublicKey;
 use rhio_net::settings::NodeEndpoint;
 
 use super::layers::Layers;
+use super::membership::Membership;
+use super::reply::Reply;
 use super::subscription_commands;
 use crate::objects::import::file::{self, FileImport};
 use crate::objects::subscription::BucketSubscription;
 use crate::settings::Settings;
 use crate::status::command_error::CommandError;
+
+/// Callers wait 20 s for a reply.
+const TIMEOUT: Duration = Duration::from_secs(19);
 
 /// What an operator or an application can ask of a running node.
 ///
@@ -45,53 +49,37 @@ pub enum Command {
         /// The local name of the inviter.
         name: String,
     },
-    /// Removes the joined peer with this name or public key, and revokes an open invite with this name.
+    /// Removes the joined peer with this name or public key, or else revokes the open invite with this name.
     RemovePeer(String),
+    /// Copies the joined peers that the state stream holds under this node's previous public key.
+    InheritPeers(PublicKey),
 }
 
-/// The result of a [`Command`].
-pub enum Reply {
-    /// One or more lines for the requester.
-    Text(String),
-    /// An open invite.
-    Invite {
-        /// One shell-safe word. It is a secret until it is used or expires.
-        token: String,
-        /// When it expires.
-        expires: SystemTime,
-    },
-    /// The peer that this node has joined.
-    Peer {
-        /// Its local name.
-        name: String,
-        /// Its public key.
-        public_key: PublicKey,
-    },
-}
-
-impl fmt::Display for Reply {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Text(text) | Self::Invite { token: text, .. } => f.write_str(text),
-            Self::Peer { name, public_key } => write!(f, "joined peer '{name}' ({public_key})"),
+pub async fn run(
+    layers: &Layers,
+    settings: &Settings,
+    membership: &Membership,
+    command: Command,
+) -> Result<Reply, CommandError> {
+    match command {
+        // It takes as long as the file is large.
+        Command::Import(request) => {
+            Ok(Reply::Text(file::import(&layers.objects, &settings.import, request).await?.hash.to_string()))
         }
+        Command::Pause(name) => in_time(subscription_commands::pause(layers, &name)).await.map(Reply::Text),
+        Command::Resume(name) => in_time(subscription_commands::resume(layers, &name)).await.map(Reply::Text),
+        Command::Resync(name) => in_time(subscription_commands::resync(layers, &name)).await.map(Reply::Text),
+        Command::ConfirmDeletes(bucket) => confirm_deletes(&*find(layers, &bucket)?).map(Reply::Text),
+        Command::Invite { name, ttl, endpoints } => in_time(membership.invite(&name, ttl, endpoints)).await,
+        Command::Join { token, name } => in_time(membership.join(&token, &name)).await,
+        Command::RemovePeer(target) => in_time(membership.remove(&target)).await,
+        Command::InheritPeers(previous) => in_time(membership.inherit(previous)).await,
     }
 }
 
-pub async fn run(layers: &Layers, settings: &Settings, command: Command) -> Result<Reply, CommandError> {
-    let text = match command {
-        Command::Import(request) => {
-            Ok(file::import(&layers.objects, &settings.import, request).await?.hash.to_string())
-        }
-        Command::Pause(name) => subscription_commands::pause(layers, &name).await,
-        Command::Resume(name) => subscription_commands::resume(layers, &name).await,
-        Command::Resync(name) => subscription_commands::resync(layers, &name).await,
-        Command::ConfirmDeletes(bucket) => confirm_deletes(&*find(layers, &bucket)?),
-        Command::Invite { .. } | Command::Join { .. } | Command::RemovePeer(_) => {
-            Err(CommandError::new(501, "not implemented"))
-        }
-    };
-    text.map(Reply::Text)
+async fn in_time<T>(command: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
+    let late = |_| Err(CommandError::new(503, "the command timed out and may have taken effect; it is safe to repeat"));
+    tokio::time::timeout(TIMEOUT, command).await.unwrap_or_else(late)
 }
 
 fn find(layers: &Layers, bucket: &str) -> Result<Arc<BucketSubscription>, CommandError> {

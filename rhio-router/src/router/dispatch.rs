@@ -5,6 +5,7 @@ use std::time::Duration;
 use rhio_net::links::Incoming;
 use rhio_net::stream::{self, StreamError};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
@@ -60,6 +61,7 @@ fn turn_away(cx: &Layers, mut incoming: Incoming) {
         warn!(
             code = "peer_stream_limit",
             peer = %peer,
+            peer_name = cx.replication.links.name(&peer),
             max_per_peer = each,
             max_total = all,
             "refused a peer's request: too many QUIC streams are open; if this persists, reduce that peer's \
@@ -73,8 +75,32 @@ fn turn_away(cx: &Layers, mut incoming: Incoming) {
 async fn serve_stream(cx: &Layers, mut incoming: Incoming) {
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
-    let first = tokio::time::timeout(FIRST_FRAME, incoming.request()).await;
-    let outcome: Result<(), SessionError> = match first {
+    let deadline = Instant::now() + FIRST_FRAME;
+    let outcome = match timeout_at(deadline, incoming.is_join()).await {
+        Ok(Ok(true)) => cx.replication.links.serve_join(incoming).await.map_err(Into::into),
+        Ok(Ok(false)) => serve_request(cx, incoming, deadline).await,
+        Ok(Err(error)) => Err(error.into()),
+        Err(_) => Err(StreamError::Timeout.into()),
+    };
+    match outcome {
+        Ok(()) => {}
+        Err(SessionError::Stream(error)) if error.is_violation() => {
+            warn!(
+                code = "peer_protocol_violation",
+                peer = %peer,
+                peer_name = cx.replication.links.name(&peer),
+                %error,
+                "peer violated the protocol; closed the connection; check that peer's version"
+            );
+            stream::close(&connection, error.code());
+        }
+        Err(error) => debug!(peer = %peer, %error, "peer request ended"),
+    }
+}
+
+async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
+    let (peer, connection) = (incoming.peer, incoming.connection.clone());
+    match timeout_at(deadline, incoming.request()).await {
         Ok(Ok(Some(Frame::Watch(Interest::Messages(filter))))) => watch::serve(&cx.messages, incoming, filter).await,
         Ok(Ok(Some(Frame::Watch(Interest::Bucket(bucket))))) => {
             bucket_watch::serve(&cx.objects, incoming, &bucket).await
@@ -97,6 +123,7 @@ async fn serve_stream(cx: &Layers, mut incoming: Incoming) {
                 warn!(
                     code = "peer_blob_request_invalid",
                     peer = %peer,
+                    peer_name = cx.replication.links.name(&peer),
                     %error,
                     "rejected an invalid object request and closed the connection; check that peer's version"
                 );
@@ -110,18 +137,5 @@ async fn serve_stream(cx: &Layers, mut incoming: Incoming) {
         Ok(Ok(None)) => Ok(()),
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(StreamError::Timeout.into()),
-    };
-    match outcome {
-        Ok(()) => {}
-        Err(SessionError::Stream(error)) if error.is_violation() => {
-            warn!(
-                code = "peer_protocol_violation",
-                peer = %peer,
-                %error,
-                "peer violated the protocol; closed the connection; check that peer's version"
-            );
-            stream::close(&connection, error.code());
-        }
-        Err(error) => debug!(peer = %peer, %error, "peer request ended"),
     }
 }

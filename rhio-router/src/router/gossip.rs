@@ -12,6 +12,7 @@ use rhio_net::links::Links;
 use rhio_net::nearby;
 use rhio_net::place::Place;
 
+use super::startup::Gate;
 use super::tasks::Tasks;
 use crate::replication::peer_records;
 use crate::settings::Settings;
@@ -23,6 +24,7 @@ pub fn start(
     state: &Arc<StateStore>,
     logs: Arc<dyn Shelf>,
     tasks: &Tasks,
+    gate: &Gate,
 ) -> Arc<Gossip> {
     let place = Arc::new(Place::new(links.clone(), settings.addresses.clone()));
     let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
@@ -37,7 +39,13 @@ pub fn start(
     let gossip = Arc::new(Gossip::new(links.clone(), place, topics.clone()));
     tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
     if let Some(discovery) = topics.discovery {
-        tasks.spawn(|stop| peer_records::keep(Arc::clone(state), Arc::clone(&discovery), stop));
+        let (gate, records) =
+            (gate.clone(), peer_records::keep(Arc::clone(state), Arc::clone(&discovery), tasks.stop.clone()));
+        tasks.spawn_cancellable(async move {
+            // It drops the stored addresses of nodes that are not in the directory.
+            gate.loaded(None).await;
+            records.await;
+        });
         tasks.spawn(|stop| async move { discovery.run(stop).await });
     }
     if let Some(claiming) = topics.claiming {

@@ -32,27 +32,41 @@ use crate::status::traces::Traces;
 use crate::{messages, objects, replication};
 
 mod advertised_logs;
+mod blocked;
 mod commands;
 mod dispatch;
 mod gossip;
 mod layers;
+mod membership;
+mod names;
 mod object_listing;
 mod pull;
 mod reconcile;
+mod reconciler;
 mod replica_watch;
+mod reply;
+mod roster;
+mod roster_store;
 mod snapshot;
+mod startup;
 mod subscription_commands;
 mod tasks;
 
 use advertised_logs::AdvertisedLogs;
-pub use commands::{Command, Reply};
+pub use commands::Command;
 use layers::Layers;
+use membership::Membership;
 pub use object_listing::{ObjectInfo, ObjectPage};
+use reconciler::Reconciler;
+pub use reply::Reply;
 pub use snapshot::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
+use startup::Gate;
 use tasks::Tasks;
 
 /// Peers' streams that wait for the dispatcher.
 const STREAM_BACKLOG: usize = 64;
+/// How often subscriptions without a worker are checked for a due log line.
+const REMIND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the daemon has opened for the router.
 pub struct Resources {
@@ -79,6 +93,8 @@ pub struct Router {
     layers: Layers,
     settings: Settings,
     tasks: Tasks,
+    reconciler: Arc<Reconciler>,
+    membership: Arc<Membership>,
 }
 
 impl Router {
@@ -100,13 +116,12 @@ impl Router {
             grants: Arc::clone(&grants),
             forwards: settings.forwarding.enabled,
         });
-        // Discovery drops the stored records of peers that are not in the directory.
-        links.set_directory(reconcile::directory(desired, &settings));
+        let gate = Gate::default();
         let replication = Arc::new(replication::context::Context {
             me,
             key: key.clone(),
             state: Arc::clone(&state),
-            gossip: gossip::start(&settings, &key, &links, &state, Arc::<AdvertisedLogs>::clone(&logs), &tasks),
+            gossip: gossip::start(&settings, &key, &links, &state, Arc::<AdvertisedLogs>::clone(&logs), &tasks, &gate),
             links,
             grants,
             forks: Forks::new(Arc::clone(&state)),
@@ -142,17 +157,33 @@ impl Router {
             traces,
             started,
         });
-        let router = Self { layers: Layers { replication, messages, objects }, settings, tasks };
+        let layers = Layers { replication, messages, objects };
+        let reconciler = Arc::new(Reconciler::new(layers.clone(), settings.clone(), tasks.clone(), gate.clone()));
+        let membership = Arc::new(Membership::new(Arc::clone(&layers.replication), Arc::clone(&reconciler), &settings));
+        layers.replication.links.set_inviter(Arc::<Membership>::downgrade(&membership));
+        let router = Self { layers, settings, tasks, reconciler, membership };
         router.reconcile(desired);
-        router.spawn_background(connections);
+        router.spawn_background(connections, gate);
         router.tasks.spawn(|stop| dispatch::serve(router.layers.clone(), incoming, stop, router.tasks.tracker.clone()));
         router
     }
 
-    fn spawn_background(&self, connections: mpsc::Receiver<Connection>) {
+    fn spawn_background(&self, connections: mpsc::Receiver<Connection>, gate: Gate) {
         let (tasks, Layers { replication, objects, .. }) = (&self.tasks, &self.layers);
         let (links, grants, cx) = (replication.links.clone(), Arc::clone(&replication.grants), Arc::clone(replication));
-        tasks.spawn(|_| async move { links.run(connections).await });
+        let (membership, reconciler) = (Arc::clone(&self.membership), Arc::clone(&self.reconciler));
+        tasks.spawn_cancellable(async move { membership.store.run().await });
+        tasks.spawn_cancellable(async move {
+            loop {
+                tokio::time::sleep(REMIND_INTERVAL).await;
+                reconciler.with_view(|view| view.placeholders.iter().for_each(|entry| entry.status.remind()));
+            }
+        });
+        tasks.spawn(|stop| async move {
+            // Joined peers would be refused before they are loaded.
+            stop.run_until_cancelled(gate.attempted()).await;
+            links.run(connections).await;
+        });
         tasks.spawn(|stop| async move { grants.keep(stop).await });
         tasks.spawn(|stop| async move { cx.forks.load(stop).await });
         tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));
@@ -165,20 +196,22 @@ impl Router {
 
     /// Starts and stops workers to match `desired`. Unchanged entries are not interrupted.
     pub fn reconcile(&self, desired: &Desired) {
-        reconcile::apply(&self.layers, &self.settings, &self.tasks, desired);
+        self.reconciler.set_configured(desired);
     }
 
     /// The state of every entry and peer. It does no IO.
     pub fn status(&self) -> Status {
-        snapshot::take(&self.layers)
+        let mut status = self.reconciler.with_view(|view| snapshot::take(&self.layers, view));
+        status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));
+        status
     }
 
-    /// Runs an operator's command, and returns the reply.
+    /// Runs an operator's command, and returns the reply: within 20 s, except for an import.
     ///
     /// # Errors
     /// When the command names nothing that exists, does not apply, or fails.
     pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
-        commands::run(&self.layers, &self.settings, command).await
+        commands::run(&self.layers, &self.settings, &self.membership, command).await
     }
 
     /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or while a subscription does

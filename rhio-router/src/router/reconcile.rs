@@ -9,31 +9,44 @@ use rhio_core::policy::Readers;
 use rhio_net::links::Directory;
 
 use super::layers::Layers;
+use super::startup::Gate;
 use super::tasks::Tasks;
 use crate::messages::publication::Publication;
 use crate::messages::subscription::Subscription;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::grant_issuer;
-use crate::runtime::supervisor::reconcile;
+use crate::runtime::supervisor::{Job, Supervised, reconcile};
 use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings};
 use crate::{messages, objects};
 
-pub fn apply(layers: &Layers, settings: &Settings, tasks: &Tasks, desired: &Desired) {
+/// `desired` is `configured` with its names resolved.
+pub fn apply(
+    layers: &Layers,
+    settings: &Settings,
+    tasks: &Tasks,
+    gate: &Gate,
+    (desired, configured): (&Desired, &Desired),
+) {
     layers.replication.links.set_directory(directory(desired, settings));
-    reconcile_messages(&layers.messages, tasks, desired);
-    reconcile_objects(&layers.objects, tasks, desired);
+    reconcile_messages(&layers.messages, tasks, gate, desired);
+    // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not mistaken for
+    // local ones.
+    let destinations = configured.subscribe.s3_buckets.iter().map(|entry| entry.local_bucket.clone());
+    layers.objects.store.set_destinations(destinations.collect());
+    reconcile_objects(&layers.objects, tasks, gate, desired);
     tasks.spawn_cancellable(end_unpublished(layers.clone()));
 }
 
 /// The peers to accept and to dial.
-pub fn directory(desired: &Desired, settings: &Settings) -> Directory {
+fn directory(desired: &Desired, settings: &Settings) -> Directory {
     let Desired { nodes, publish, subscribe, .. } = desired;
     let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
     let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
     let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
     Directory {
         nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
+        names: nodes.iter().filter_map(|node| Some((node.public_key, node.name.clone()?))).collect(),
         open: desired.is_open,
         allowed: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
         wanted: authors
@@ -46,17 +59,30 @@ pub fn directory(desired: &Desired, settings: &Settings) -> Directory {
     }
 }
 
+/// Starts a publication's worker and grant issuer once the joined peers are loaded.
+fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, worker: Job, issuer: Job) {
+    let (gate, tracker) = (gate.clone(), tasks.tracker.clone());
+    let (status, stop) = (publication.status().clone(), publication.stop().clone());
+    tasks.tracker.spawn(stop.run_until_cancelled_owned(async move {
+        gate.loaded(Some(&status)).await;
+        tracker.spawn(worker);
+        tracker.spawn(issuer);
+    }));
+}
+
+/// A name that does not resolve admits nobody.
 fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
     let allow: Option<Vec<PublicKey>> =
         allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(&desired.nodes)).collect());
     Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
 }
 
-fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, desired: &Desired) {
+fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));
         running.demand(entry.signatures);
+        running.status.set_label(entry.name.clone());
     };
     cx.registry.set_publications(reconcile(
         &cx.registry.publications(),
@@ -68,8 +94,9 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, desir
             let publication =
                 Arc::new(Publication::new(filter, stream, readers(desired, entry.allow.as_deref()), stop));
             update(&publication, entry);
-            tasks.tracker.spawn(messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication)));
-            tasks.tracker.spawn(messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication)));
+            let worker = messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication));
+            let issuer = messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            spawn_publisher(tasks, gate, &*publication, worker, issuer);
             Some(publication)
         },
     ));
@@ -87,11 +114,10 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, desir
     ));
 }
 
-fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, desired: &Desired) {
+fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
     let (published, subscribed) = (&desired.publish.s3_buckets, &desired.subscribe.s3_buckets);
-    // Before any publisher starts, so that replicated objects are not mistaken for local ones.
-    cx.store.set_destinations(subscribed.iter().map(|entry| entry.local_bucket.clone()).collect());
     let update = |running: &BucketPublication, entry: &PublishBucket| {
+        running.status.set_label(entry.name.clone());
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));
     };
@@ -105,8 +131,9 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, desired
             let (publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
             update(&publication, entry);
             let publication = Arc::new(publication);
-            tasks.tracker.spawn(objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests));
-            tasks.tracker.spawn(objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication)));
+            let worker = objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
+            let issuer = objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            spawn_publisher(tasks, gate, &*publication, worker, issuer);
             Some(publication)
         },
     ));
@@ -119,7 +146,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, desired
                 && Some(running.author) == entry.author.resolve(&desired.nodes)
                 && running.deletes == entry.deletes
         },
-        |_, _| {},
+        |running, entry| running.status.set_label(entry.name.clone()),
         |entry| {
             let (bucket, remote) = (cx.store.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
             let stop = tasks.stop.child_token();
@@ -130,6 +157,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, desired
                 entry.deletes,
                 stop,
             ));
+            subscription.status.set_label(entry.name.clone());
             tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)
         },

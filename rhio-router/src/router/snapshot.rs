@@ -9,7 +9,10 @@ use rhio_core::id::PublicKey;
 use rhio_core::wire::Interest;
 use rhio_net::records::PeerReport;
 
+use super::blocked::Placeholder;
 use super::layers::Layers;
+use super::names::Blocked;
+use super::reconciler::View;
 use crate::messages::publication::Publication;
 use crate::messages::subscription::Subscription;
 use crate::objects::failures::ObjectFailure;
@@ -29,7 +32,7 @@ const MAX_FAILURES: usize = 100;
 pub struct Status {
     /// Subjects first, then buckets.
     pub publications: Vec<PublicationStatus>,
-    /// Subjects first, then buckets.
+    /// Subjects first, then buckets, then those that wait for the peer that they name.
     pub subscriptions: Vec<SubscriptionStatus>,
     /// Known and connected peers.
     pub peers: Vec<PeerStatus>,
@@ -110,6 +113,8 @@ pub struct SubscriptionStatus {
     pub objects: Count,
     /// Whether deletes wait for confirmation.
     pub holds_deletes: bool,
+    /// How it writes to its bucket, and what that bucket's server supports.
+    pub write_strategy: Option<String>,
     /// The subscribers that it forwards to.
     pub readers: Vec<Reader>,
     /// When the author's forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
@@ -133,10 +138,11 @@ pub struct PeerStatus {
     pub logs: Vec<(Claim, Option<String>)>,
 }
 
-pub fn take(layers: &Layers) -> Status {
+pub fn take(layers: &Layers, view: &View) -> Status {
     let Layers { replication: cx, messages, objects } = layers;
     let mut status = Status {
-        peers: peers(cx),
+        peers: peers(cx, view),
+        conditions: view.conditions.clone(),
         transfers: objects.store.transfers.list(),
         forks: cx.forks.list(),
         recent_forks: cx.forks.recent(&cx.links.known()),
@@ -162,15 +168,16 @@ pub fn take(layers: &Layers) -> Status {
         status.subscriptions.push(bucket_subscription(cx, &entry));
     }
     degrade("blobs referenced by messages", objects.blob_requests.conditions());
+    status.subscriptions.extend(view.placeholders.iter().map(blocked_subscription));
     status
 }
 
-fn peers(cx: &Context) -> Vec<PeerStatus> {
+fn peers(cx: &Context, view: &View) -> Vec<PeerStatus> {
     let claims = cx.gossip.claiming().map(|claiming| claiming.claims().borrow().clone()).unwrap_or_default();
     let peer = |link: PeerReport| {
         let advertised = claims.all().filter(|(by, _)| *by == link.peer);
         let logs = advertised.map(|(_, claim)| (*claim, cx.grants.name_of(&claim.author, claim.log))).collect();
-        PeerStatus { name: None, is_joined: false, link, logs }
+        PeerStatus { name: cx.links.name(&link.peer), is_joined: view.joined.contains(&link.peer), link, logs }
     };
     cx.links.report().into_iter().map(peer).collect()
 }
@@ -231,6 +238,31 @@ fn bucket_publication(cx: &Context, publication: &BucketPublication) -> Publicat
     }
 }
 
+fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> SubscriptionStatus {
+    let (kind, source, local, author) = match entry {
+        Blocked::Subject(entry) => (Kind::Messages, entry.subject.as_str(), &entry.stream, &entry.author),
+        Blocked::Bucket(entry) => (Kind::Objects, entry.remote_bucket.as_str(), &entry.local_bucket, &entry.author),
+    };
+    SubscriptionStatus {
+        id: status.id().to_owned(),
+        label: status.label(),
+        kind,
+        source: source.to_owned(),
+        local: local.clone(),
+        author: None,
+        author_name: Some(author.to_string()),
+        provider: None,
+        report: status.report(),
+        objects: Count::default(),
+        holds_deletes: false,
+        write_strategy: None,
+        readers: Vec::new(),
+        forwardable_until: 0,
+        failure_count: 0,
+        failures: Vec::new(),
+    }
+}
+
 fn stream_subscription(cx: &Context, subscription: &Subscription) -> SubscriptionStatus {
     let interest = Interest::Messages(subscription.filter.clone());
     SubscriptionStatus {
@@ -240,11 +272,12 @@ fn stream_subscription(cx: &Context, subscription: &Subscription) -> Subscriptio
         source: subscription.filter.to_string(),
         local: subscription.stream.clone(),
         author: Some(subscription.author),
-        author_name: None,
+        author_name: cx.links.name(&subscription.author),
         provider: subscription.provider(),
         report: subscription.status.report(),
         objects: Count::default(),
         holds_deletes: false,
+        write_strategy: None,
         readers: subscription.readership.list(),
         forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
         failure_count: 0,
@@ -261,11 +294,12 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> Subsc
         source: subscription.remote.clone(),
         local: subscription.bucket.name().to_owned(),
         author: Some(subscription.author),
-        author_name: None,
+        author_name: cx.links.name(&subscription.author),
         provider: subscription.provider(),
         report: subscription.status.report(),
         objects: subscription.here(),
         holds_deletes: subscription.holds_deletes(),
+        write_strategy: Some(format!("{}; {}", subscription.strategy(), subscription.capabilities())),
         readers: subscription.readership.list(),
         forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
         failure_count: subscription.failures.count(),

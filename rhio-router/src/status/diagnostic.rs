@@ -208,6 +208,16 @@ causes! {
     RefusesUs: "peer-refuses-us" =>
         "The peer refused the connection because it does not know this node's key.",
         "add this node's public key (rhio id) to 'nodes' in the peer's configuration";
+    PeerNotJoined: "peer-not-joined" =>
+        "An entry names a peer that has not joined and is not named in 'nodes'.",
+        "run 'rhio invite --name NAME' here and 'rhio join' at the peer, or add it to 'nodes' with that name \
+         (docs/guides/linking.md); no restart is needed";
+    PeerNameConflict: "peer-name-conflict" =>
+        "A joined peer is ignored because 'nodes' gives its name to another key.",
+        "rename the entry in 'nodes', or remove the joined peer with 'rhio peers remove NAME'";
+    SubscriptionOverlaps: "subscription-overlaps" =>
+        "Two subscriptions into one stream overlap, and name the same author once by name and once by key.",
+        "remove one of them, or make their subjects disjoint";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
         "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'";

@@ -1,0 +1,37 @@
+//! The status of subscriptions that have no worker because of the peer that they name.
+
+use tracing::error_span;
+
+use super::names::Blocked;
+use crate::status::EntryStatus;
+
+/// Stands in for a subscription until it can start.
+#[derive(Clone, Debug)]
+pub struct Placeholder {
+    pub entry: Blocked,
+    pub status: EntryStatus,
+}
+
+impl Placeholder {
+    /// Its id has the author's name where that of a running subscription has the key.
+    pub fn new(entry: Blocked) -> Self {
+        let (status, label) = match &entry {
+            Blocked::Subject(entry) => {
+                let (subject, stream, author) = (&entry.subject, &entry.stream, &entry.author);
+                let id = format!("subscription:subject:{subject}:{stream}:{author}");
+                let span = error_span!(parent: None, "subscription", subscription = %id, %stream, %subject, peer_name = %author);
+                let name = format!("subscription to '{subject}' from {author} into stream '{stream}'");
+                (EntryStatus::new(id, name, span), &entry.name)
+            }
+            Blocked::Bucket(entry) => {
+                let (remote, bucket, author) = (&entry.remote_bucket, &entry.local_bucket, &entry.author);
+                let id = format!("subscription:bucket:{remote}:{bucket}:{author}");
+                let span = error_span!(parent: None, "subscription", subscription = %id, %bucket, peer_name = %author);
+                let name = format!("subscription to bucket '{remote}' from {author} into bucket '{bucket}'");
+                (EntryStatus::new(id, name, span), &entry.name)
+            }
+        };
+        status.set_label(label.clone());
+        Self { entry, status }
+    }
+}

@@ -1,0 +1,74 @@
+//! Resolves the names in the configuration against the configured and joined peers. No IO.
+
+use rhio_core::id::PublicKey;
+
+use super::roster::Roster;
+use crate::settings::{Desired, PeerRef, SubscribeBucket, SubscribeSubject};
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// What can run now, and what cannot.
+#[derive(Debug, Default)]
+pub struct Resolved {
+    /// With joined peers in `nodes`, and only the subscriptions that can start.
+    pub desired: Desired,
+    /// The other subscriptions, each with the reason.
+    pub blocked: Vec<(Blocked, Diagnostic)>,
+    /// What degrades health besides those, each with what it is about.
+    pub conditions: Vec<(String, Diagnostic)>,
+}
+
+/// A subscription that has no worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    Subject(SubscribeSubject),
+    Bucket(SubscribeBucket),
+}
+
+fn not_joined(peer: &PeerRef) -> Diagnostic {
+    Diagnostic::new(ErrorCode::PeerNotJoined, format!("peer '{peer}' has not joined and is not named in 'nodes'"))
+}
+
+pub fn resolve(configured: &Desired, roster: &Roster) -> Resolved {
+    let mut desired = Desired { nodes: roster.nodes(&configured.nodes), ..configured.clone() };
+    let (nodes, mut blocked) = (&desired.nodes, Vec::new());
+
+    // The configuration check cannot see that a name and a key are one joined author. The key wins: it may be running already.
+    let subjects = &configured.subscribe.nats_subjects;
+    let overlapped = |entry: &SubscribeSubject, author: PublicKey| {
+        subjects.iter().find(|other| {
+            (other.author == PeerRef::Key(author) && other.author != entry.author)
+                && other.stream == entry.stream
+                && other.subject.overlaps(&entry.subject)
+        })
+    };
+    desired.subscribe.nats_subjects.retain(|entry| {
+        let reason = match entry.author.resolve(nodes).map(|author| overlapped(entry, author)) {
+            Some(None) => return true,
+            Some(Some(other)) => Diagnostic::new(
+                ErrorCode::SubscriptionOverlaps,
+                format!(
+                    "'{}' overlaps '{}' from the same author into stream '{}'",
+                    entry.subject, other.subject, entry.stream
+                ),
+            ),
+            None => not_joined(&entry.author),
+        };
+        blocked.push((Blocked::Subject(entry.clone()), reason));
+        false
+    });
+    let unknown = desired.subscribe.s3_buckets.extract_if(.., |entry| entry.author.resolve(nodes).is_none());
+    blocked.extend(unknown.map(|entry| (Blocked::Bucket(entry.clone()), not_joined(&entry.author))));
+
+    let mut conditions = Vec::new();
+    let subjects = desired.publish.nats_subjects.iter().map(|entry| (entry.subject.as_str(), &entry.allow));
+    let buckets = desired.publish.s3_buckets.iter().map(|entry| (entry.bucket.as_str(), &entry.allow));
+    for (source, allow) in subjects.chain(buckets) {
+        let unknown = allow.iter().flatten().filter(|peer| peer.resolve(nodes).is_none());
+        conditions.extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer))));
+    }
+    for (name, key) in roster.shadowed(&configured.nodes) {
+        let words = format!("joined peer {key} is ignored because 'nodes' gives its name '{name}' to another key");
+        conditions.push((format!("peer '{name}'"), Diagnostic::new(ErrorCode::PeerNameConflict, words)));
+    }
+    Resolved { desired, blocked, conditions }
+}

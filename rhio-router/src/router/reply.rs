@@ -1,0 +1,35 @@
+//! The results of commands.
+
+use std::fmt;
+use std::time::SystemTime;
+
+use rhio_core::id::PublicKey;
+
+/// The result of a command.
+pub enum Reply {
+    /// One or more lines for the requester.
+    Text(String),
+    /// An open invite.
+    Invite {
+        /// One shell-safe word. It is a secret until it is used or expires.
+        token: String,
+        /// When it expires.
+        expires: SystemTime,
+    },
+    /// The peer that this node has joined.
+    Peer {
+        /// Its local name.
+        name: String,
+        /// Its public key.
+        public_key: PublicKey,
+    },
+}
+
+impl fmt::Display for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Text(text) | Self::Invite { token: text, .. } => f.write_str(text),
+            Self::Peer { name, public_key } => write!(f, "joined peer '{name}' ({public_key})"),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Holds back what must not run before the joined peers are loaded: a publisher would recover its log without asking them, and
+//! its grant would revoke their access.
+
+use tokio::sync::watch;
+
+use crate::status::EntryStatus;
+use crate::status::diagnostic::Diagnostic;
+
+/// How far loading is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Load {
+    #[default]
+    Pending,
+    /// It is being retried.
+    Failed(Diagnostic),
+    Done,
+}
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Gate(watch::Sender<Load>);
+
+impl Gate {
+    pub fn load(&self) -> Load {
+        self.0.borrow().clone()
+    }
+
+    pub fn set(&self, load: Load) {
+        self.0.send_replace(load);
+    }
+
+    /// Waits until the first attempt has ended.
+    pub async fn attempted(&self) {
+        // It cannot fail while `self` holds the sender.
+        let _ = self.0.subscribe().wait_for(|load| *load != Load::Pending).await;
+    }
+
+    /// Waits until the peers are loaded. Failures become the state of `status`.
+    pub async fn loaded(&self, status: Option<&EntryStatus>) {
+        let mut changes = self.0.subscribe();
+        loop {
+            let load = changes.borrow_and_update().clone();
+            match (load, status) {
+                (Load::Done, _) => return,
+                (Load::Failed(failure), Some(status)) => status.waiting(failure),
+                _ => {}
+            }
+            let _ = changes.changed().await;
+        }
+    }
+}
