@@ -11,8 +11,8 @@ use futures_util::StreamExt as _;
 use rhio_core::object::ObjectKey;
 
 use super::{
-    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, Upload,
-    Written,
+    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part,
+    ServerBehavior, Upload, Written,
 };
 
 /// What is asked of a bucket.
@@ -187,6 +187,10 @@ impl Bucket for Faulty {
 
     fn limits(&self) -> Limits {
         self.bucket.limits()
+    }
+
+    fn behavior(&self) -> ServerBehavior {
+        self.bucket.behavior()
     }
 
     async fn obstructs(&self, key: &ObjectKey) -> Option<String> {

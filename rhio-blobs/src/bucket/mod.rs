@@ -367,6 +367,24 @@ pub struct Limits {
     pub held: u64,
 }
 
+/// How a bucket's server has behaved so far. `None` means that no request has shown it yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServerBehavior {
+    /// It stores some keys under another name, such as `a//b` as `a/b`.
+    pub normalizes_keys: Option<bool>,
+    /// It accepts both `d` and `d/e`, but lists only one.
+    pub hides_nested_keys: Option<bool>,
+    /// An object's metadata survives an overwrite.
+    pub keeps_stale_metadata: Option<bool>,
+    /// It verifies the CRC of a part.
+    pub verifies_part_crc: Option<bool>,
+    /// It has rejected a streamed PUT, which lowers [`Limits::max_put`].
+    pub requires_multipart: bool,
+    /// It has rejected metadata or tags.
+    pub rejects_attributes: bool,
+}
+
 /// How long a request may take in which no byte moves.
 pub const STALL: Duration = Duration::from_secs(60);
 
@@ -378,6 +396,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
 
     /// What it can take.
     fn limits(&self) -> Limits;
+
+    /// What its server has shown so far. Sends no request.
+    fn behavior(&self) -> ServerBehavior {
+        ServerBehavior::default()
+    }
 
     /// One page of all objects, at most 1000. `from` is the last page's `next`.
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError>;

@@ -5,15 +5,13 @@
 //! the server calls it is compared with the checksum in any case. Nothing is tried again here but a read whose idle connection
 //! the server had closed.
 
-mod apart;
 mod body;
 mod chain;
 mod headers;
 mod keyring;
-mod labelled;
 mod listing;
-mod nested;
 mod offer;
+mod probe;
 mod request;
 mod retention;
 mod send;
@@ -27,7 +25,6 @@ mod xml;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use reqwest::header::{HeaderMap, HeaderName, IF_MATCH, RANGE};
@@ -35,8 +32,8 @@ use reqwest::{Method, StatusCode, Url};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 
 use super::{
-    Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, Skipped, Upload,
-    Written,
+    Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, ServerBehavior,
+    Skipped, Upload, Written,
 };
 pub use keyring::S3Login;
 use listing::Course;
@@ -65,14 +62,7 @@ pub struct S3Bucket {
     name: String,
     /// What keys are appended to, with a slash.
     base: Url,
-    learned: Arc<apart::Learned>,
-    labelled: Arc<labelled::Learned>,
-    nested: Arc<nested::Learned>,
-    /// It has refused an object that was not held in memory, and may take it in parts.
-    wants_parts: Arc<AtomicBool>,
-    /// The server has not shown that it takes no CRC of a part.
-    compares_crc: Arc<AtomicBool>,
-    told: Arc<offer::Told>,
+    detected: Arc<probe::Detected>,
 }
 
 impl fmt::Debug for S3Bucket {
@@ -88,8 +78,12 @@ impl Bucket for S3Bucket {
     }
 
     fn limits(&self) -> Limits {
-        let max_put = if self.wants_parts.load(Ordering::Relaxed) { HELD } else { MAX_PUT };
+        let max_put = if self.behavior().requires_multipart { HELD } else { MAX_PUT };
         Limits { min_part: MIN_PART, max_parts: MAX_PARTS, max_put, max_copy: MAX_PUT, held: HELD }
+    }
+
+    fn behavior(&self) -> ServerBehavior {
+        *self.detected.behavior()
     }
 
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
@@ -104,7 +98,7 @@ impl Bucket for S3Bucket {
         }
         let mut page = self.page(request).await?;
         page.next = course.next(&page).map_err(|reason| self.unavailable(reason))?;
-        page.objects.retain(|object| !apart::is_probe(&object.key));
+        page.objects.retain(|object| !probe::is_probe(&object.key));
         Ok(page)
     }
 
@@ -125,7 +119,7 @@ impl Bucket for S3Bucket {
             true => self.tags(key).await.inspect_err(|error| {
                 // Whoever asks goes on without them.
                 if let BucketError::Forbidden { .. } = error {
-                    self.told.unreadable(&self.name, key, error);
+                    offer::log_unreadable_tags(&self.detected, &self.name, key, error);
                 }
             })?,
             false => Vec::new(),
@@ -184,7 +178,7 @@ impl Bucket for S3Bucket {
                 content.len
             )));
         }
-        self.check_apart(key, content.len).await?;
+        self.reject_normalized(key, content.len).await?;
         self.put_plainly(key, content, labels, condition).await
     }
 
@@ -203,7 +197,7 @@ impl Bucket for S3Bucket {
                 from.size
             )));
         }
-        self.check_apart(key, from.size).await?;
+        self.reject_normalized(key, from.size).await?;
         let request = Request::new(Method::PUT)
             .key(key)
             .header("x-amz-copy-source", format!("/{}/{}", self.name, encoded(source.0.as_str())))
@@ -270,11 +264,11 @@ impl Bucket for S3Bucket {
     }
 
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
-        self.check_apart(key, size).await
+        self.reject_normalized(key, size).await
     }
 
     async fn check_nested(&self, key: &ObjectKey) -> Result<(), BucketError> {
-        self.nested.check(self, key).await
+        self.reject_hidden(key).await
     }
 
     async fn is_listed(&self, key: &ObjectKey) -> Result<bool, BucketError> {
@@ -286,11 +280,11 @@ impl Bucket for S3Bucket {
     }
 
     async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        Ok(self.labelled.ask(self, key).await)
+        Ok(self.keeps_stale_metadata(key).await)
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
-        self.check_apart(key, 1).await?;
+        self.reject_normalized(key, 1).await?;
         let request = Request::new(Method::POST).key(key).query("uploads", "");
         let answer = self.send_offer(key, (labels, Some(headers::PARTS)), &request).await?;
         let answer = answer.map_err(Refused::into_error)?;
@@ -441,7 +435,10 @@ impl S3Bucket {
     /// The object that an answer is about, with its tags, if these can be read: no object stays away for them.
     async fn described_object(&self, key: &ObjectKey, answer: &reqwest::Response) -> Result<Object, BucketError> {
         let tags = match headers::has_tags(answer.headers()) {
-            true => self.tags(key).await.inspect_err(|error| self.told.unreadable(&self.name, key, error)),
+            true => self
+                .tags(key)
+                .await
+                .inspect_err(|error| offer::log_unreadable_tags(&self.detected, &self.name, key, error)),
             false => Ok(Vec::new()),
         };
         self.tagged(key, answer.headers(), tags.unwrap_or_default())
@@ -454,7 +451,7 @@ impl S3Bucket {
         if !tags.is_empty() {
             object.attributes = object.attributes.tagged(tags);
         }
-        self.told.lacking(&self.name, key, &object.attributes.lacking(names));
+        offer::log_unsupported(&self.detected, &self.name, key, &object.attributes.lacking(names));
         Ok(object)
     }
 

@@ -3,13 +3,13 @@
 //! No object stays away for an attribute. What is left out is told once for each kind.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use reqwest::StatusCode;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE, USER_PREFIX};
 use tracing::{debug, warn};
 
 use super::headers;
+use super::probe::Detected;
 use super::send::Refused;
 use crate::bucket::{BucketError, Labels};
 
@@ -50,57 +50,42 @@ impl Part {
     }
 }
 
-/// What of a bucket's attributes was told already.
-#[derive(Debug, Default)]
-pub(super) struct Told(AtomicU8);
+/// The most attribute names in one log line.
+const MAX_LOGGED_NAMES: usize = 10;
 
-/// Tags that can't be read.
-const UNREADABLE: u8 = 1 << 7;
-/// Attributes that can't travel.
-const LACKING: u8 = 1 << 6;
-/// Most of them that are named.
-const NAMED: usize = 10;
-
-impl Told {
-    /// Whether it is told for the first time.
-    fn is_news(&self, bit: u8) -> bool {
-        self.0.fetch_or(bit, Ordering::Relaxed) & bit == 0
+/// Logs that an object's tags cannot be read.
+pub(super) fn log_unreadable_tags(detected: &Detected, bucket: &str, key: &ObjectKey, error: &BucketError) {
+    if detected.is_first_warning("unreadable tags") {
+        warn!(
+            code = "s3_tags_unreadable",
+            bucket,
+            %key,
+            %error,
+            "failed to read object tags; publishing without them (logged once); check s3:GetObjectTagging"
+        );
+    } else {
+        debug!(bucket, %key, %error, "failed to read object tags; publishing without them");
     }
+}
 
-    /// The tags of an object can't be read.
-    pub(super) fn unreadable(&self, bucket: &str, key: &ObjectKey, error: &BucketError) {
-        if self.is_news(UNREADABLE) {
-            warn!(
-                code = "s3_tags_unreadable",
-                bucket,
-                %key,
-                %error,
-                "failed to read object tags; publishing without them (logged once); check s3:GetObjectTagging"
-            );
-        } else {
-            debug!(bucket, %key, %error, "failed to read object tags; publishing without them");
-        }
+/// Logs the attributes of an object that cannot be replicated.
+pub(super) fn log_unsupported(detected: &Detected, bucket: &str, key: &ObjectKey, names: &[&str]) {
+    if names.is_empty() {
+        return;
     }
-
-    /// These attributes of an object can't travel with it.
-    pub(super) fn lacking(&self, bucket: &str, key: &ObjectKey, names: &[&str]) {
-        if names.is_empty() {
-            return;
-        }
-        let named = names.get(..NAMED).unwrap_or(names).join(", ");
-        if self.is_news(LACKING) {
-            let rule = "text only, 8 KiB in total, names of letters, digits, '-', '_' and '.'";
-            warn!(
-                code = "s3_metadata_unsupported",
-                bucket,
-                %key,
-                attributes = named,
-                limits = rule,
-                "publishing object without the attributes that exceed the replication limits (logged once)"
-            );
-        } else {
-            debug!(bucket, %key, attributes = named, "publishing object without unsupported attributes");
-        }
+    let named = names.get(..MAX_LOGGED_NAMES).unwrap_or(names).join(", ");
+    if detected.is_first_warning("unsupported attributes") {
+        let rule = "text only, 8 KiB in total, names of letters, digits, '-', '_' and '.'";
+        warn!(
+            code = "s3_metadata_unsupported",
+            bucket,
+            %key,
+            attributes = named,
+            limits = rule,
+            "publishing object without the attributes that exceed the replication limits (logged once)"
+        );
+    } else {
+        debug!(bucket, %key, attributes = named, "publishing object without unsupported attributes");
     }
 }
 
@@ -182,11 +167,12 @@ impl<'a> Offer<'a> {
         self.attributes.len() < before
     }
 
-    /// The server took the object: says what it has not.
-    pub(super) fn taken(&self, told: &Told) {
+    /// The server has accepted the object. Records and logs what was left out.
+    pub(super) fn accepted(&self, detected: &Detected) {
         for (part, reason) in &self.left_out {
-            let (bucket, key, what, bit) = (self.bucket, self.key, part.words(), 1 << *part as u8);
-            if told.is_news(bit) {
+            let (bucket, key, what) = (self.bucket, self.key, part.words());
+            detected.behavior().rejects_attributes = true;
+            if detected.is_first_warning(what) {
                 warn!(
                     code = "s3_metadata_rejected",
                     bucket,

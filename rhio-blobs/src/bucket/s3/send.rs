@@ -1,7 +1,6 @@
 //! Sending requests, and what failures mean.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use reqwest::header::CONTENT_LENGTH;
@@ -198,16 +197,17 @@ impl S3Bucket {
             return Ok(sum.check(self.stored(self.send_content(request, content).await?).await?));
         }
         let held = Held::of(content).await?;
-        if self.compares_crc.load(Ordering::Relaxed) {
+        if self.detected.behavior().verifies_part_crc != Some(false) {
             let crc = held.crc();
             let answer = self.send_content(request.clone().header(CRC, &crc), held.content()).await?;
             if answer.headers().get(CRC).is_some_and(|compared| compared.as_bytes() == crc.as_bytes()) {
+                self.detected.behavior().verifies_part_crc.get_or_insert(true);
                 return Ok(Written { what: self.stored(answer).await?, checked: true });
             }
             // Some take no part with it, and some no notice of it.
             let is_refused = matches!(answer.status(), StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED);
             let stored = if is_refused { None } else { Some(self.stored(answer).await?) };
-            self.compares_crc.store(false, Ordering::Relaxed);
+            self.detected.behavior().verifies_part_crc = Some(false);
             if let Some(etag) = stored {
                 return Ok(held.sum().check(etag));
             }

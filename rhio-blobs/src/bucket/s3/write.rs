@@ -1,7 +1,5 @@
 //! Writing objects, and beginning uploads, with as many of their labels as the server takes.
 
-use std::sync::atomic::Ordering;
-
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
 
@@ -48,7 +46,7 @@ impl S3Bucket {
         if !answer.status().is_success() {
             return Err(self.refused_at_once(key, offer, self.failure(answer).await, condition).await);
         }
-        offer.taken(&self.told);
+        offer.accepted(&self.detected);
         Ok(sum.check(self.etag_of(&answer)?))
     }
 
@@ -72,7 +70,7 @@ impl S3Bucket {
             let request = Request::new(Method::PUT).key(key).condition(condition).header("content-md5", sum.header());
             let answer = self.send_content(request.headers(offer.headers()), held.content()).await?;
             if answer.status().is_success() {
-                offer.taken(&self.told);
+                offer.accepted(&self.detected);
                 return Ok(sum.check(self.etag_of(&answer)?));
             }
             let refused = self.failure(answer).await;
@@ -107,7 +105,7 @@ impl S3Bucket {
             _ => error,
         };
         if matches!(error, BucketError::NotAtOnce(_)) {
-            self.wants_parts.store(true, Ordering::Relaxed);
+            self.detected.behavior().requires_multipart = true;
         }
         error
     }
@@ -124,7 +122,7 @@ impl S3Bucket {
         loop {
             let answer = self.send(request.clone().headers(offer.headers())).await?;
             if answer.status().is_success() {
-                offer.taken(&self.told);
+                offer.accepted(&self.detected);
                 return Ok(Ok(answer));
             }
             let refused = self.failure(answer).await;

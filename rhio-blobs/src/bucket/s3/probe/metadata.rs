@@ -1,0 +1,47 @@
+//! Detects whether an object's metadata survives an overwrite without metadata. On such a server, an application's object may
+//! carry the origin of the replica that it replaced.
+
+use rhio_core::object::{Attributes, ObjectKey};
+
+use super::{MAX_ATTEMPTS, PREFIX, S3Bucket, in_allowed_folder, key_of, remove, write};
+use crate::bucket::{Bucket as _, BucketError, Condition, Labels};
+
+/// The metadata that only the first of two writes has.
+const MARK: &str = "x-amz-meta-probe";
+
+impl S3Bucket {
+    /// True while the probe fails, as in a full bucket: the caller then verifies the content, and deletes still work.
+    pub(in super::super) async fn keeps_stale_metadata(&self, key: &ObjectKey) -> bool {
+        let (detected, probe) = (&self.detected, in_allowed_folder(key, |folder| probe(self, folder)));
+        let result = detected.once(&detected.metadata_probe, |server| &mut server.keeps_stale_metadata, probe).await;
+        result.unwrap_or_else(|error| {
+            tracing::debug!(bucket = self.name, %error, "failed to probe whether the bucket preserves metadata");
+            true
+        })
+    }
+}
+
+async fn probe(bucket: &S3Bucket, folder: String) -> Result<bool, BucketError> {
+    let probe = key_of(format!("{folder}{PREFIX}"))?;
+    let marked = Labels { attributes: Attributes::keep([(MARK.to_owned(), "1".to_owned())]), ..Labels::default() };
+    for _ in 0..MAX_ATTEMPTS {
+        let first = match write(bucket, &probe, &marked, &Condition::None).await {
+            // Nothing can be overwritten in this bucket.
+            Err(BucketError::Retained(_)) => return Ok(false),
+            written => written?,
+        };
+        // No metadata at all: a server may replace all of it as soon as there is any.
+        match write(bucket, &probe, &Labels::default(), &Condition::Is(first)).await {
+            Err(BucketError::Retained(_)) => return Ok(false),
+            // Another node's probe has deleted it.
+            Err(BucketError::Conflict) => continue,
+            written => written?,
+        };
+        let stored = bucket.head(&probe).await?;
+        remove(bucket, &probe).await;
+        if let Some(object) = stored {
+            return Ok(object.attributes.get(MARK).is_some());
+        }
+    }
+    Err(bucket.unavailable(format!("probe object '{probe}' was not stored as written")))
+}
