@@ -1,4 +1,4 @@
-//! This node's catalogs of a bucket in the state stream: which there are, and how a new one begins.
+//! Finds this node's catalogs of a bucket in the state stream, and starts new epochs.
 
 use rhio_core::catalog::resume::Catalogs;
 use rhio_core::id::LogId;
@@ -10,14 +10,14 @@ use crate::objects::catalog_reader::CommitReader;
 use crate::objects::context::Context;
 
 /// This node's catalogs of a bucket.
-pub(super) struct Own<'a> {
+pub(super) struct OwnCatalogs<'a> {
     pub cx: &'a Context,
     pub bucket: &'a str,
-    /// The run of the server that was there when recovery began.
+    /// The NATS server run at the start of recovery.
     pub server: &'a str,
 }
 
-impl<'a> Catalogs for Own<'a> {
+impl<'a> Catalogs for OwnCatalogs<'a> {
     type Error = StateError;
     type Commits = CommitReader<'a>;
 

@@ -1,6 +1,5 @@
-//! How many looks are taken at once. One that only asks the bucket something takes a moment, one that reads a large object may
-//! take hours: so each kind waits for its own alone, and what is new or deleted is heard of meanwhile. A key has one look at a
-//! time, so that none overtakes another of the same key.
+//! Limits a scan's concurrent requests. A HEAD takes milliseconds and reading a large object may take hours, so each kind has its
+//! own lane. The census issues one request per key at a time, so none overtakes another of the same key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,19 +9,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::objects::store::LARGE;
 
-/// Looks of one kind.
+/// Requests of one kind.
 #[derive(Debug)]
 struct Lane {
-    /// One permit for each that may be taken.
     slots: Arc<Semaphore>,
     waiting: VecDeque<Look>,
-    /// A listing waits while so many do.
-    most: usize,
+    /// The listing is suspended while this many wait.
+    max_waiting: usize,
 }
 
 impl Lane {
-    fn new(at_once: usize, most: usize) -> Self {
-        Self { slots: Arc::new(Semaphore::new(at_once)), waiting: VecDeque::new(), most }
+    fn new(concurrency: usize, max_waiting: usize) -> Self {
+        Self { slots: Arc::new(Semaphore::new(concurrency)), waiting: VecDeque::new(), max_waiting }
     }
 
     fn next(&mut self) -> Option<(Look, OwnedSemaphorePermit)> {
@@ -30,46 +28,45 @@ impl Lane {
             return None;
         }
         let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
-        self.waiting.pop_front().map(|look| (look, slot))
+        self.waiting.pop_front().map(|request| (request, slot))
     }
 }
 
-/// All looks of one bucket that are to be taken.
+/// The queued requests of one bucket.
 #[derive(Debug)]
 pub(super) struct Lanes {
-    /// They read nothing.
-    questions: Lane,
+    /// Requests that read no content.
+    heads: Lane,
     small: Lane,
     large: Lane,
 }
 
 impl Default for Lanes {
     fn default() -> Self {
-        // For reading there are bounds for all buckets, too. A listing that waits for large objects would hide the small ones
-        // behind them.
-        Self { questions: Lane::new(16, 10_000), small: Lane::new(24, 10_000), large: Lane::new(2, 100_000) }
+        // The store also limits reads across all buckets. The queue of large objects is long, so that it does not suspend the
+        // listing and hide small ones.
+        Self { heads: Lane::new(16, 10_000), small: Lane::new(24, 10_000), large: Lane::new(2, 100_000) }
     }
 }
 
 impl Lanes {
-    /// Takes a look behind others of its kind.
-    pub fn add(&mut self, look: Look) {
-        let lane = match &look {
+    pub fn add(&mut self, request: Look) {
+        let lane = match &request {
             Look::Read { seen, .. } if seen.size >= LARGE => &mut self.large,
             Look::Read { .. } => &mut self.small,
-            Look::Find(_) | Look::Glance(_) | Look::Witness(_) => &mut self.questions,
+            Look::Find(_) | Look::Glance(_) | Look::Witness(_) => &mut self.heads,
         };
-        lane.waiting.push_back(look);
+        lane.waiting.push_back(request);
     }
 
-    /// One that may be taken now; the permit is kept as long as that takes.
+    /// A request that may start, with the permit to hold while it runs.
     pub fn next(&mut self) -> Option<(Look, OwnedSemaphorePermit)> {
-        [&mut self.questions, &mut self.small, &mut self.large].into_iter().find_map(Lane::next)
+        [&mut self.heads, &mut self.small, &mut self.large].into_iter().find_map(Lane::next)
     }
 
-    /// Whether a listing may bring more.
-    pub fn have_room(&self) -> bool {
-        [&self.questions, &self.small, &self.large].into_iter().all(|lane| lane.waiting.len() < lane.most)
+    /// Whether the listing may continue.
+    pub fn has_capacity(&self) -> bool {
+        [&self.heads, &self.small, &self.large].into_iter().all(|lane| lane.waiting.len() < lane.max_waiting)
     }
 }
 
@@ -95,14 +92,14 @@ mod tests {
         }
         lanes.add(read("small", LARGE - 1));
         lanes.add(Look::Find(key("gone")));
-        assert!(lanes.have_room(), "the listing goes on");
+        assert!(lanes.has_capacity(), "the listing goes on");
         let mut taken: VecDeque<_> = std::iter::from_fn(|| lanes.next()).collect();
-        let keys: Vec<_> = taken.iter().map(|(look, _)| look.key().as_str()).collect();
+        let keys: Vec<_> = taken.iter().map(|(request, _)| request.key().as_str()).collect();
         assert_eq!(keys, ["gone", "small", "large-0", "large-1"]);
-        // One that has ended makes room for the next of its kind.
+        // A finished request frees a slot in its own lane.
         taken.pop_front();
         assert!(lanes.next().is_none());
         taken.pop_back();
-        assert_eq!(lanes.next().map(|(look, _)| look), Some(read("large-2", LARGE)));
+        assert_eq!(lanes.next().map(|(request, _)| request), Some(read("large-2", LARGE)));
     }
 }

@@ -1,132 +1,189 @@
-//! When a bucket is listed, and how far the listing is that runs.
+//! Schedules a bucket's listings and pages through them, and watches the bucket for changes where it can.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
+use std::future::pending;
 use std::time::Duration;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Changes, Page};
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, OptionFuture};
+use rhio_blobs::bucket::{Bucket, BucketError, Change, Changes, Page};
+use rhio_core::object::ObjectKey;
 use tokio::time::Instant;
 
-/// The shortest wait after a listing that failed, and the longest after several that broke off in the middle.
-const FAILED: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(300));
-/// How long a bucket rests that tells of changes by itself: so many times as long as its listing took, and at most so long. What
-/// others do on a network drive is not told.
-const WATCHED: (u32, Duration) = (20, Duration::from_secs(600));
-/// The same when it has told of a change that only a listing explains.
-const HURRIED: (u32, Duration) = (3, Duration::from_secs(30));
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// The delay between listings of a watched bucket: a multiple of the listing's duration, and a maximum. A watch misses what
+/// other hosts do on a network drive.
+const WATCHED_DELAY: (u32, Duration) = (20, Duration::from_secs(600));
+/// The same after a change that only a listing explains.
+const EXPEDITED_DELAY: (u32, Duration) = (3, Duration::from_secs(30));
+const WATCH_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-type PendingPage = Pin<Box<dyn Future<Output = Result<Page, BucketError>> + Send>>;
+type PageRequest = BoxFuture<'static, Result<Page, BucketError>>;
 
-/// The listings of one bucket, one after the other.
-pub(super) struct Listings {
-    poll: Duration,
-    /// When the next one is due.
+enum State {
+    /// No listing runs.
+    Idle,
+    /// A page was requested at this time.
+    Requesting(PageRequest, Instant),
+    /// The page at this continuation token is requested once the scanner has capacity.
+    Continuing(String),
+}
+
+pub enum Event {
+    /// The watch reports that an object may have changed.
+    Changed(ObjectKey),
+    /// After the last page or an error, the next listing is scheduled.
+    Page(Result<Page, BucketError>),
+    /// A listing may be due.
+    Due,
+}
+
+pub struct Listings {
+    poll_interval: Duration,
+    state: State,
+    /// When the next listing is due.
     pub next: Instant,
     /// When the last one ended.
     ended: Instant,
-    /// How long the bucket has taken to answer, for the last one or the one that runs. Between two pages a listing may wait
-    /// until objects are read, which says nothing of what the next one costs.
-    took: Duration,
-    /// When the page was asked for.
-    asked: Instant,
-    /// Something has happened since the last one began that only a listing explains.
-    hurried: bool,
-    /// One has begun and not ended.
-    running: bool,
-    /// How many in a row have failed after their first page.
-    broken: u32,
-    /// Where its next page begins; `None` is the first one.
-    from: Option<String>,
-    /// The page that is asked for.
-    pub page: Option<PendingPage>,
-    /// The bucket tells of changes by itself.
-    pub changes: Option<Changes>,
+    /// The response time of the last or running listing, without the waits between its pages.
+    cost: Duration,
+    /// A change since the last listing started needs another one.
+    is_expedited: bool,
+    /// How many listings in a row have failed after their first page.
+    interruptions: u32,
+    watch: Option<Changes>,
+    next_watch_attempt: Instant,
 }
 
 impl Listings {
-    /// The first one is due now, and each further one so long after the last.
-    pub fn new(poll: Duration) -> Self {
+    /// The first listing is due at once.
+    pub fn new(poll_interval: Duration) -> Self {
         let now = Instant::now();
         Self {
-            poll,
+            poll_interval,
+            state: State::Idle,
             next: now,
             ended: now,
-            took: Duration::ZERO,
-            asked: now,
-            hurried: false,
-            running: false,
-            broken: 0,
-            from: None,
-            page: None,
-            changes: None,
+            cost: Duration::ZERO,
+            is_expedited: false,
+            interruptions: 0,
+            watch: None,
+            next_watch_attempt: now,
         }
     }
 
     pub fn is_running(&self) -> bool {
-        self.running
+        !matches!(self.state, State::Idle)
     }
 
-    /// Whether a page is to be asked for.
+    pub fn is_watched(&self) -> bool {
+        self.watch.is_some()
+    }
+
+    /// Whether a page is to be requested.
     pub fn is_due(&self) -> bool {
-        self.page.is_none() && (self.running || Instant::now() >= self.next)
-    }
-
-    pub fn began(&mut self) {
-        (self.took, self.hurried, self.running) = (Duration::ZERO, false, true);
-    }
-
-    /// Asks the bucket for the page that comes next.
-    pub fn ask(&mut self, bucket: Arc<dyn Bucket>) {
-        self.asked = Instant::now();
-        let from = self.from.take();
-        self.page = Some(Box::pin(async move { bucket.list(from.as_deref()).await }));
-    }
-
-    /// The page has come, and says where the next one begins. Returns whether it was the last one.
-    pub fn answered(&mut self, next: Option<String>) -> bool {
-        (self.page, self.from) = (None, next);
-        self.took += self.asked.elapsed();
-        if self.from.is_some() {
-            return false;
-        }
-        (self.running, self.broken, self.ended) = (false, 0, Instant::now());
-        let rest = if self.changes.is_some() { self.rest(WATCHED) } else { Duration::ZERO };
-        self.next = self.ended + self.poll.max(rest);
-        if self.hurried {
-            self.hurry();
-        }
-        true
-    }
-
-    /// The page did not come: the next listing begins with the first one. That costs little as long as not even that one comes.
-    /// A listing that goes in circles, or breaks off each time, costs all of its pages again.
-    pub fn failed(&mut self) {
-        (self.page, self.from, self.running) = (None, None, false);
-        let mut wait = self.poll.max(FAILED.0);
-        if !self.took.is_zero() {
-            wait = wait.max(wait.saturating_mul(1 << self.broken.min(16)).min(FAILED.1));
-            self.broken += 1;
-        }
-        self.next = Instant::now() + wait;
-    }
-
-    /// One is needed soon.
-    pub fn hurry(&mut self) {
-        self.hurried = true;
-        self.next = self.next.min(self.ended + self.rest(HURRIED));
-    }
-
-    /// An object that was looked at by itself is gone. A bucket that tells of changes is listed for that, as it rests for long.
-    /// Any other is listed soon enough, and as often as it may be.
-    pub fn lacks_one(&mut self) {
-        if self.changes.is_some() {
-            self.hurry();
+        match self.state {
+            State::Idle => Instant::now() >= self.next,
+            State::Requesting(..) => false,
+            State::Continuing(_) => true,
         }
     }
 
-    fn rest(&self, (times, longest): (u32, Duration)) -> Duration {
-        self.took.saturating_mul(times).min(longest)
+    /// Starts the watch, unless it runs or was attempted recently.
+    pub async fn watch(&mut self, bucket: &dyn Bucket) -> Result<(), String> {
+        if self.watch.is_none() && Instant::now() >= self.next_watch_attempt {
+            self.next_watch_attempt = Instant::now() + WATCH_RETRY_INTERVAL;
+            self.watch = bucket.watch().await?;
+        }
+        Ok(())
+    }
+
+    /// Requests the next page, or the first page of a new listing. `list` gets the continuation token.
+    pub fn request(&mut self, list: impl FnOnce(Option<String>) -> PageRequest) {
+        let token = match std::mem::replace(&mut self.state, State::Idle) {
+            State::Continuing(token) => Some(token),
+            State::Idle | State::Requesting(..) => {
+                (self.cost, self.is_expedited) = (Duration::ZERO, false);
+                None
+            }
+        };
+        self.state = State::Requesting(list(token), Instant::now());
+    }
+
+    /// Cancel-safe. No listing becomes due without capacity.
+    pub async fn next_event(&mut self, has_capacity: bool) -> Event {
+        let progress = async {
+            match &mut self.state {
+                State::Requesting(request, since) => Some((request.await, since.elapsed())),
+                State::Idle if has_capacity => {
+                    tokio::time::sleep_until(self.next).await;
+                    None
+                }
+                State::Idle | State::Continuing(_) => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            Some(change) = OptionFuture::from(self.watch.as_mut().map(StreamExt::next)) => {
+                match change {
+                    Some(Change::Object(key)) => return Event::Changed(key),
+                    Some(Change::Any) => {}
+                    None => self.watch = None,
+                }
+                self.expedite();
+                Event::Due
+            }
+            progress = progress => {
+                let Some((page, elapsed)) = progress else { return Event::Due };
+                match &page {
+                    Ok(page) => self.on_page(page.next.clone(), elapsed),
+                    Err(_) => self.on_failure(),
+                }
+                Event::Page(page)
+            }
+        }
+    }
+
+    fn on_page(&mut self, token: Option<String>, elapsed: Duration) {
+        self.cost += elapsed;
+        self.state = token.map_or(State::Idle, State::Continuing);
+        if self.is_running() {
+            return;
+        }
+        (self.interruptions, self.ended) = (0, Instant::now());
+        let delay = if self.is_watched() { self.delay(WATCHED_DELAY) } else { Duration::ZERO };
+        self.next = self.ended + self.poll_interval.max(delay);
+        if self.is_expedited {
+            self.expedite();
+        }
+    }
+
+    /// The next listing starts from the first page, so only one that fails after some pages is costly and backs off.
+    fn on_failure(&mut self) {
+        self.state = State::Idle;
+        let mut delay = self.poll_interval.max(MIN_BACKOFF);
+        if !self.cost.is_zero() {
+            delay = delay.max(delay.saturating_mul(1 << self.interruptions.min(16)).min(MAX_BACKOFF));
+            self.interruptions += 1;
+        }
+        self.next = Instant::now() + delay;
+    }
+
+    /// Brings the next listing forward.
+    fn expedite(&mut self) {
+        self.is_expedited = true;
+        self.next = self.next.min(self.ended + self.delay(EXPEDITED_DELAY));
+    }
+
+    /// A HEAD has found an object deleted. Only a listing confirms that, and a watched bucket is listed rarely.
+    pub fn on_deleted(&mut self) {
+        if self.is_watched() {
+            self.expedite();
+        }
+    }
+
+    fn delay(&self, (factor, max): (u32, Duration)) -> Duration {
+        self.cost.saturating_mul(factor).min(max)
     }
 }
 
@@ -134,60 +191,52 @@ impl Listings {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_listing_costs_what_the_bucket_takes_to_answer_and_none_waits_for_long() {
-        let mut listings = Listings::new(Duration::ZERO);
-        listings.changes = Some(Box::pin(futures_util::stream::pending()));
-        let second = Duration::from_secs(1);
-        let mut list = |pages: [Duration; 2]| {
-            listings.began();
-            for (page, next) in pages.into_iter().zip([Some("more".to_owned()), None]) {
-                // Whatever happens between two pages.
-                listings.asked = Instant::now() - page;
-                listings.answered(next);
-            }
-            let rest = |listings: &Listings| (listings.next - listings.ended).as_secs();
-            let usual = rest(&listings);
-            listings.hurry();
-            (usual, rest(&listings))
-        };
-        assert_eq!(list([second, second]), (40, 6));
-        assert_eq!(list([second * 100, second * 100]), (600, 30));
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn page(listings: &mut Listings, elapsed: Duration, has_more: bool) {
+        listings.request(|_| Box::pin(pending()));
+        listings.on_page(has_more.then(String::new), elapsed);
     }
 
     #[test]
-    fn a_listing_that_breaks_off_each_time_is_tried_again_after_growing_waits() {
-        let mut listings = Listings::new(Duration::from_secs(5));
+    fn the_delay_for_a_watched_bucket_follows_the_listings_cost_up_to_a_limit() {
+        let mut listings = Listings::new(Duration::ZERO);
+        listings.watch = Some(Box::pin(futures_util::stream::pending()));
+        let delay = |listings: &Listings| (listings.next - listings.ended).as_secs();
+        for (elapsed, usual, expedited) in [(SECOND, 40, 6), (SECOND * 100, 600, 30)] {
+            page(&mut listings, elapsed, true);
+            page(&mut listings, elapsed, false);
+            assert_eq!(delay(&listings), usual);
+            listings.expedite();
+            assert_eq!(delay(&listings), expedited);
+        }
+    }
+
+    #[test]
+    fn a_listing_that_fails_midway_backs_off() {
+        let mut listings = Listings::new(SECOND * 5);
         let mut fail = |pages: usize| {
-            listings.began();
-            for _ in 0..pages {
-                listings.asked = Instant::now() - Duration::from_secs(1);
-                listings.answered(Some("more".to_owned()));
-            }
+            (0..pages).for_each(|_| page(&mut listings, SECOND, true));
+            listings.request(|_| Box::pin(pending()));
             let now = Instant::now();
-            listings.failed();
+            listings.on_failure();
             (listings.next - now).as_secs()
         };
-        let waits: Vec<_> = (0..8).map(|_| fail(3)).collect();
-        assert_eq!(waits, [5, 10, 20, 40, 80, 160, 300, 300]);
-        assert_eq!(fail(0), 5, "nobody answers");
-        listings.began();
-        listings.answered(None);
-        assert_eq!(listings.broken, 0);
+        assert_eq!([3; 8].map(&mut fail), [5, 10, 20, 40, 80, 160, 300, 300]);
+        assert_eq!(fail(0), 5, "a failed first page costs little");
+        page(&mut listings, SECOND, false);
+        assert_eq!(listings.interruptions, 0);
     }
 
     #[test]
-    fn only_a_bucket_that_tells_of_changes_is_listed_early_because_an_object_is_gone() {
-        let poll = Duration::from_secs(3600);
-        for tells in [false, true] {
-            let mut listings = Listings::new(poll);
-            if tells {
-                listings.changes = Some(Box::pin(futures_util::stream::pending()));
-            }
-            listings.began();
-            listings.answered(None);
-            listings.lacks_one();
-            assert_eq!(listings.next < listings.ended + poll, tells);
+    fn a_deleted_object_expedites_only_a_watched_buckets_listing() {
+        let poll_interval = SECOND * 3600;
+        for is_watched in [false, true] {
+            let mut listings = Listings::new(poll_interval);
+            listings.watch = is_watched.then(|| Box::pin(futures_util::stream::pending()) as Changes);
+            page(&mut listings, SECOND, false);
+            listings.on_deleted();
+            assert_eq!(listings.next < listings.ended + poll_interval, is_watched);
         }
     }
 }

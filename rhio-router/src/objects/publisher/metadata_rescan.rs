@@ -1,7 +1,7 @@
-//! Finds changes that no listing shows: of tags, and of other attributes where a server leaves the version as it was.
+//! Detects changes that no listing shows: of tags, and of other attributes on servers that keep the ETag.
 //!
-//! Only a request for each object tells of them. So the objects take turns, a few for each listing, and what that costs does not
-//! grow with the bucket. Nothing is concluded here: what differs is looked at as if the server had told of it.
+//! That takes a request per object, so each listing is followed by one small batch, and the cost does not grow with the bucket.
+//! An object that differs is treated like a notification.
 
 use std::sync::Arc;
 
@@ -13,38 +13,38 @@ use tracing::debug;
 
 use crate::objects::publication::BucketPublication;
 
-/// Objects of one turn. Where requests are paid for, looking at so many costs about as much as one page of a listing.
-const TURN: usize = 10;
+/// Where requests are billed, this many HEADs cost about as much as one listing page.
+const BATCH_SIZE: usize = 10;
 
-/// The way through the objects of one bucket, again and again.
+/// Cycles through the objects of one bucket.
 #[derive(Debug, Default)]
-pub(super) struct Review {
-    /// A listing has ended since the last turn began.
+pub(super) struct MetadataRescan {
+    /// A listing has ended since the last batch started.
     pub is_due: bool,
-    /// Where in the inventory the next turn begins.
+    /// Where in the inventory the next batch starts.
     from: usize,
-    /// The turn that is being taken. It ends with the keys of what differs.
-    pub turn: JoinSet<Vec<ObjectKey>>,
+    /// The batch in flight. It returns the keys that differ.
+    pub batch: JoinSet<Vec<ObjectKey>>,
 }
 
-impl Review {
-    /// Begins the next turn, if one is due and the last one has ended.
-    pub fn go_on(&mut self, publication: &BucketPublication) {
-        if self.turn.is_empty() && std::mem::take(&mut self.is_due) {
-            let (said, next) = publication.inventory().page(self.from, TURN);
+impl MetadataRescan {
+    /// Starts the next batch, if one is due and none is in flight.
+    pub fn start_batch(&mut self, publication: &BucketPublication) {
+        if self.batch.is_empty() && std::mem::take(&mut self.is_due) {
+            let (entries, next) = publication.inventory().page(self.from, BATCH_SIZE);
             self.from = next.unwrap_or(0);
-            self.turn.spawn(differing(Arc::clone(&publication.bucket), said));
+            self.batch.spawn(differing(Arc::clone(&publication.bucket), entries));
         }
     }
 }
 
-/// Those that have other attributes than the catalog says. Of another version, and of one that is gone, listings tell.
-async fn differing(bucket: Arc<dyn Bucket>, said: Vec<CatalogEntry>) -> Vec<ObjectKey> {
+/// The keys whose attributes differ from the catalog's. Listings detect new versions and deletes.
+async fn differing(bucket: Arc<dyn Bucket>, entries: Vec<CatalogEntry>) -> Vec<ObjectKey> {
     let mut keys = Vec::new();
-    for entry in said {
+    for entry in entries {
         let CatalogEntry::Put(put) = entry else { continue };
-        let there = bucket.describe(&put.key).await;
-        match there {
+        let found = bucket.describe(&put.key).await;
+        match found {
             Ok(Some(object)) if object.etag.0 == put.etag && object.attributes != put.attributes => keys.push(put.key),
             Ok(_) => {}
             Err(error) => debug!(key = %put.key, %error, "failed to check object metadata for changes"),

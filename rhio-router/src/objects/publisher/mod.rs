@@ -1,5 +1,6 @@
 //! Lists and hashes a bucket, signs its catalog, and serves catalog and content.
 
+pub mod catalog_writer;
 pub mod content_server;
 pub mod epochs;
 pub mod grant;
@@ -11,6 +12,7 @@ pub mod notifications;
 pub mod ownership;
 pub mod probe;
 pub mod redirect;
+pub mod scanner;
 pub mod served_log;
 pub mod watch;
 pub mod worker;

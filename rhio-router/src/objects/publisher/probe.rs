@@ -1,4 +1,4 @@
-//! Takes the looks at objects that [`Census`](rhio_core::catalog::census::Census) asks for.
+//! Runs the object requests that [`Census`](rhio_core::catalog::census::Census) asks for.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::catalog::census::{Look, LookResult, Seen};
@@ -11,7 +11,6 @@ use super::ownership::Ownership;
 use crate::objects::store::ObjectStore;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// An object as a listing tells it.
 pub(super) fn listed(listed: Listed) -> Seen {
     Seen { key: listed.key, size: listed.size, modified: listed.modified, etag: listed.etag.0 }
 }
@@ -25,32 +24,29 @@ pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
     inventory.get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some())
 }
 
-/// Takes a look. `tagged`: the catalog says that the object has tags.
-///
-/// # Errors
-/// When the object can't be read, or looked at.
-pub(super) async fn take(
-    (blobs, me): (&ObjectStore, PublicKey),
+/// Runs a request. `tagged`: the catalog says that the object has tags.
+pub(super) async fn run(
+    (store, me): (&ObjectStore, PublicKey),
     bucket: &dyn Bucket,
-    look: &Look,
+    request: &Look,
     tagged: bool,
 ) -> Result<LookResult, ImportError> {
-    let key = look.key();
-    if let Look::Glance(_) = look {
-        return glance(me, bucket, key, tagged).await;
+    let key = request.key();
+    if let Look::Glance(_) = request {
+        return describe(me, bucket, key, tagged).await;
     }
-    let read = matches!(look, Look::Read { .. });
+    let read = matches!(request, Look::Read { .. });
     // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
-    if blobs.is_destination(bucket.name()) || !read {
-        let there = match bucket.head(key).await {
-            // It may be this object alone that can't be looked at. That anything is listed tells as much of the bucket.
-            Err(_) if matches!(look, Look::Witness(_)) => {
+    if store.is_destination(bucket.name()) || !read {
+        let found = match bucket.head(key).await {
+            // The error may concern only this object. Any listed object shows that the bucket is not empty.
+            Err(_) if matches!(request, Look::Witness(_)) => {
                 let first = bucket.list(None).await?.objects.into_iter().next();
                 return Ok(first.map_or(LookResult::Gone, |first| LookResult::There(listed(first))));
             }
-            there => there?,
+            found => found?,
         };
-        let Some(object) = there else {
+        let Some(object) = found else {
             let link = if read { None } else { bucket.obstructs(key).await };
             return Ok(link.map_or(LookResult::Gone, LookResult::Hidden));
         };
@@ -61,11 +57,11 @@ pub(super) async fn take(
             return Ok(LookResult::There(seen(key, object)));
         }
     }
-    let (size, wanted) = match look {
+    let (size, wanted) = match request {
         Look::Read { seen, exact } => (seen.size, exact.then_some(seen)),
         Look::Find(_) | Look::Glance(_) | Look::Witness(_) => (0, None),
     };
-    match hashing::import(blobs, bucket, key, size, wanted, Some(me)).await {
+    match hashing::import(store, bucket, key, size, wanted, Some(me)).await {
         Ok(Imported::Foreign(etag)) => Ok(LookResult::Foreign(etag.0)),
         Ok(Imported::Put(put)) => {
             failpoint::hit("object-hashed");
@@ -78,8 +74,13 @@ pub(super) async fn take(
     }
 }
 
-/// Looks at an object and what travels with it.
-async fn glance(me: PublicKey, bucket: &dyn Bucket, key: &ObjectKey, tagged: bool) -> Result<LookResult, ImportError> {
+/// Requests an object's metadata and tags.
+async fn describe(
+    me: PublicKey,
+    bucket: &dyn Bucket,
+    key: &ObjectKey,
+    tagged: bool,
+) -> Result<LookResult, ImportError> {
     let (object, mut all) = hashing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(LookResult::Gone) };
     let ownership = Ownership::of(&object, me);
@@ -87,7 +88,7 @@ async fn glance(me: PublicKey, bucket: &dyn Bucket, key: &ObjectKey, tagged: boo
         return Ok(LookResult::Foreign(object.etag.0));
     }
     let mut attributes = object.attributes.clone();
-    // Not every server says without the content that there are tags, and S3 does not to who may not read them any more.
+    // Not every server reports tags in a HEAD, and S3 does not without the permission to read them.
     if all && tagged && attributes.get(TAGS_ATTRIBUTE).is_none() {
         match bucket.tags(key).await {
             Ok(tags) => attributes = attributes.tagged(tags),
@@ -102,10 +103,10 @@ async fn glance(me: PublicKey, bucket: &dyn Bucket, key: &ObjectKey, tagged: boo
     })
 }
 
-/// What is told of something that is no object, and whether it is missed elsewhere: nobody expects a pipe to arrive.
-pub(super) fn unfit(skipped: &Skipped) -> (Diagnostic, bool) {
+/// Why a listing entry is skipped, and whether it counts as lag: a pipe is not expected to replicate.
+pub(super) fn skip_reason(skipped: &Skipped) -> (Diagnostic, bool) {
     let name = &skipped.name;
-    let (cause, words) = match &skipped.why {
+    let (cause, message) = match &skipped.why {
         Unfit::Name => {
             (ErrorCode::ObjectUnsuitable, format!("cannot replicate '{name}': its name is not a valid object key"))
         }
@@ -116,5 +117,5 @@ pub(super) fn unfit(skipped: &Skipped) -> (Diagnostic, bool) {
         Unfit::Kind(what) => (ErrorCode::NotAnObject, format!("skipped '{name}': it is {what}")),
         Unfit::Unreadable(why) => (ErrorCode::ObjectUnread, format!("failed to read the metadata of '{name}': {why}")),
     };
-    (Diagnostic::new(cause, words), !matches!(skipped.why, Unfit::Kind(_)))
+    (Diagnostic::new(cause, message), !matches!(skipped.why, Unfit::Kind(_)))
 }

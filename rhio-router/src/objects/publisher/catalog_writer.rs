@@ -1,0 +1,192 @@
+//! Signs a bucket's catalog and appends it to the state stream.
+//!
+//! An operation leaves the node only after the state stream has acknowledged it (see [`rhio_core::log::writer`]), and each append
+//! is conditional on the previous one. If the log's end is in doubt, because NATS restarted or a subscriber has more, a new epoch
+//! announces every object again. It reuses the old log's hashes for unchanged objects.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rhio_core::catalog::Put;
+use rhio_core::catalog::census::Census;
+use rhio_core::catalog::resume::{Resumed, WantedCatalog, resume};
+use rhio_core::log::commit::Commit;
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::writer::Writer;
+use rhio_nats::state::StateError;
+use thiserror::Error;
+use tokio::sync::oneshot;
+use tracing::{debug, info};
+
+use super::epochs::OwnCatalogs;
+use crate::objects::context::Context;
+use crate::objects::publication::{BucketPublication, View};
+use crate::runtime::clock::now_micros;
+use crate::status::Count;
+use crate::status::diagnostic::ErrorCode;
+
+/// Why writing the catalog stopped.
+#[derive(Debug, Error)]
+pub enum PublishError {
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The end of the log is in doubt.
+    #[error("{0}; starting a new catalog epoch")]
+    Doubt(&'static str),
+}
+
+impl From<&PublishError> for ErrorCode {
+    fn from(error: &PublishError) -> Self {
+        match error {
+            PublishError::State(error) => error.into(),
+            PublishError::Doubt(_) => Self::StateFailed,
+        }
+    }
+}
+
+/// Where an attempt starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Recovery {
+    /// It continues the stored log, if that is certain to be whole.
+    Resume,
+    NewEpoch,
+}
+
+enum State {
+    Idle,
+    /// A signed operation waits for the state stream's acknowledgement. Changes collect in the census meanwhile.
+    Appending(BoxFuture<'static, Result<u64, StateError>>),
+}
+
+pub struct CatalogWriter<'a> {
+    cx: &'a Context,
+    publication: &'a BucketPublication,
+    /// The NATS server run that the log was recovered from.
+    server: String,
+    state: State,
+    log: Writer,
+    view: View,
+    /// The state stream's sequence of the last operation.
+    state_seq: u64,
+    /// They are deleted once this epoch is complete.
+    old_epochs: Vec<LogDescriptor>,
+    /// Imports that are acknowledged when the log has this many durable entries.
+    waiters: VecDeque<(u64, oneshot::Sender<()>)>,
+}
+
+impl<'a> CatalogWriter<'a> {
+    /// Recovers the log or starts an epoch. Also returns the scan state that follows from it.
+    pub async fn recover(
+        cx: &'a Context,
+        publication: &'a BucketPublication,
+        recovery: Recovery,
+    ) -> Result<(Self, Census), PublishError> {
+        cx.state.ensure().await?;
+        let (server, bucket, span) = (cx.keeper(), publication.bucket.name(), publication.status.span());
+        let doubted = recovery == Recovery::NewEpoch;
+        let wanted = WantedCatalog { author: cx.me, bucket, doubted, now: now_micros() / 1000 };
+        let Resumed { descriptor, end, inventory, remembered, older, begun } =
+            resume(&OwnCatalogs { cx, bucket, server: &server }, wanted).await?;
+        let log = descriptor.id();
+        if begun {
+            info!(parent: span, code = "catalog_started", log = %log.short(), "started a new catalog of the bucket");
+        } else {
+            debug!(parent: span, log = %log.short(), "resuming catalog");
+        }
+        *publication.inventory_mut() = inventory;
+        if end.complete {
+            publication.set_complete();
+        }
+        let writer = Self {
+            cx,
+            publication,
+            server,
+            state: State::Idle,
+            log: Writer::new(cx.key.clone(), log, end.head, end.total),
+            view: View { subject: cx.state.own(log), descriptor, log, head: end.head, total: end.total, pending: None },
+            state_seq: end.state_seq,
+            old_epochs: older,
+            waiters: VecDeque::new(),
+        };
+        writer.check_server()?;
+        let min_age = u64::try_from(cx.settle.as_millis()).unwrap_or(u64::MAX);
+        Ok((writer, Census::new(remembered, end.complete, min_age)))
+    }
+
+    /// Fails if the server has restarted, and may have lost acknowledged writes.
+    pub fn check_server(&self) -> Result<(), PublishError> {
+        if self.cx.keeper() == self.server { Ok(()) } else { Err(PublishError::Doubt("the NATS server restarted")) }
+    }
+
+    /// Adds an imported object. `done` is signalled once its entry is durable.
+    pub fn announce(&mut self, census: &mut Census, put: Put, done: oneshot::Sender<()>) {
+        let queued = census.announce(put) + self.log.staged().map_or(0, |staged| staged.entries().len());
+        self.waiters.push_back((self.view.total.items + queued as u64, done));
+    }
+
+    /// Signs and appends the collected changes, unless an append is in flight.
+    pub fn flush(&mut self, census: &mut Census) {
+        if matches!(self.state, State::Idle)
+            && let Some(changes) = census.take()
+            && let Some(operation) = self.log.stage(changes, now_micros())
+        {
+            let (commit, expected) = (Commit::own(operation.raw().clone()), self.state_seq);
+            let (state, View { descriptor, subject, .. }) = (Arc::clone(&self.cx.state), self.view.clone());
+            let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
+            self.state = State::Appending(Box::pin(append));
+        }
+    }
+
+    /// The result of the append in flight, for [`commit`](Self::commit). Cancel-safe.
+    pub async fn appended(&mut self) -> Result<u64, StateError> {
+        let State::Appending(append) = &mut self.state else { return pending().await };
+        let result = append.await;
+        self.state = State::Idle;
+        result
+    }
+
+    /// Applies the appended operation, now that it is durable.
+    pub async fn commit(&mut self, appended: Result<u64, StateError>, census: &mut Census) -> Result<(), PublishError> {
+        if matches!(appended, Err(StateError::Refused { .. })) {
+            // A server that has lost the end of the log rejects the append too.
+            self.check_server()?;
+        }
+        self.state_seq = appended?;
+        failpoint::hit("catalog-stored");
+        let Some(operation) = self.log.appended() else { return Ok(()) };
+        let (publication, entries) = (self.publication, operation.entries());
+        let is_complete = census.said(&mut publication.inventory_mut(), entries);
+        entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.given(key));
+        (self.view.total, self.view.head) = (self.log.total(), self.log.head());
+        let bytes = operation.body().content.amount().bytes;
+        publication.status.progress(Count { messages: entries.len() as u64, bytes });
+        publication.status.sealed_operation();
+        while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.view.total.items) {
+            let _ = done.send(());
+        }
+        if is_complete {
+            for descriptor in std::mem::take(&mut self.old_epochs) {
+                self.cx.state.forget(&descriptor, &self.cx.state.own(descriptor.id()), None).await?;
+            }
+            publication.set_complete();
+            self.cx.store.sweep_outboards(self.cx.registry.publications());
+            let inventory = publication.inventory();
+            info!(
+                parent: publication.status.span(),
+                code = "catalog_complete",
+                objects = inventory.len(),
+                bytes = inventory.bytes(),
+                "initial scan of the bucket is complete"
+            );
+        }
+        Ok(())
+    }
+
+    /// Shows subscribers what is durable. `pending` counts the changes that are not.
+    pub fn show(&mut self, pending: Option<u64>) {
+        self.view.pending = pending;
+        self.publication.show(&self.view);
+    }
+}

@@ -1,0 +1,246 @@
+//! Detects the changes of a source bucket. [`Census`] decides which objects to request; this runs the listings and requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_blobs::bucket::{BucketError, Page};
+use rhio_core::catalog::census::{Census, Look, LookResult};
+use rhio_core::catalog::inventory::Ended;
+use rhio_core::object::ObjectKey;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::hashing::ImportError;
+use super::lanes::Lanes;
+use super::listings::{Event, Listings};
+use super::metadata_rescan::MetadataRescan;
+use super::probe;
+use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
+use crate::runtime::clock::now_millis;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// The longest sleep. The census counts wall-clock time, which may jump.
+const MAX_SLEEP_MS: u64 = 1_000;
+/// The most skipped entries that a listing reports. It leaves space among the failures for objects.
+const MAX_SKIPPED: usize = 9_000;
+
+/// What a listing has found besides objects.
+#[derive(Default)]
+struct Skipped {
+    reasons: BTreeMap<String, Diagnostic>,
+    /// How many of them count as lag.
+    missing: u64,
+}
+
+pub struct Scanner<'a> {
+    cx: &'a Context,
+    publication: &'a BucketPublication,
+    pub census: Census,
+    listings: Listings,
+    /// Requests that wait for a slot.
+    lanes: Lanes,
+    /// Requests in flight, each with its start time.
+    requests: JoinSet<(Look, Result<LookResult, ImportError>, u64)>,
+    rescan: MetadataRescan,
+    /// Of the running listing.
+    skipped: Skipped,
+    /// [`Skipped::missing`] of the last complete listing.
+    unreplicable: u64,
+    has_logged_replicas: bool,
+}
+
+impl<'a> Scanner<'a> {
+    pub fn new(cx: &'a Context, publication: &'a BucketPublication, census: Census) -> Self {
+        let listings = Listings::new(cx.poll_interval);
+        let (lanes, requests, rescan, skipped) = Default::default();
+        Self {
+            cx,
+            publication,
+            census,
+            listings,
+            lanes,
+            requests,
+            rescan,
+            skipped,
+            unreplicable: 0,
+            has_logged_replicas: false,
+        }
+    }
+
+    /// The changes that are not in the catalog yet. `None` until the first listing is complete.
+    pub fn pending(&self) -> Option<u64> {
+        self.census.pending().map(|pending| pending + self.unreplicable)
+    }
+
+    pub fn list_now(&mut self) {
+        self.listings.next = Instant::now();
+    }
+
+    /// These objects may have changed.
+    pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
+        keys.into_iter().filter(|key| !self.publication.is_held(key)).for_each(|key| self.census.hint(key));
+    }
+
+    /// Checks the next few objects' metadata, when nothing else is in flight.
+    pub fn rescan_metadata(&mut self) {
+        if self.requests.is_empty() {
+            self.rescan.start_batch(self.publication);
+        }
+    }
+
+    /// Starts the object requests that are due and have a slot.
+    pub fn start_reads(&mut self) {
+        let now = now_millis();
+        while let Some(request) = self.census.next(&self.publication.inventory(), now) {
+            self.lanes.add(request);
+        }
+        while let Some((request, slot)) = self.lanes.next() {
+            let (bucket, store) = (Arc::clone(&self.publication.bucket), Arc::clone(&self.cx.store));
+            let (me, is_tagged) = (self.cx.me, probe::is_tagged(&self.publication.inventory(), request.key()));
+            self.requests.spawn(async move {
+                let _slot = slot;
+                let _permit = match &request {
+                    Look::Read { seen, .. } => Some(store.may_import(seen.size).await),
+                    Look::Find(_) | Look::Glance(_) | Look::Witness(_) => None,
+                };
+                let started = now_millis();
+                let result = probe::run((&store, me), &*bucket, &request, is_tagged).await;
+                (request, result, started)
+            });
+        }
+    }
+
+    /// Requests the next listing page, if it is due and the lanes have capacity.
+    pub async fn start_listing(&mut self) {
+        if !self.lanes.has_capacity() || !self.listings.is_due() {
+            return;
+        }
+        if !self.listings.is_running() {
+            // The watch starts first, so that no change falls between the two.
+            if let Err(error) = self.listings.watch(&*self.publication.bucket).await {
+                info!(
+                    parent: self.publication.status.span(),
+                    code = "bucket_watch_unavailable",
+                    %error,
+                    "cannot watch the bucket for changes; detecting them by periodic listing"
+                );
+            }
+            self.publication.inventory_mut().begin_listing();
+            self.skipped = Skipped::default();
+        }
+        let bucket = Arc::clone(&self.publication.bucket);
+        self.listings.request(|token| Box::pin(async move { bucket.list(token.as_deref()).await }));
+    }
+
+    /// Handles the next response, or returns when something is due. Cancel-safe.
+    pub async fn advance(&mut self) {
+        let delay = self.census.next_due().map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
+        let has_capacity = self.lanes.has_capacity();
+        tokio::select! {
+            biased;
+            Some(Ok((request, result, started))) = self.requests.join_next() => self.on_result(request, result, started),
+            event = self.listings.next_event(has_capacity) => match event {
+                Event::Changed(key) => self.hint([key]),
+                Event::Page(page) => self.on_page(page),
+                Event::Due => {}
+            },
+            Some(keys) = self.rescan.batch.join_next() => self.hint(keys.unwrap_or_default()),
+            () = tokio::time::sleep(Duration::from_millis(delay.clamp(1, MAX_SLEEP_MS))) => {}
+        }
+    }
+
+    fn on_page(&mut self, page: Result<Page, BucketError>) {
+        let (publication, now) = (self.publication, now_millis());
+        let page = match page {
+            Ok(page) => page,
+            Err(error) => {
+                self.census.end_listing(&mut publication.inventory_mut(), false, now);
+                return publication.status.waiting((&error).into());
+            }
+        };
+        for skipped in &page.skipped {
+            let (diagnostic, is_missing) = probe::skip_reason(skipped);
+            self.skipped.missing += u64::from(is_missing);
+            if self.skipped.reasons.len() < MAX_SKIPPED {
+                self.skipped.reasons.insert(skipped.name.clone(), diagnostic);
+            }
+        }
+        let mut inventory = publication.inventory_mut();
+        for listed in page.objects {
+            let is_held = publication.is_held(&listed.key);
+            self.census.see(&mut inventory, probe::listed(listed), is_held, now);
+        }
+        page.hidden.iter().for_each(|name| self.census.hide(&mut inventory, name));
+        drop(inventory);
+        if page.next.is_none() {
+            self.finish_listing();
+        }
+    }
+
+    fn finish_listing(&mut self) {
+        let BucketPublication { status, failures, unserved, .. } = self.publication;
+        let ended = self.census.end_listing(&mut self.publication.inventory_mut(), true, now_millis());
+        if let Ended::Empty { known } = ended {
+            let message = format!(
+                "the bucket listing is empty, but it had {known} objects before; no deletes are published until the \
+                 bucket contains an object again"
+            );
+            return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
+        }
+        let Skipped { mut reasons, missing } = std::mem::take(&mut self.skipped);
+        self.unreplicable = missing;
+        // In a watched folder, every change of metadata makes a new version.
+        self.rescan.is_due = !self.listings.is_watched();
+        if let Some((key, count)) = self.census.odd() {
+            let more = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
+            let message = format!("listing and GET report different versions of '{key}'{more}; not reading it again");
+            reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectChanging, message));
+        }
+        for (key, reason) in self.census.unread() {
+            let message = format!("failed to read '{key}': {reason}");
+            reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectUnread, message));
+        }
+        let replicas = self.publication.inventory().others();
+        if replicas > 0 && !std::mem::replace(&mut self.has_logged_replicas, true) {
+            info!(
+                parent: status.span(),
+                code = "replicated_objects_skipped",
+                objects = replicas,
+                "objects replicated from other nodes are not republished; peers that need them must subscribe to \
+                 their authors"
+            );
+        }
+        unserved.sweep(Instant::now());
+        failures.retain(|name| reasons.contains_key(name) || unserved.has(name));
+        for (name, diagnostic) in &reasons {
+            if failures.meet(name, diagnostic) {
+                status.diagnostic(diagnostic);
+            }
+        }
+        status.active();
+    }
+
+    fn on_result(&mut self, request: Look, result: Result<LookResult, ImportError>, started: u64) {
+        let key = request.key();
+        if matches!((&request, &result), (Look::Glance(_), Ok(LookResult::Gone))) {
+            self.listings.on_deleted();
+        }
+        let is_resolved = result.as_ref().is_ok_and(|result| match result {
+            LookResult::Changed(_) | LookResult::There(_) | LookResult::Hidden(_) => false,
+            // That a listed object cannot be read may be the failure itself.
+            LookResult::Gone => !matches!(request, Look::Read { .. }),
+            LookResult::Put(_) | LookResult::Foreign(_) | LookResult::Described(..) | LookResult::Failed(_) => true,
+        });
+        if is_resolved {
+            self.publication.failures.clear(key.as_str());
+        }
+        let result = result.unwrap_or_else(|error| {
+            debug!(parent: self.publication.status.span(), %key, %error, "failed to read an object");
+            LookResult::Failed(error.to_string())
+        });
+        self.census.found(&mut self.publication.inventory_mut(), request, result, (started, now_millis()));
+    }
+}
