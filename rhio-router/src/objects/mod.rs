@@ -5,6 +5,7 @@
 //! reference.
 
 pub mod blob_requests;
+pub mod capabilities;
 pub mod catalog_reader;
 pub mod context;
 pub mod events;

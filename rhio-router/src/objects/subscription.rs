@@ -1,32 +1,30 @@
-//! A subscription to a bucket: what it is about, and what its tasks share.
+//! A subscription to a bucket: its settings, and what its worker shares with other tasks.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rhio_blobs::bucket::Bucket;
-use rhio_core::catalog::landing::Lag;
+use rhio_core::catalog::landing::{Lag, Plan};
 use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::policy::Readers;
-use tokio::sync::{Notify, Semaphore, watch};
+use rhio_policy::bucket::{BucketCapabilities, Observations, WriteStrategy};
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
+use super::capabilities;
 use super::failures::ObjectFailures;
-use super::store::RESERVED_LANDINGS;
 use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
 use crate::runtime::supervisor::Supervised;
 use crate::settings::Deletes;
 use crate::status::{Count, EntryStatus};
-use capabilities::{Conditions, Names, Room, Speed, Versions};
 use queries::QueryHandle;
 use resync::Resync;
 use sources::Sources;
 
-pub mod capabilities;
 pub mod queries;
 pub mod resync;
 pub mod sources;
@@ -34,59 +32,44 @@ pub mod sources;
 /// One subscription.
 #[derive(Debug)]
 pub struct BucketSubscription {
-    /// The author's bucket.
+    /// The source bucket's name.
     pub remote: String,
-    /// The local bucket.
+    /// The destination bucket.
     pub bucket: Arc<dyn Bucket>,
-    /// Whose it is.
     pub author: PublicKey,
-    /// What becomes of an object here that the author deletes.
     pub deletes: Deletes,
-    /// Objects whose content was here already.
-    pub copied: AtomicU64,
-    /// The operator wants the deletes that are held to be followed.
+    /// The operator has confirmed the held deletes.
     pub confirmed: Notify,
-    pub holds: AtomicBool,
-    /// Objects that are here, and their bytes.
-    pub here: (AtomicU64, AtomicU64),
-    /// What it holds of the author's catalogs.
+    /// The local copies of the author's catalogs.
     pub held: LogReplicas,
-    /// Which entries of the newest catalog are settled here, as others are told.
-    settled: Mutex<Option<(LogId, Progress)>>,
-    /// Who reads them from here. Whether somebody may, the author's charters say.
+    /// The peers that read those copies.
     pub readership: Readership,
-    /// Who can be asked for content.
+    /// The peers that content can be fetched from.
     pub sources: Arc<Sources>,
-    /// What is lacking here.
+    /// What is waiting to be fetched. Nothing while paused.
     pub lack: watch::Sender<Lag>,
-    /// Answers which objects there are.
     pub queries: QueryHandle,
-    /// Somebody wants back what the local bucket lacks.
     pub resync: Resync,
-    /// When objects were last found to be gone that had arrived, in milliseconds since the Unix epoch; 0 for never.
-    pub missed: AtomicU64,
-    /// Objects that are not here, and why.
+    /// Objects that are not replicated, with the reasons.
     pub failures: ObjectFailures,
-    pub conditions: Conditions,
-    pub names: Names,
-    pub room: Room,
-    /// Objects that have another content than the author's, or than is noted with them.
-    pub strangers: Versions,
-    /// Objects that have the content that is noted with them.
-    pub proven: Versions,
-    pub speed: Speed,
-    /// What it may have under way when others have taken all memory for that.
-    pub reserved: [Arc<Semaphore>; 2],
-    /// Pauses it.
     pub control: Control,
-    /// What an operator sees of it.
     pub status: EntryStatus,
-    /// Ends its task.
     pub stop: CancellationToken,
+    snapshot: Mutex<Snapshot>,
+}
+
+/// The worker's state, as it last published it.
+#[derive(Debug, Default)]
+struct Snapshot {
+    stored: Count,
+    holds_deletes: bool,
+    /// The newest catalog, and which of its entries are complete.
+    progress: Option<(LogId, Progress)>,
+    detected: BucketCapabilities,
+    observed: Observations,
 }
 
 impl BucketSubscription {
-    /// A subscription that has not begun.
     pub fn new(
         remote: String,
         bucket: Arc<dyn Bucket>,
@@ -104,64 +87,92 @@ impl BucketSubscription {
             bucket,
             author,
             deletes,
-            copied: AtomicU64::new(0),
             confirmed: Notify::new(),
-            holds: AtomicBool::new(false),
-            here: Default::default(),
             held: LogReplicas::default(),
-            settled: Mutex::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             sources: Arc::default(),
             lack: watch::Sender::default(),
             queries: QueryHandle::default(),
             resync: Resync::default(),
-            missed: AtomicU64::new(0),
             failures: ObjectFailures::default(),
-            conditions: Conditions::default(),
-            names: Names::default(),
-            room: Room::default(),
-            strangers: Versions::default(),
-            proven: Versions::default(),
-            speed: Speed::default(),
-            reserved: RESERVED_LANDINGS.map(|few| Arc::new(Semaphore::new(few))),
             control: Control::new(status.clone()),
             status,
             stop,
+            snapshot: Mutex::default(),
         }
     }
 
-    /// Whether deletes wait for an operator's word.
+    fn snapshot(&self) -> MutexGuard<'_, Snapshot> {
+        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Publishes the plan's state. `catalog` is the log that it follows.
+    pub fn show_plan(&self, catalog: Option<LogId>, plan: &Plan) {
+        let backlog = if self.control.is_paused() { Lag::default() } else { plan.lag() };
+        self.lack.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
+        let mut snapshot = self.snapshot();
+        snapshot.stored = Count { messages: plan.landed() as u64, bytes: plan.landed_bytes() };
+        if let Some(log) = catalog {
+            snapshot.progress = Some((log, plan.progress().told()));
+        }
+    }
+
+    /// Whether deletes wait for the operator's confirmation.
     pub fn holds_deletes(&self) -> bool {
-        self.holds.load(Ordering::Relaxed)
+        self.snapshot().holds_deletes
     }
 
-    /// Notes which entries of a catalog are settled.
-    pub fn set_settled(&self, log: LogId, progress: &Progress) {
-        *self.settled.lock().unwrap_or_else(PoisonError::into_inner) = Some((log, progress.told()));
+    pub fn set_holds_deletes(&self, holds_deletes: bool) {
+        self.snapshot().holds_deletes = holds_deletes;
     }
 
-    /// The newest catalog that is known.
+    /// The newest known catalog.
     pub fn catalog(&self) -> Option<LogId> {
-        self.settled.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(log, _)| *log)
+        self.snapshot().progress.as_ref().map(|(log, _)| *log)
     }
 
-    /// Which entries of a catalog are settled here, as others are told: their objects can be had from here.
+    /// The entries of a catalog whose objects peers can fetch from this node.
     pub fn settled(&self, log: LogId) -> Progress {
-        let settled = self.settled.lock().unwrap_or_else(PoisonError::into_inner);
-        settled.as_ref().filter(|(of, _)| *of == log).map(|(_, progress)| progress.clone()).unwrap_or_default()
+        let snapshot = self.snapshot();
+        snapshot.progress.as_ref().filter(|(of, _)| *of == log).map(|(_, done)| done.clone()).unwrap_or_default()
     }
 
-    /// Who feeds it: the author, or a holder of its catalog. `None` while nobody does.
+    /// The peer that serves the catalog: the author or a replica.
     pub fn provider(&self) -> Option<PublicKey> {
         self.sources.provider()
     }
 
-    /// The author's objects that are here.
+    /// The author's objects in the destination bucket.
     pub fn here(&self) -> Count {
-        Count { messages: self.here.0.load(Ordering::Relaxed), bytes: self.here.1.load(Ordering::Relaxed) }
+        self.snapshot().stored
     }
 
-    /// Names this subscription's copies and notes: 16 hex digits.
+    /// What the destination can do, as far as it is detected.
+    pub fn capabilities(&self) -> BucketCapabilities {
+        let BucketCapabilities { conditional_put, matching_etags, .. } = self.snapshot().detected;
+        BucketCapabilities { conditional_put, matching_etags, ..capabilities::of(&*self.bucket) }
+    }
+
+    /// Records a capability that a write has shown.
+    pub fn detect(&self, record: impl FnOnce(&mut BucketCapabilities)) {
+        record(&mut self.snapshot().detected);
+    }
+
+    /// Records something that affects the write strategy.
+    pub fn observe(&self, record: impl FnOnce(&mut Observations)) {
+        record(&mut self.snapshot().observed);
+    }
+
+    pub fn strategy(&self) -> WriteStrategy {
+        let capabilities = self.capabilities();
+        let strategy = capabilities.strategy(self.snapshot().observed);
+        match failpoint::setting("RHIO_TEST_LARGEST_PUT") {
+            Some(size) => WriteStrategy { max_single_put: capabilities.max_put.min(size), ..strategy },
+            None => strategy,
+        }
+    }
+
+    /// Names the subscription in the state stream: 16 hex digits.
     pub fn id(&self) -> String {
         blake3::hash(format!("bucket {}", self.bucket.name()).as_bytes()).to_hex()[..16].to_owned()
     }

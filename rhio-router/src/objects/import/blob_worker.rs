@@ -18,7 +18,7 @@ use crate::objects::blob_requests::BlobRequest;
 use crate::objects::context::Context;
 use crate::objects::events;
 use crate::objects::transfers::Direction;
-use crate::objects::writer::verify::is_kept;
+use crate::objects::writer::inspect::has_content;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{Job, MAX_BACKOFF, retry};
 use crate::settings::Import;
@@ -203,7 +203,7 @@ async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<O
     let Some(object) = place.bucket.head(key).await.map_err(|error| failed(error.to_string()))? else {
         return Ok(None);
     };
-    let same = is_kept(&*place.bucket, key, &object, (&request.hash, object.size)).await;
+    let same = has_content(&*place.bucket, key, &object, (&request.hash, object.size)).await;
     let same = same.map_err(|error| failed(error.to_string()))?;
     if !same {
         return Err(CommandError::new(

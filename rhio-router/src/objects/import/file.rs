@@ -21,12 +21,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use crate::objects::capabilities;
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
 use crate::objects::transfers::{Direction, TransferMeter};
-use crate::objects::writer::multipart_checkpoint::{self, Noted};
-use crate::objects::writer::verify::is_kept;
+use crate::objects::writer::inspect::has_content;
+use crate::objects::writer::multipart_checkpoint::CheckpointedUpload;
 use crate::settings::Import;
 use crate::status::command_error::CommandError;
 
@@ -267,7 +268,7 @@ async fn store(
     (labels, condition): (&Labels, &Condition),
     progress: &TransferMeter,
 ) -> Result<(BlobHash, OutboardDraft), CommandError> {
-    let part = multipart_checkpoint::part_size(size, &bucket.limits());
+    let part = capabilities::of(&**bucket).part_size(size);
     let (mut pieces, hashing) = read(content, size, cx.store.outboards.draft());
     let changed = || CommandError::new(409, "the file changed during the import; retry when it is complete");
     let unreadable = |error: std::io::Error| CommandError::new(500, format!("failed to read the file: {error}"));
@@ -288,12 +289,13 @@ async fn store(
         progress.add(size);
         return Ok((hash, draft));
     }
-    let mut noted =
-        Noted::import(cx, &**bucket, key, size, labels).await.map_err(|e| CommandError::new(503, e.to_string()))?;
+    let mut upload = CheckpointedUpload::import(cx, &**bucket, key, size, labels)
+        .await
+        .map_err(|e| CommandError::new(503, e.to_string()))?;
     let outcome = async {
         let mut parts = Parts {
             bucket,
-            upload: noted.upload(),
+            upload: upload.id(),
             part,
             size,
             begun: 0,
@@ -311,13 +313,13 @@ async fn store(
             return Err(changed());
         }
         stored.sort_by_key(|part| part.number);
-        let mut written = bucket.complete(noted.upload(), &stored, condition).await.map_err(failed)?;
+        let mut written = bucket.complete(upload.id(), &stored, condition).await.map_err(failed)?;
         written.checked &= checked;
         check(&**bucket, key, &written, (&hash, size)).await?;
         Ok((hash, draft))
     }
     .await;
-    let ended = if outcome.is_ok() { noted.forget(cx).await } else { noted.abort(cx, &**bucket).await };
+    let ended = if outcome.is_ok() { upload.forget(cx).await } else { upload.abort(cx, &**bucket).await };
     if let Err(error) = ended {
         warn!(
             code = "import_cleanup_failed",
@@ -343,7 +345,7 @@ async fn check(
     let failed = |error: String| CommandError::new(503, format!("failed to verify the object: {error}"));
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
     let kept = match &object {
-        Some(object) => is_kept(bucket, key, object, content).await.map_err(|error| failed(error.to_string()))?,
+        Some(object) => has_content(bucket, key, object, content).await.map_err(|error| failed(error.to_string()))?,
         None => false,
     };
     if kept {

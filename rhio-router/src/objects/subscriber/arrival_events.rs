@@ -1,13 +1,14 @@
-//! Tells local apps that an object has landed.
+//! Announces stored objects to local applications.
 
 use std::sync::atomic::Ordering;
 
 use rhio_core::catalog::Put;
+use rhio_core::spread::WantedContent;
 use serde::Serialize;
 
 use crate::objects::events;
+use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
-use crate::objects::writer::fetcher::Fetcher;
 
 /// The subject.
 pub const SUBJECT: &str = "rhio.events.object";
@@ -23,14 +24,14 @@ struct Arrival<'a> {
     author: String,
     /// The author's bucket.
     remote_bucket: &'a str,
-    /// When it landed, RFC 3339.
+    /// When it was stored, RFC 3339.
     time: String,
 }
 
-/// Says that an object is whole and readable. After a crash it may be said again; the message id is the same then, unless objects
-/// were found to be gone before it. One that was gone and comes back has another id, although the author's entry is the same.
-pub(crate) async fn landed(landing: &Fetcher, put: &Put) -> Result<(), WriteError> {
-    let (subscription, wanted) = (&landing.subscription, landing.wanted);
+/// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that was found
+/// missing and is restored gets a new id, although its catalog entry is the same.
+pub(crate) async fn publish(destination: &Destination, put: &Put, wanted: WantedContent) -> Result<(), WriteError> {
+    let subscription = &destination.subscription;
     let arrival = Arrival {
         bucket: subscription.bucket.name(),
         key: put.key.as_str(),
@@ -40,7 +41,7 @@ pub(crate) async fn landed(landing: &Fetcher, put: &Put) -> Result<(), WriteErro
         remote_bucket: &subscription.remote,
         time: events::now(),
     };
-    let missed = subscription.missed.load(Ordering::Relaxed);
-    let same = format!("{} {} {} {missed}", arrival.bucket, wanted.log, wanted.entry);
-    Ok(events::tell(&landing.cx, SUBJECT, &same, &arrival).await?)
+    let missing_at = destination.missing_at.load(Ordering::Relaxed);
+    let id = format!("{} {} {} {missing_at}", arrival.bucket, wanted.log, wanted.entry);
+    Ok(events::tell(&destination.cx, SUBJECT, &id, &arrival).await?)
 }

@@ -1,5 +1,4 @@
-//! What a subscription to a bucket holds, in the state stream: [`rhio_core::catalog::followed`] decides, this looks and writes
-//! for it.
+//! Stores a subscription's catalog copies and checkpoints in the state stream, for [`rhio_core::catalog::followed`].
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -17,34 +16,43 @@ use super::error::SubscribeError;
 use crate::objects::catalog_reader::CommitReader;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
 use crate::status::{Count, LogEnd};
 
 use rhio_nats::state::{LogSubject, Note};
 
-/// What this node holds, and what there is to do.
+/// The local copy of the catalog, and the plan that follows from it.
 pub(crate) type FollowedBucket = Followed<Note>;
 
 /// A subscription's copies of the author's catalogs.
-pub(crate) struct Copied<'a> {
+pub(crate) struct StoredCatalogs<'a> {
     cx: &'a Context,
     subscription: &'a BucketSubscription,
     /// Names the subscription in the state stream.
     id: String,
 }
 
-impl<'a> Copied<'a> {
+impl<'a> StoredCatalogs<'a> {
     pub(crate) fn new(cx: &'a Context, subscription: &'a BucketSubscription) -> Self {
         Self { cx, subscription, id: subscription.id() }
     }
 
-    /// Where the copy of a log is.
+    /// The subject of a log's copy.
     pub(crate) fn subject(&self, log: LogId) -> LogSubject {
         self.cx.state.applied(self.subscription.author, log, &self.id)
     }
+
+    /// Offers a copy to peers, unless it is in format 1, which they cannot verify.
+    pub(crate) fn advertise(&self, copy: &CatalogCopy) {
+        if !self.cx.state.is_format1(copy.log()) {
+            let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
+            self.subscription.held.hold(&copy.descriptor, &self.subject(copy.log()), end);
+        }
+    }
 }
 
-impl<'a> CatalogCopies for Copied<'a> {
+impl<'a> CatalogCopies for StoredCatalogs<'a> {
     type Error = SubscribeError;
     type Commits = CommitReader<'a>;
     type Note = Note;
@@ -82,54 +90,40 @@ impl<'a> CatalogCopies for Copied<'a> {
     }
 }
 
-/// Reads what is stored, and lets others have it.
-pub(crate) async fn load(cx: &Context, subscription: &BucketSubscription) -> Result<FollowedBucket, SubscribeError> {
-    let copies = Copied::new(cx, subscription);
-    let held = FollowedBucket::load(&copies, subscription.deletes, now_millis()).await?;
-    let logs: Vec<_> = held.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
-    cx.state.drop_other_landings(&copies.id, &logs).await?;
-    held.copies().for_each(|copy| show_copy(&copies, copy));
-    Ok(held)
+/// Recovers the catalog and its checkpoint, and advertises the catalog to peers.
+pub async fn load(cx: &Context, subscription: &BucketSubscription) -> Result<FollowedBucket, SubscribeError> {
+    let stored = StoredCatalogs::new(cx, subscription);
+    let catalog = FollowedBucket::load(&stored, subscription.deletes, now_millis()).await?;
+    let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
+    cx.state.drop_other_landings(&stored.id, &logs).await?;
+    catalog.copies().for_each(|copy| stored.advertise(copy));
+    Ok(catalog)
 }
 
-/// The local bucket is gone, with everything that was brought there.
-pub(crate) async fn forget(cx: &Context, subscription: &BucketSubscription) -> Result<(), SubscribeError> {
-    let copies = Copied::new(cx, subscription);
-    for descriptor in copies.known().await? {
-        let (mut note, noted) = copies.settled(descriptor.id()).await?;
-        if noted.is_some() {
+/// Deletes the checkpoints, because the bucket was deleted with all its objects.
+pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
+    let stored = StoredCatalogs::new(&destination.cx, &destination.subscription);
+    for descriptor in stored.known().await? {
+        if let (mut checkpoint, Some(_)) = stored.settled(descriptor.id()).await? {
             warn!(
-                parent: subscription.status.span(),
+                parent: destination.subscription.status.span(),
                 code = "destination_bucket_deleted",
                 "destination bucket was deleted; all objects will be replicated again once it exists"
             );
-            subscription.missed.store(now_millis(), Ordering::Relaxed);
-            cx.state.drop_note(&mut note).await?;
+            destination.missing_at.store(now_millis(), Ordering::Relaxed);
+            destination.cx.state.drop_note(&mut checkpoint).await?;
         }
     }
     Ok(())
 }
 
-/// Lets others have what is stored of a catalog, unless it is in format 1, which they cannot verify.
-pub(crate) fn show_copy(copies: &Copied<'_>, copy: &CatalogCopy) {
-    if copies.cx.state.is_format1(copy.log()) {
-        return;
-    }
-    let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
-    copies.subscription.held.hold(&copy.descriptor, &copies.subject(copy.log()), end);
-}
-
-/// Shows what is here, and where the catalog ends.
-pub(crate) fn show(subscription: &BucketSubscription, held: &mut FollowedBucket) {
-    subscription.here.0.store(held.plan.landed() as u64, Ordering::Relaxed);
-    subscription.here.1.store(held.plan.landed_bytes(), Ordering::Relaxed);
-    let lack = held.plan.lag();
-    subscription.lack.send_if_modified(|before| std::mem::replace(before, lack) != lack);
-    let Some(copy) = held.copy() else { return };
-    subscription.set_settled(copy.log(), held.plan.progress());
+/// Publishes the subscription's progress and the catalog's end.
+pub fn show(subscription: &BucketSubscription, catalog: &mut FollowedBucket) {
+    subscription.show_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
+    let Some(copy) = catalog.copy() else { return };
     let (head, total) = (copy.chain.head(), copy.chain.total());
     let total = Count { messages: total.items, bytes: total.bytes };
     subscription.status.set_end(LogEnd { log: copy.log(), head, total, source: None }, None);
-    let missing_since = held.missing_since().map(|micros| UNIX_EPOCH + Duration::from_micros(micros));
+    let missing_since = catalog.missing_since().map(|micros| UNIX_EPOCH + Duration::from_micros(micros));
     subscription.status.set_missing_since(missing_since);
 }

@@ -1,4 +1,4 @@
-//! Why following a bucket stopped.
+//! Why a session with a catalog's provider ended.
 
 use std::time::Duration;
 
@@ -14,35 +14,27 @@ use crate::status::diagnostic::ErrorCode;
 
 use rhio_nats::state::StateError;
 
-/// Without an operation for this long, while the author has more, the connection is closed and made anew.
-pub(crate) const STALL: Duration = Duration::from_secs(20);
+/// How long the provider may send no operation although it has more, before the connection is replaced.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why following stopped.
 #[derive(Debug, Error)]
 pub enum SubscribeError {
-    /// The local bucket.
     #[error("cannot use the destination bucket: {0}")]
     Bucket(#[from] BucketError),
-    /// The state stream.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The author's stream.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The author sent what can't be accepted.
     #[error("rejected invalid data from the peer: {1}")]
     Violation(Rejection, String),
-    /// Something that concerns more than one object.
+    /// A write failed for a reason that affects every object.
     #[error(transparent)]
-    Land(WriteError),
-    /// The author does not answer, or does not read.
+    Write(WriteError),
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
-    /// There is no catalog at present.
     #[error("the author is not serving the bucket's catalog: its publication is still starting or waiting")]
-    Nothing,
-    /// Nothing moves.
-    #[error("replication stalled for {} s although the peer has more catalog entries; reconnecting", STALL.as_secs())]
+    NoCatalog,
+    #[error("replication stalled for {} s although the peer has more catalog entries; reconnecting", STALL_TIMEOUT.as_secs())]
     Stalled,
 }
 
@@ -53,8 +45,8 @@ impl From<&SubscribeError> for ErrorCode {
             SubscribeError::State(error) => error.into(),
             SubscribeError::Stream(error) => error.into(),
             SubscribeError::Violation(..) => Self::Violation,
-            SubscribeError::Land(error) => error.into(),
-            SubscribeError::Nothing => Self::PeerUnavailable,
+            SubscribeError::Write(error) => error.into(),
+            SubscribeError::NoCatalog => Self::PeerUnavailable,
             SubscribeError::Stalled | SubscribeError::PeerTimeout(PeerTimeout) => Self::NoProgress,
         }
     }

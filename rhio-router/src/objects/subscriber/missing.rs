@@ -1,98 +1,121 @@
-//! What a local bucket lacks, with the reasons: each is told once, and listed for as long as it lasts.
+//! Reports the objects that are not replicated. Each reason is logged once, and listed for as long as it lasts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rhio_core::catalog::CatalogEntry;
-use rhio_core::catalog::landing::Plan;
+use rhio_core::catalog::landing::{Outcome, Plan, Task};
 use rhio_core::object::ObjectKey;
 use tokio::time::Instant;
 use tracing::debug;
 
 use crate::objects::failures::ObjectFailures;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::writer::error::WriteError;
+use crate::status::Count;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// Stands for what waits at the author, among objects that are not here.
+/// The name under which the author's backlog is listed among the failures.
 const AT_AUTHOR: &str = "(at the author)";
-/// How long that may wait before it is worth a word.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the author's backlog may stand still before it is reported.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is missing and not for this node to bring: changes that the author has not told of. Where many come and go, only so
-/// many are stuck as were there all the while.
+/// The lowest number of objects that the author had yet to read, and since when. Only that many can be stuck.
 #[derive(Debug, Default)]
-pub(crate) struct Awaited(Option<(u64, Instant)>);
+pub struct AuthorBacklog(Option<(u64, Instant)>);
 
-impl Awaited {
-    /// So many wait there now. Says so if that lasts.
-    pub(crate) fn explain(&mut self, failures: &ObjectFailures, pending: u64) {
+impl AuthorBacklog {
+    pub fn update(&mut self, failures: &ObjectFailures, pending: u64) {
         if pending == 0 {
             self.0 = None;
-            // It may be from an earlier connection.
+            // It may stem from an earlier session.
             return failures.clear(AT_AUTHOR);
         }
-        let (fewest, since) = match self.0 {
-            Some((fewest, since)) if fewest <= pending => (fewest, since),
-            _ => (pending, Instant::now()),
-        };
+        let (fewest, since) = self.0.filter(|(fewest, _)| *fewest <= pending).unwrap_or((pending, Instant::now()));
         self.0 = Some((fewest, since));
-        let patience = failpoint::setting("RHIO_TEST_AWAITED_SECONDS").map_or(PATIENCE, Duration::from_secs);
-        if since.elapsed() > patience || failures.get(AT_AUTHOR).is_some() {
-            let words = match fewest {
-                1 => "the author has not been able to read 1 object yet; run 'rhio status' on the author".to_owned(),
-                _ => format!(
-                    "the author has not been able to read {fewest} objects yet; run 'rhio status' on the author"
-                ),
-            };
-            failures.meet(AT_AUTHOR, &Diagnostic::new(ErrorCode::ObjectUnread, words));
+        let timeout = failpoint::setting("RHIO_TEST_AWAITED_SECONDS").map_or(BACKLOG_TIMEOUT, Duration::from_secs);
+        if since.elapsed() > timeout || failures.get(AT_AUTHOR).is_some() {
+            let objects = if fewest == 1 { "object" } else { "objects" };
+            let message =
+                format!("the author has not been able to read {fewest} {objects} yet; run 'rhio status' on the author");
+            failures.meet(AT_AUTHOR, &Diagnostic::new(ErrorCode::ObjectUnread, message));
         }
     }
 }
 
-impl BucketSubscription {
-    /// An object is not here, for this reason.
-    pub(crate) fn lacks(&self, key: &ObjectKey, diagnostic: &Diagnostic) {
-        if self.failures.meet(key.as_str(), diagnostic) {
-            self.status.diagnostic(diagnostic);
-        } else {
-            debug!(parent: self.status.span(), %key, error = %diagnostic, "object is still blocked");
+fn report(subscription: &BucketSubscription, key: &ObjectKey, diagnostic: &Diagnostic) {
+    if subscription.failures.meet(key.as_str(), diagnostic) {
+        subscription.status.diagnostic(diagnostic);
+    } else {
+        debug!(parent: subscription.status.span(), %key, error = %diagnostic, "object is still blocked");
+    }
+}
+
+pub fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, reason: &str) {
+    let message = format!("the author cannot read '{key}': {reason}");
+    report(subscription, key, &Diagnostic::new(ErrorCode::ObjectUnread, message));
+}
+
+pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: Outcome) {
+    let key = task.key();
+    let bytes = match task {
+        Task::Land { .. } if outcome == Outcome::Kept => {
+            let message = format!(
+                "cannot replicate '{key}': the destination bucket has an object with this key that was not \
+                 replicated from this author"
+            );
+            return report(subscription, key, &Diagnostic::new(ErrorCode::KeyTaken, message));
         }
-    }
+        Task::Land { put, .. } => put.size,
+        Task::Remove { .. } => 0,
+    };
+    subscription.failures.clear(key.as_str());
+    subscription.status.progress(Count { messages: 1, bytes });
+}
 
-    fn lacks_unread(&self, key: &ObjectKey, reason: &str) {
-        let words = format!("the author cannot read '{key}': {reason}");
-        self.lacks(key, &Diagnostic::new(ErrorCode::ObjectUnread, words));
+/// `failures` is how often the task has failed before.
+pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &WriteError, failures: u32) {
+    let key = task.key();
+    if let WriteError::Refused(diagnostic) = error {
+        report(subscription, key, diagnostic);
+    } else if error.is_violation() {
+        // The download has logged it, with the peer.
+        let diagnostic = Diagnostic::from(error).with_message(format!("rejected the content of '{key}': {error}"));
+        subscription.failures.meet(key.as_str(), &diagnostic);
+    } else if matches!(error, WriteError::Superseded | WriteError::Retry(_)) || error.is_unavailable() && failures == 0
+    {
+        // If it was overwritten during the download, the catalog is about to announce the next version.
+        debug!(parent: subscription.status.span(), %key, %error, "object not replicated yet");
+    } else {
+        let action = match task {
+            Task::Land { .. } => "replicate",
+            Task::Remove { .. } => "replicate the deletion of",
+        };
+        let message = format!("failed to {action} '{key}': {error}; retrying");
+        report(subscription, key, &Diagnostic::from(error).with_message(message));
     }
+}
 
-    /// The author says something new.
-    pub(crate) fn hear(&self, entries: &[CatalogEntry]) {
-        for entry in entries {
-            match entry {
-                CatalogEntry::Unread(unread) if unread.place().is_none() => {
-                    self.lacks_unread(&unread.key, &unread.reason)
-                }
-                CatalogEntry::Delete(key) => self.failures.clear(key.as_str()),
-                CatalogEntry::Put(put) => {
-                    let before = self.failures.get(put.key.as_str());
-                    if before.is_some_and(|diagnostic| diagnostic.cause() == ErrorCode::ObjectUnread) {
-                        self.failures.clear(put.key.as_str());
-                    }
-                }
-                CatalogEntry::Unread(_) | CatalogEntry::Complete => {}
+/// Applies a new catalog entry, which the plan has received, to the list of failures.
+pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan: &Plan) {
+    let failures = &subscription.failures;
+    match entry {
+        CatalogEntry::Unread(unread) if unread.place().is_none() => {
+            report_unreadable(subscription, &unread.key, &unread.reason);
+        }
+        CatalogEntry::Unread(_) => {}
+        CatalogEntry::Delete(key) => failures.clear(key.as_str()),
+        CatalogEntry::Put(put) => {
+            if failures.get(put.key.as_str()).is_some_and(|failure| failure.cause() == ErrorCode::ObjectUnread) {
+                failures.clear(put.key.as_str());
             }
         }
-    }
-
-    /// Drops the obstacles of objects that are not wanted any more. A new epoch has no delete entry for what it leaves out.
-    pub(crate) fn prune_obstacles(&self, plan: &Plan) {
-        let unread: BTreeSet<&str> = plan.unread().map(|(key, _)| key.as_str()).collect();
-        let is_open = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
-        self.failures
-            .retain(|name| name == AT_AUTHOR || unread.contains(name) || ObjectKey::new(name).is_ok_and(is_open));
-    }
-
-    /// What was said before this process began.
-    pub(crate) fn recall(&self, plan: &Plan) {
-        plan.unread().for_each(|(key, reason)| self.lacks_unread(key, reason));
+        // A new epoch has no delete entry for the objects that it omits.
+        CatalogEntry::Complete => {
+            let unread: BTreeSet<&str> = plan.unread().map(|(key, _)| key.as_str()).collect();
+            let is_open = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
+            failures
+                .retain(|name| name == AT_AUTHOR || unread.contains(name) || ObjectKey::new(name).is_ok_and(is_open));
+        }
     }
 }

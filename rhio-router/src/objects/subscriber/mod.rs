@@ -6,6 +6,8 @@ pub mod error;
 pub mod missing;
 pub mod replica_source;
 pub mod replicas;
+pub mod resync;
 pub mod scheduler;
 pub mod session;
+pub mod transfer;
 pub mod worker;

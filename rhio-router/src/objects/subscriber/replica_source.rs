@@ -1,4 +1,4 @@
-//! What is different when a holder feeds a subscription, because the author is away.
+//! Handles an idle session whose provider is a replica, because the author is unreachable.
 
 use std::time::Duration;
 
@@ -9,24 +9,24 @@ use super::error::SubscribeError;
 use super::session::Session;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// How long nothing must have come before it is said that a holder has nothing more.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a holder is asked at least, before another one is that has more.
-const TURN: Duration = Duration::from_secs(20);
+/// How long the session is idle before the status shows it.
+const IDLE_STATUS_DELAY: Duration = Duration::from_secs(3);
+/// How long a session lasts at least before it switches to a replica that has more.
+const MIN_SESSION: Duration = Duration::from_secs(20);
 
 impl Session<'_> {
-    /// The holder has nothing more: another one may, or that is what is said.
+    /// Ends the session if another replica has more; otherwise reports that this one has nothing new.
     pub(super) fn rest(&self) -> Result<(), SubscribeError> {
-        let is_behind = self.held.copy().is_some_and(|copy| {
+        let is_behind = self.catalog.copy().is_some_and(|copy| {
             let furthest = self.subscription.sources.furthest(copy.log());
             furthest.is_some_and(|seq| seq >= copy.chain.next())
         });
-        if is_behind && self.begun.elapsed() > TURN {
+        if is_behind && self.started.elapsed() > MIN_SESSION {
             return Err(StreamError::Closed(CloseCode::Done).into());
         }
-        if self.moved.elapsed() > PATIENCE {
-            let words = format!("replica {} has no newer objects from the author", self.provider.peer);
-            self.subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, words));
+        if self.last_progress.elapsed() > IDLE_STATUS_DELAY {
+            let message = format!("replica {} has no newer objects from the author", self.provider.peer);
+            self.subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
         Ok(())
     }

@@ -1,224 +1,269 @@
-//! Has objects brought here, and deletes done, as many at once as may be.
+//! Runs the plan's writes and deletes concurrently, records their results, and stops them for a pause.
 
+use std::collections::HashMap;
+use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use rhio_blobs::bucket::BucketError;
+use rhio_core::catalog::depth::Depth;
 use rhio_core::catalog::followed::CatalogCopy;
-use rhio_core::catalog::landing::{Outcome, Refusal, SMALL, Task};
+use rhio_core::catalog::landing::{Plan, Refusal, SMALL, Task};
 use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::object::ObjectKey;
 use rhio_core::spread::WantedContent;
+use rhio_net::connection::Connection;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::arrival_events;
+use super::checkpoint::FollowedBucket;
 use super::error::SubscribeError;
-use super::session::{Finished, Session};
+use super::missing;
+use super::transfer::{Completed, Transfer};
+use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
-use crate::objects::writer::fetcher::Fetcher;
-use crate::objects::writer::multipart_checkpoint;
-use crate::objects::writer::put::Landed;
+use crate::objects::writer::multipart_checkpoint::{self, MultipartCheckpoint};
+use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
-use crate::status::Count;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-impl Session<'_> {
-    /// Lets as much be done at once as may be.
-    pub(super) fn fill(&mut self) {
-        while self.in_flight.len() < self.depth.most() {
-            let Some(task) = self.held.plan.next(now_millis()) else { return };
-            let key = task.key();
-            let nested = matches!(task, Task::Land { .. }) && self.held.plan.is_nested(key);
-            // Whether one is in the other's way, the bucket can tell only when the first is there.
-            if nested && self.in_flight.keys().any(|other| other.is_below(key) || key.is_below(other)) {
-                self.held.plan.put_off(key, task.entry(), now_millis());
-                continue;
-            }
-            let stop = CancellationToken::new();
-            let Some(log) = self.held.copy().map(CatalogCopy::log) else { return };
-            let spared = self.spared(&task);
-            let wanted = WantedContent { log, entry: task.entry(), is_rare: false, spares_author: spared.is_some() };
-            let (cx, subscription) = (Arc::clone(self.cx), Arc::clone(self.subscription));
-            let (refused, is_asked) = (self.foresee(&task), AtomicBool::new(false));
-            let landing = Fetcher { cx, subscription, wanted, refused, is_asked, stop: stop.clone() };
-            let here = match &task {
-                Task::Land { put, .. } => self.held.plan.find(&put.hash).cloned(),
+/// Whether the subscription writes. It follows the catalog in every state.
+enum State {
+    /// Transfers start as the plan releases them. A pause leads to `Draining`.
+    Running(Permit),
+    /// None starts. Those in flight are aborted at the deadline; once none is left, it is `Paused`.
+    Draining { _permit: Permit, deadline: Instant },
+    /// Nothing is in flight.
+    Paused,
+}
+
+pub enum Event {
+    Completed(Box<Completed>),
+    /// The operator has paused or resumed the subscription.
+    Command,
+    DrainTimeout,
+}
+
+pub struct Scheduler<'a> {
+    destination: &'a Arc<Destination>,
+    /// The connection to the catalog's provider.
+    connection: &'a Connection,
+    state: State,
+    /// The catalog entry of each key's transfer, and what supersedes it.
+    in_flight: HashMap<ObjectKey, (u64, CancellationToken)>,
+    transfers: JoinSet<Completed>,
+    /// The concurrency limit.
+    depth: Depth,
+    started: Instant,
+}
+
+impl<'a> Scheduler<'a> {
+    pub fn new(destination: &'a Arc<Destination>, connection: &'a Connection) -> Self {
+        let state = destination.subscription.control.permit().map_or(State::Paused, State::Running);
+        let (in_flight, transfers, depth) = Default::default();
+        Self { destination, connection, state, in_flight, transfers, depth, started: Instant::now() }
+    }
+
+    pub fn is_paused(&self) -> bool {
+        !matches!(self.state, State::Running(_))
+    }
+
+    /// Whether it is free to write, and has nothing to do.
+    pub fn is_idle(&self) -> bool {
+        !self.is_paused() && self.in_flight.is_empty()
+    }
+
+    /// Starts the transfers that are due, up to the concurrency limit.
+    pub fn dispatch(&mut self, catalog: &mut FollowedBucket) {
+        let subscription = &self.destination.subscription;
+        let Some(log) = catalog.copy().map(CatalogCopy::log) else { return };
+        if self.is_paused() || subscription.control.is_paused() {
+            return;
+        }
+        let plan = &mut catalog.plan;
+        while self.in_flight.len() < self.depth.most()
+            && let Some(task) = plan.next(now_millis())
+        {
+            let (key, entry) = (task.key(), task.entry());
+            let put = match &task {
+                Task::Land { put, .. } => Some(put),
                 Task::Remove { .. } => None,
             };
-            self.in_flight.insert(task.key().clone(), (task.entry(), stop));
-            self.running.spawn(async move {
-                // Before it takes any memory. What is here already is copied.
-                if let Some((size, until)) = spared
-                    && here.is_none()
-                {
-                    let waiting = landing.subscription.sources.defer(wanted, size, until);
-                    landing.stop.run_until_cancelled(waiting).await;
-                }
-                let outcome = match work(&landing, &task, here, nested).await {
-                    // Nothing comes back to an upload that nobody wants any more.
-                    Err(_) if landing.stop.is_cancelled() => {
-                        let bucket = &*landing.subscription.bucket;
-                        multipart_checkpoint::abort(&landing.cx, bucket, task.key())
-                            .await
-                            .and(Err(WriteError::Superseded))
-                    }
-                    outcome => outcome,
-                };
-                Finished { task, outcome, is_asked: landing.is_asked.into_inner() }
+            let is_nested = put.is_some() && plan.is_nested(key);
+            // The bucket can detect a clash of nested keys only once the first is stored.
+            if is_nested && self.in_flight.keys().any(|other| other.is_below(key) || key.is_below(other)) {
+                plan.put_off(key, entry, now_millis());
+                continue;
+            }
+            // The author redirects requests for large objects itself.
+            let deferral = put.and_then(|put| {
+                let until = subscription.sources.spares_until(entry, plan.received())?;
+                (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
             });
+            let stop = CancellationToken::new();
+            self.in_flight.insert(key.clone(), (entry, stop.clone()));
+            let transfer = Transfer {
+                destination: Arc::clone(self.destination),
+                wanted: WantedContent { log, entry, is_rare: false, spares_author: deferral.is_some() },
+                deferral,
+                copy_from: put.and_then(|put| plan.find(&put.hash).cloned()),
+                is_nested,
+                rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
+                stop,
+                task,
+            };
+            self.transfers.spawn(transfer.run());
         }
     }
 
-    /// The size of an object that is to come from other readers, and until when. Of large ones the author decides that itself.
-    fn spared(&self, task: &Task) -> Option<(u64, u64)> {
-        let Task::Land { put, .. } = task else { return None };
-        let until = self.subscription.sources.spares_until(task.entry(), self.held.plan.received())?;
-        (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
-    }
-
-    /// Why there is no point in fetching an object: the bucket has refused it before this session, or had no room for a
-    /// smaller one. Whether it still does, the plan has found out with one of them.
-    fn foresee(&self, task: &Task) -> Option<Diagnostic> {
-        let Task::Land { key, put, .. } = task else { return None };
-        let (plan, subscription) = (&self.held.plan, self.subscription);
+    /// Why a download would be wasted: the bucket rejected this object in an earlier session, or had no space for a smaller
+    /// one. The plan retries one such object at a time.
+    fn expected_rejection(&self, plan: &Plan, key: &ObjectKey, size: u64) -> Option<Diagnostic> {
         if plan.failures(key) == 0
-            && let Some(diagnostic) = subscription.failures.get(key.as_str())
+            && let Some(diagnostic) = self.destination.subscription.failures.get(key.as_str())
             && matches!(refusal(diagnostic.cause()), Some(Refusal::Forbidden | Refusal::Retained))
         {
             return Some(diagnostic);
         }
-        let words = subscription.room.lacks(put.size).filter(|_| !plan.is_trial(key))?;
-        Some(Diagnostic::new(ErrorCode::BucketFull, format!("failed to replicate '{key}': {words}; retrying")))
+        let error = self.destination.quota.expected_error(size).filter(|_| !plan.is_trial(key))?;
+        Some(Diagnostic::new(ErrorCode::BucketFull, format!("failed to replicate '{key}': {error}; retrying")))
     }
 
-    /// Takes note of what came of it.
-    pub(super) async fn finished(&mut self, finished: Finished) -> Result<(), SubscribeError> {
-        let Finished { task, outcome, is_asked } = finished;
-        let (key, entry) = (task.key(), task.entry());
+    /// Stops the transfers that newer entries have replaced.
+    pub fn cancel_superseded(&self, plan: &Plan) {
+        for (key, (entry, stop)) in &self.in_flight {
+            if !plan.is_current(key, *entry) {
+                stop.cancel();
+            }
+        }
+    }
+
+    /// Cancel-safe.
+    pub async fn next(&mut self) -> Event {
+        let control = &self.destination.subscription.control;
+        let seen = Requests { paused: self.is_paused(), ..control.requests() };
+        let deadline = async {
+            match self.state {
+                State::Draining { deadline, .. } => tokio::time::sleep_until(deadline).await,
+                State::Running(_) | State::Paused => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = control.changed(seen) => Event::Command,
+            // A panic ends the process, so a task fails to join only while the runtime shuts down.
+            Some(Ok(completed)) = self.transfers.join_next() => Event::Completed(Box::new(completed)),
+            () = deadline => Event::DrainTimeout,
+        }
+    }
+
+    /// Returns whether replication has advanced or resumed.
+    pub async fn handle(&mut self, event: Event, catalog: &mut FollowedBucket) -> Result<bool, SubscribeError> {
+        let has_advanced = match event {
+            Event::Completed(completed) => self.complete(*completed, catalog).await?,
+            Event::Command => self.obey(&catalog.plan).await?,
+            Event::DrainTimeout => {
+                // A multipart upload keeps its checkpoint, as after a crash.
+                self.transfers.abort_all();
+                while let Some(joined) = self.transfers.join_next().await {
+                    if let Ok(completed) = joined {
+                        self.complete(completed, catalog).await?;
+                    }
+                }
+                self.in_flight.drain().for_each(|(key, (entry, _))| catalog.plan.put_off(&key, entry, now_millis()));
+                false
+            }
+        };
+        if self.is_paused() && self.in_flight.is_empty() {
+            self.state = State::Paused;
+        }
+        Ok(has_advanced)
+    }
+
+    /// Follows a pause or resume command. Returns whether it is running.
+    async fn obey(&mut self, plan: &Plan) -> Result<bool, SubscribeError> {
+        let permit = self.destination.subscription.control.permit();
+        self.state = match (std::mem::replace(&mut self.state, State::Paused), permit) {
+            (State::Paused, Some(permit)) => {
+                // The source may have changed or deleted an object whose upload the pause interrupted.
+                abort_obsolete_uploads(self.destination, plan, &permit).await?;
+                State::Running(permit)
+            }
+            (_, Some(permit)) => State::Running(permit),
+            (State::Running(_permit), None) => State::Draining { _permit, deadline: Instant::now() + DRAIN_TIMEOUT },
+            (state, None) => state,
+        };
+        Ok(!self.is_paused())
+    }
+
+    /// Records a result in the plan and the status. Returns whether it was a success.
+    async fn complete(&mut self, completed: Completed, catalog: &mut FollowedBucket) -> Result<bool, SubscribeError> {
+        let Completed { task, outcome, has_fetched } = completed;
+        let (key, entry, subscription) = (task.key(), task.entry(), &*self.destination.subscription);
         self.in_flight.remove(key);
         match outcome {
             Ok(outcome) => {
-                // What is known of its key may be about what the author has said since.
-                if self.held.plan.is_current(key, entry) {
-                    self.tell(&task, outcome);
+                // Otherwise the key's status is about a newer entry.
+                if catalog.plan.is_current(key, entry) {
+                    missing::report_outcome(subscription, &task, outcome);
                 }
-                // What was here already has not come a long way.
-                if is_asked && matches!(&task, Task::Land { put, .. } if put.size <= SMALL) {
-                    self.depth.landed(self.provider.connection.round_trip(), self.begun.elapsed());
+                if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= SMALL) {
+                    self.depth.landed(self.connection.round_trip(), self.started.elapsed());
                 }
-                self.held.settle(&task, outcome, now_millis());
-                self.moved = Instant::now();
+                catalog.settle(&task, outcome, now_millis());
+                return Ok(true);
             }
             Err(WriteError::State(error)) => return Err(error.into()),
-            Err(error) if error.is_connection() => return Err(SubscribeError::Land(error)),
-            // What a server says about one object may be about all of them: then there is no point in going on.
-            Err(WriteError::Bucket(error)) if error.is_general() && self.subscription.bucket.check().await.is_err() => {
+            Err(error) if error.is_connection() => return Err(SubscribeError::Write(error)),
+            // If the whole bucket fails, the session ends.
+            Err(WriteError::Bucket(error)) if error.is_general() && subscription.bucket.check().await.is_err() => {
                 return Err(error.into());
             }
             Err(error) if error.is_crowded() => {
                 debug!(
-                    parent: self.subscription.status.span(),
+                    parent: subscription.status.span(),
                     %key,
                     "author is at its fan-out limit; waiting for a replica to have the object"
                 );
-                self.held.plan.put_off(key, entry, now_millis());
+                catalog.plan.put_off(key, entry, now_millis());
             }
             Err(error) => {
-                self.tell_failure(&task, &error);
+                missing::report_failure(subscription, &task, &error, catalog.plan.failures(key));
                 if let (Task::Land { put, .. }, WriteError::Bucket(BucketError::Full { .. })) = (&task, &error) {
-                    self.subscription.room.was_lacking(put.size, error.to_string());
+                    self.destination.quota.rejected(put.size, error.to_string());
                 }
                 match refusal((&error).into()).filter(|_| matches!(task, Task::Land { .. })) {
-                    Some(why) => self.held.plan.refuse(key, entry, why, now_millis()),
-                    None => self.held.plan.fail(key, entry, now_millis()),
+                    Some(why) => catalog.plan.refuse(key, entry, why, now_millis()),
+                    None => catalog.plan.fail(key, entry, now_millis()),
                 }
             }
         }
-        self.show_lag();
-        Ok(())
+        Ok(false)
     }
 
-    fn tell(&self, task: &Task, outcome: Outcome) {
-        let key = task.key();
-        if outcome == Outcome::Kept && matches!(task, Task::Land { .. }) {
-            let words = format!(
-                "cannot replicate '{key}': the destination bucket has an object with this key that was not \
-                 replicated from this author"
-            );
-            self.subscription.lacks(key, &Diagnostic::new(ErrorCode::KeyTaken, words));
-        } else {
-            self.subscription.failures.clear(key.as_str());
-            let bytes = match task {
-                Task::Land { put, .. } if outcome == Outcome::Done => put.size,
-                _ => 0,
-            };
-            self.subscription.status.progress(Count { messages: 1, bytes });
-        }
-    }
-
-    fn tell_failure(&self, task: &Task, error: &WriteError) {
-        let key = task.key();
-        if let WriteError::Refused(diagnostic) = error {
-            self.subscription.lacks(key, diagnostic);
-        } else if error.is_violation() {
-            // Who sent it was named there.
-            let diagnostic = Diagnostic::from(error).with_message(format!("rejected the content of '{key}': {error}"));
-            self.subscription.failures.meet(key.as_str(), &diagnostic);
-        } else if matches!(error, WriteError::Superseded | WriteError::Again(_))
-            || (error.is_unavailable() && self.held.plan.failures(key) == 0)
-        {
-            // An object that is overwritten while it is fetched: its next version is about to be told of.
-            debug!(parent: self.subscription.status.span(), %key, %error, "object not replicated yet");
-        } else {
-            let action = match task {
-                Task::Land { .. } => "replicate",
-                Task::Remove { .. } => "replicate the deletion of",
-            };
-            let words = format!("failed to {action} '{key}': {error}; retrying");
-            self.subscription.lacks(key, &Diagnostic::from(error).with_message(words));
-        }
+    /// Aborts all transfers, and only then releases the permit.
+    pub async fn shutdown(mut self) {
+        self.transfers.shutdown().await;
     }
 }
 
-/// Whether a bucket that refuses an object so may take it later, and refuses others as well.
+/// Aborts the bucket's multipart uploads of versions that the plan no longer wants.
+pub async fn abort_obsolete_uploads(destination: &Destination, plan: &Plan, _: &Permit) -> Result<(), SubscribeError> {
+    let is_wanted = |upload: &MultipartCheckpoint| {
+        upload.bucket != destination.bucket().name()
+            || upload.is_import()
+            || ObjectKey::new(&*upload.key).is_ok_and(|key| plan.wanted(&key).is_some_and(|put| upload.is_of(&put)))
+    };
+    multipart_checkpoint::sweep(&destination.cx, is_wanted).await.map_err(SubscribeError::Write)
+}
+
+/// The errors that affect many objects alike, and may clear later.
 fn refusal(cause: ErrorCode) -> Option<Refusal> {
     match cause {
         ErrorCode::BucketFull => Some(Refusal::Full),
         ErrorCode::S3Permission | ErrorCode::S3Refuses => Some(Refusal::Forbidden),
         ErrorCode::ObjectRetained => Some(Refusal::Retained),
         _ => None,
-    }
-}
-
-/// `nested`: there may be an object above or below its key.
-async fn work(landing: &Fetcher, task: &Task, here: Option<ObjectKey>, nested: bool) -> Result<Outcome, WriteError> {
-    let (put, before) = match task {
-        Task::Remove { key, .. } => {
-            landing.remove(key).await?;
-            return Ok(Outcome::Done);
-        }
-        Task::Land { put, before, .. } => (put, *before),
-    };
-    if nested {
-        landing.subscription.bucket.check_nested(&put.key).await?;
-    }
-    match landing.land(put, before, here).await? {
-        Landed::Conflict => Ok(Outcome::Kept),
-        Landed::Still => Ok(Outcome::Done),
-        Landed::Here(etag) => {
-            let (local, proven) = (&landing.subscription.bucket, &landing.subscription.proven);
-            // Of smaller ones the bucket tells whether an app has written over them.
-            if put.size > local.limits().held {
-                proven.note(&put.key, &etag, &put.hash);
-            }
-            if let Some(publication) = landing.cx.registry.publication(local.name()) {
-                publication.inventory_mut().exclude(&put.key, &etag.0);
-            }
-            arrival_events::landed(landing, put).await?;
-            failpoint::hit("arrival-told");
-            Ok(Outcome::Done)
-        }
     }
 }

@@ -1,382 +1,362 @@
-//! Follows an author's catalog: receives its operations, lets objects land, and notes what is settled.
+//! Follows an author's catalog from one provider: stores its operations, feeds the scheduler, and checkpoints progress.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
-use std::future::Future;
-use std::pin::Pin;
+use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
-use rhio_blobs::bucket::{BucketError, Page};
-use rhio_core::catalog::CatalogEntry;
-use rhio_core::catalog::depth::Depth;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use rhio_core::catalog::followed::{Append, CatalogCopies, Outlook};
-use rhio_core::catalog::landing::{Outcome, Task};
 use rhio_core::charter::Offer;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::object::ObjectKey;
 use rhio_core::seal::Tail;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
+use rhio_nats::state::{Note, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::checkpoint::{Copied, FollowedBucket, show, show_copy};
-use super::error::{STALL, SubscribeError};
-use super::missing::Awaited;
+use super::checkpoint::{FollowedBucket, StoredCatalogs, show};
+use super::error::{STALL_TIMEOUT, SubscribeError};
+use super::missing::{self, AuthorBacklog};
+use super::resync::Comparison;
+use super::scheduler::Scheduler;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::subscription::queries::Query;
-use crate::objects::subscription::resync::Comparison;
-use crate::objects::writer::error::WriteError;
+use crate::objects::writer::destination::Destination;
 use crate::replication::client::{self, Compared};
 use crate::replication::log_watch::LogWatch;
 use crate::replication::source_selection::Provider;
 use crate::runtime::clock::now_millis;
-use crate::runtime::timeouts::IdleTimeout;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, Lag, Rejection};
 
-use rhio_nats::state::{Note, StateError};
+/// How often timeouts are checked and retries start.
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the author may list no catalog before the subscription counts as waiting.
+const NO_CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
+const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// How long writes to the state stream may take when a session ends.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often progress is looked at.
-const TICK: Duration = Duration::from_millis(500);
-/// How long the author may be without a log before that is a state worth a word.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How often a lag is logged.
-const LAG_LOG: Duration = Duration::from_secs(30);
-
-pub(crate) type Storing = Option<Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>>>;
-pub(crate) type Noting = Option<Pin<Box<dyn Future<Output = Result<Note, StateError>> + Send>>>;
-
-/// Something that was done with an object, or tried.
-pub(crate) struct Finished {
-    pub(crate) task: Task,
-    pub(crate) outcome: Result<Outcome, WriteError>,
-    /// Content was asked for.
-    pub(crate) is_asked: bool,
+/// The stream of catalog operations.
+enum Feed {
+    /// The provider has not announced a catalog that is ahead of the local copy.
+    Closed,
+    Open {
+        acks: FrameWriter,
+        operations: FrameReader,
+    },
 }
 
-pub(crate) struct Session<'a> {
-    pub(crate) cx: &'a Arc<Context>,
-    pub(crate) subscription: &'a Arc<BucketSubscription>,
-    /// Who tells what there is.
-    pub(crate) provider: &'a Provider,
-    pub(crate) held: FollowedBucket,
-    /// Tells the author what is stored here.
-    pub(crate) writer: Option<FrameWriter>,
-    pub(crate) in_flight: HashMap<ObjectKey, (u64, CancellationToken)>,
-    pub(crate) running: JoinSet<Finished>,
-    /// How many may be in flight.
-    pub(crate) depth: Depth,
-    pub(crate) begun: Instant,
-    pub(crate) moved: Instant,
-    /// With a provider that has more of the catalog.
-    pub(crate) patience: IdleTimeout,
-    pub(crate) lagged: Instant,
-    pub(crate) awaited: Awaited,
-    /// Where its logs end was compared with what is here.
-    pub(crate) compared: Compared,
+impl Feed {
+    /// Cancel-safe.
+    async fn next(&mut self) -> Result<Batch, StreamError> {
+        let Self::Open { operations, .. } = self else { return pending().await };
+        match operations.next().await? {
+            Some(Frame::Batch(batch)) => Ok(batch),
+            Some(_) => Err(StreamError::Unexpected),
+            None => Err(StreamError::Closed(CloseCode::Done)),
+        }
+    }
 }
 
-impl Session<'_> {
-    pub(crate) async fn run(
-        &mut self,
-        watch: &mut LogWatch,
-        questions: &mut mpsc::Receiver<Query>,
-        storing: &mut Storing,
-        noting: &mut Noting,
-    ) -> Result<Infallible, SubscribeError> {
-        // The author's log, once it is known which one it is.
-        let mut pulled: Option<FrameReader> = None;
-        let mut comparing: Option<Comparison> = None;
-        let mut tick = tokio::time::interval(TICK);
+/// A write that the state stream has acknowledged.
+enum Durable {
+    /// Operations were appended to the catalog's copy, at this sequence.
+    Operations(u64),
+    /// The checkpoint, and the resync result that it makes durable.
+    Checkpoint(Note, Option<(u64, u64)>),
+}
+
+pub struct Session<'a> {
+    cx: &'a Context,
+    pub subscription: &'a BucketSubscription,
+    pub provider: &'a Provider,
+    pub catalog: FollowedBucket,
+    feed: Feed,
+    scheduler: Scheduler<'a>,
+    resync: Comparison<'a>,
+    /// At most one of each kind.
+    writes: FuturesUnordered<BoxFuture<'static, Result<Durable, StateError>>>,
+    pub started: Instant,
+    pub last_progress: Instant,
+    stall: IdleTimeout,
+    lag_logged: Instant,
+    author_backlog: AuthorBacklog,
+    compared: Compared,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(destination: &'a Arc<Destination>, provider: &'a Provider, catalog: FollowedBucket) -> Self {
+        let now = Instant::now();
+        Self {
+            cx: &destination.cx,
+            subscription: &destination.subscription,
+            provider,
+            catalog,
+            feed: Feed::Closed,
+            scheduler: Scheduler::new(destination, &provider.connection),
+            resync: Comparison::new(destination),
+            writes: FuturesUnordered::new(),
+            started: now,
+            last_progress: now,
+            stall: IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT),
+            lag_logged: now,
+            author_backlog: AuthorBacklog::default(),
+            compared: Compared::default(),
+        }
+    }
+
+    pub async fn run(&mut self, watch: &mut LogWatch) -> Result<Infallible, SubscribeError> {
+        let subscription = self.subscription;
+        let mut queries = subscription.queries.receiver.lock().await;
+        let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            self.fill();
-            if storing.is_none() {
-                *storing = self.store();
-            }
-            if noting.is_none() {
-                *noting = self.note();
-            }
+            self.scheduler.dispatch(&mut self.catalog);
+            self.start_writes();
             tokio::select! {
                 biased;
-                Some(stored) = OptionFuture::from(storing.as_mut()) => {
-                    *storing = None;
-                    let seq = stored?;
-                    failpoint::hit("catalog-copied");
-                    self.stored(seq).await?;
-                }
-                Some(noted) = OptionFuture::from(noting.as_mut()) => {
-                    *noting = None;
-                    self.held.noted(noted?);
-                    failpoint::hit("landing-noted");
-                    self.forget_older().await?;
-                }
-                Some(finished) = self.running.join_next() => {
-                    if let Ok(finished) = finished {
-                        self.finished(finished).await?;
+                Some(durable) = self.writes.next() => match durable? {
+                    Durable::Operations(seq) => self.on_stored(seq).await?,
+                    Durable::Checkpoint(note, resynced) => {
+                        self.catalog.noted(note);
+                        failpoint::hit("landing-noted");
+                        resynced.into_iter().for_each(|(id, missing)| subscription.resync.complete(id, missing));
+                        self.drop_old_epochs().await?;
                     }
-                }
-                () = self.subscription.resync.asked(), if comparing.is_none() => {
-                    let (resync, bucket) = (&self.subscription.resync, &self.subscription.bucket);
-                    comparing = Comparison::begin(resync, bucket, &mut self.held.plan);
-                }
-                Some(page) = OptionFuture::from(comparing.as_mut().map(Comparison::next)) => {
-                    if let Some(comparison) = &mut comparing && self.compare(comparison, page) {
-                        comparing = None;
+                },
+                event = self.scheduler.next() => {
+                    if self.scheduler.handle(event, &mut self.catalog).await? {
+                        self.last_progress = Instant::now();
                     }
+                    self.show_lag();
                 }
-                () = self.subscription.confirmed.notified() => {
-                    if let Some(held) = self.held.plan.deletes_held() {
-                        info!(
-                            parent: self.subscription.status.span(),
-                            code = "deletes_confirmed",
-                            objects = held.count,
-                            "mass delete confirmed; deleting the objects"
-                        );
-                        self.held.plan.confirm_deletes();
-                        self.subscription.status.active();
-                    }
+                event = self.resync.next() => {
+                    self.resync.handle(event, &mut self.catalog);
+                    self.show_lag();
                 }
-                Some(question) = questions.recv() => question.answer(&self.held.plan),
+                () = subscription.confirmed.notified() => self.confirm_deletes(),
+                Some(query) = queries.recv() => query.answer(&self.catalog.plan),
                 _ = tick.tick() => {
-                    self.check()?;
-                    self.forget_older().await?;
+                    self.check_health()?;
+                    self.drop_old_epochs().await?;
                 }
                 logs = watch.next() => {
-                    self.subscription.sources.refer(watch.referred());
-                    if self.hear(logs?).await? && pulled.is_none() {
-                        pulled = Some(self.pull().await?);
+                    subscription.sources.refer(watch.referred());
+                    if self.on_announced(logs?).await? && matches!(self.feed, Feed::Closed) {
+                        self.open_feed().await?;
                     }
                 }
-                Some(frame) = OptionFuture::from(pulled.as_mut().map(FrameReader::next)),
-                    if !self.held.is_full() => match frame?
-                {
-                    Some(Frame::Batch(batch)) => self.receive(batch)?,
-                    Some(_) => return Err(StreamError::Unexpected.into()),
-                    None => return Err(StreamError::Closed(CloseCode::Done).into()),
-                },
+                batch = self.feed.next(), if !self.catalog.is_full() => self.on_batch(batch?)?,
             }
         }
     }
 
-    /// Takes a page of the local bucket's listing. Returns whether that was all.
-    fn compare(&mut self, comparison: &mut Comparison, page: Result<Page, BucketError>) -> bool {
-        match comparison.take(page, &self.subscription.resync, &mut self.held.plan) {
-            Ok(None) => false,
-            Ok(Some(missing)) => {
-                info!(
-                    parent: self.subscription.status.span(),
-                    code = "resync_compared",
-                    missing,
-                    "resync has listed the destination bucket; fetching any missing objects"
-                );
-                self.subscription.missed.store(now_millis(), Ordering::Relaxed);
-                self.held.has_changed();
-                self.show_lag();
-                true
-            }
-            Err(error) => {
-                let words = format!("failed to list the destination bucket for resync: {error}; retrying");
-                self.subscription.status.diagnostic(&Diagnostic::from(&error).with_message(words));
-                false
-            }
+    /// Stops the transfers. Writes to the state stream must have an outcome before the next session reads it.
+    pub async fn close(self) {
+        self.scheduler.shutdown().await;
+        self.subscription.sources.end();
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.writes.count()).await;
+        if let Feed::Open { mut acks, .. } = self.feed {
+            acks.reset(CloseCode::Done);
         }
     }
 
-    /// The provider says how far the log is; the first time also which one it is. Returns whether there is anything to ask
-    /// it for.
-    async fn hear(&mut self, logs: Vec<LogState>) -> Result<bool, SubscribeError> {
+    /// The provider has announced its catalog. Returns whether it has operations to pull.
+    async fn on_announced(&mut self, logs: Vec<LogState>) -> Result<bool, SubscribeError> {
         let violation = |what: &str| SubscribeError::Violation(Rejection::Protocol, what.to_owned());
-        let (state, is_holder) = (logs.into_iter().next(), self.provider.is_replica());
+        let (subscription, provider, state) = (self.subscription, self.provider, logs.into_iter().next());
         if let Some(state) = &state {
             let descriptor = &state.descriptor;
-            if descriptor.author != self.subscription.author
-                || descriptor.bucket_name() != Some(self.subscription.remote.as_str())
-            {
+            if descriptor.author != subscription.author || descriptor.bucket_name() != Some(&subscription.remote) {
                 return Err(violation("a log that was not requested"));
             }
-            if self.held.listed().is_none() {
-                self.subscription.status.active();
+            if self.catalog.listed().is_none() {
+                subscription.status.active();
             }
-            let told = (&self.subscription.held, std::slice::from_ref(state));
-            client::compare(&self.cx.replication, &self.subscription.status, self.provider, told, &mut self.compared)
-                .await;
-            if is_holder {
-                // Of a catalog that it has less of than we do it has objects all the same.
-                self.subscription.sources.join(self.provider.peer, &self.provider.connection, state);
+            let ends = (&subscription.held, std::slice::from_ref(state));
+            client::compare(&self.cx.replication, &subscription.status, provider, ends, &mut self.compared).await;
+            if provider.is_replica() {
+                // A replica that is behind still has objects.
+                subscription.sources.join(provider.peer, &provider.connection, state);
             }
         }
-        let copies = Copied::new(self.cx, self.subscription);
-        let heard = self.held.hear(&copies, state, is_holder).await?;
-        match heard {
+        let stored = StoredCatalogs::new(self.cx, subscription);
+        let outlook = self.catalog.hear(&stored, state, provider.is_replica()).await?;
+        match outlook {
             Outlook::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
             Outlook::Older => return Err(violation("an outdated catalog epoch")),
             Outlook::Nothing | Outlook::More => {}
         }
-        if let Some(copy) = self.held.copy()
-            && self.subscription.held.find(copy.log()).is_none()
-        {
-            debug!(parent: self.subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
-            show_copy(&copies, copy);
+        if let Some(copy) = self.catalog.copy().filter(|copy| subscription.held.find(copy.log()).is_none()) {
+            debug!(parent: subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
+            stored.advertise(copy);
         }
         self.show_lag();
-        Ok(heard == Outlook::More)
+        Ok(outlook == Outlook::More)
     }
 
-    /// Asks for what the copy lacks.
-    async fn pull(&mut self) -> Result<FrameReader, SubscribeError> {
-        let Some(copy) = self.held.copy() else { return Err(StreamError::Unexpected.into()) };
+    async fn open_feed(&mut self) -> Result<(), SubscribeError> {
+        let Some(copy) = self.catalog.copy() else { return Err(StreamError::Unexpected.into()) };
         let (pull, head) = (copy.pull(), copy.chain.head());
-        let (writer, reader) = client::pull::<SubscribeError>(&self.provider.connection, pull, head).await?;
-        self.writer = Some(writer);
-        Ok(reader)
+        let (acks, operations) = client::pull::<SubscribeError>(&self.provider.connection, pull, head).await?;
+        self.feed = Feed::Open { acks, operations };
+        Ok(())
     }
 
-    fn receive(&mut self, batch: Batch) -> Result<(), SubscribeError> {
+    fn on_batch(&mut self, batch: Batch) -> Result<(), SubscribeError> {
         let operation = Operation::verify(batch.operation)?;
         if !batch.slots.is_empty() {
             return Err(SubscribeError::Violation(Rejection::Protocol, "messages in a bucket catalog".to_owned()));
         }
-        let came = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
-        self.held.receive(operation)?;
-        self.subscription.status.verified(came);
-        self.moved = Instant::now();
+        let received = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
+        self.catalog.receive(operation)?;
+        self.subscription.status.verified(received);
+        self.last_progress = Instant::now();
         Ok(())
     }
 
-    /// The copy has what was being stored.
-    async fn stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
-        let stored = self.held.stored(seq, now_millis());
-        stored.iter().for_each(|operation| self.subscription.hear(operation.entries()));
-        if stored.iter().any(|operation| operation.entries().contains(&CatalogEntry::Complete)) {
-            self.subscription.prune_obstacles(&self.held.plan);
+    /// Starts to store the received operations and the checkpoint, if they have changed and no such write is in flight.
+    fn start_writes(&mut self) {
+        if let Some(Append { log, commit, expected }) = self.catalog.store()
+            && let Some(descriptor) = self.catalog.copy().map(|copy| copy.descriptor.clone())
+        {
+            let subject = StoredCatalogs::new(self.cx, self.subscription).subject(log);
+            let state = Arc::clone(&self.cx.state);
+            self.writes.push(Box::pin(async move {
+                state.append_copy(&descriptor, &subject, &commit, expected).await.map(Durable::Operations)
+            }));
         }
-        let held = self.held.copy().and_then(|copy| self.subscription.held.find(copy.log()));
-        if let (Some(held), Some(last)) = (held, stored.last()) {
-            held.advance(Tail::after(last));
+        if let Some((mut note, payload)) = self.catalog.note() {
+            let (state, resynced) = (Arc::clone(&self.cx.state), self.resync.take_result());
+            self.writes.push(Box::pin(async move {
+                state.write_note(&mut note, payload).await.map(|()| Durable::Checkpoint(note, resynced))
+            }));
         }
-        for (key, (entry, stop)) in &self.in_flight {
-            if !self.held.plan.is_current(key, *entry) {
-                stop.cancel();
-            }
+    }
+
+    /// Operations are durable, so they take effect.
+    async fn on_stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
+        failpoint::hit("catalog-copied");
+        let stored = self.catalog.stored(seq, now_millis());
+        for entry in stored.iter().flat_map(Operation::entries) {
+            missing::apply_entry(self.subscription, entry, &self.catalog.plan);
         }
+        let Some(last) = stored.last() else { return Ok(()) };
+        if let Some(replica) = self.catalog.copy().and_then(|copy| self.subscription.held.find(copy.log())) {
+            replica.advance(Tail::after(last));
+        }
+        self.scheduler.cancel_superseded(&self.catalog.plan);
         self.show_lag();
-        if let (Some(writer), Some(last)) = (&mut self.writer, stored.last()) {
-            client::acknowledge::<SubscribeError>(writer, last.head()).await?;
+        if let Feed::Open { acks, .. } = &mut self.feed {
+            client::acknowledge::<SubscribeError>(acks, last.head()).await?;
         }
         Ok(())
     }
 
-    /// Appends what waits to the copy.
-    fn store(&mut self) -> Storing {
-        let Append { log, commit, expected } = self.held.store()?;
-        let (state, subject) = (Arc::clone(&self.cx.state), Copied::new(self.cx, self.subscription).subject(log));
-        let descriptor = self.held.copy()?.descriptor.clone();
-        Some(Box::pin(async move { state.append_copy(&descriptor, &subject, &commit, expected).await }))
-    }
-
-    /// Notes which entries are settled.
-    fn note(&mut self) -> Noting {
-        let (mut note, payload) = self.held.note()?;
-        let state = Arc::clone(&self.cx.state);
-        Some(Box::pin(async move { state.write_note(&mut note, payload).await.map(|()| note) }))
-    }
-
-    /// Drops older epochs that are of no use any more; not the one that others go by.
-    async fn forget_older(&mut self) -> Result<(), SubscribeError> {
+    /// Deletes the copies of superseded epochs, except one that a forwarding grant still names.
+    async fn drop_old_epochs(&mut self) -> Result<(), SubscribeError> {
         let author = self.subscription.author;
-        let charter = self.cx.replication.grants.get(author, Offer::Bucket(self.subscription.remote.clone()).name());
-        let is_needed =
-            |of: &LogDescriptor| charter.as_ref().is_some_and(|c| c.said().terms(author, of.id()).is_some());
-        for descriptor in self.held.give_up(is_needed) {
-            let (log, copies) = (descriptor.id(), Copied::new(self.cx, self.subscription));
-            let (note, _) = copies.settled(log).await?;
+        let grant = self.cx.replication.grants.get(author, Offer::Bucket(self.subscription.remote.clone()).name());
+        let is_granted =
+            |log: &LogDescriptor| grant.as_ref().is_some_and(|grant| grant.said().terms(author, log.id()).is_some());
+        for descriptor in self.catalog.give_up(is_granted) {
+            let (log, stored) = (descriptor.id(), StoredCatalogs::new(self.cx, self.subscription));
+            let (checkpoint, _) = stored.settled(log).await?;
             self.subscription.held.drop(log);
-            self.cx.state.forget(&descriptor, &copies.subject(log), Some(&note)).await?;
+            self.cx.state.forget(&descriptor, &stored.subject(log), Some(&checkpoint)).await?;
         }
         Ok(())
     }
 
-    fn check(&mut self) -> Result<(), SubscribeError> {
-        if self.provider.is_replica() && self.subscription.sources.has_lied(&self.provider.peer) {
-            let words = "object content that does not match the author's signed hash".to_owned();
-            return Err(SubscribeError::Violation(Rejection::Digest, words));
+    fn confirm_deletes(&mut self) {
+        let Some(held) = self.catalog.plan.deletes_held() else { return };
+        info!(
+            parent: self.subscription.status.span(),
+            code = "deletes_confirmed",
+            objects = held.count,
+            "mass delete confirmed; deleting the objects"
+        );
+        self.catalog.plan.confirm_deletes();
+        self.subscription.status.active();
+    }
+
+    /// Updates the status, and fails if the provider has stalled or cannot be trusted.
+    fn check_health(&mut self) -> Result<(), SubscribeError> {
+        let (subscription, provider) = (self.subscription, self.provider);
+        if provider.is_replica() && subscription.sources.has_lied(&provider.peer) {
+            let message = "object content that does not match the author's signed hash".to_owned();
+            return Err(SubscribeError::Violation(Rejection::Digest, message));
         }
-        let held = self.held.plan.deletes_held();
-        self.subscription.holds.store(held.is_some(), Ordering::Relaxed);
+        let held = self.catalog.plan.deletes_held();
+        subscription.set_holds_deletes(held.is_some());
         if let Some(held) = held {
-            let words = format!(
+            let message = format!(
                 "the author deleted {} of {} objects at once; these deletes are on hold until you confirm them with: \
                  nats request rhio.deletes '{}'",
                 held.count,
                 held.of,
-                self.subscription.bucket.name()
+                subscription.bucket.name()
             );
-            self.subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, words));
-        } else if self.held.listed().is_some() {
-            match self.provider.is_replica() && self.in_flight.is_empty() && !self.held.lacks_operations() {
+            subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
+        } else if self.catalog.listed().is_some() {
+            match provider.is_replica() && self.scheduler.is_idle() && !self.catalog.lacks_operations() {
                 true => self.rest()?,
-                false => self.subscription.status.active(),
+                false => subscription.status.active(),
             }
-        } else if self.begun.elapsed() > PATIENCE {
-            if self.provider.has_others {
-                // Whoever holds the catalog may serve it.
-                return Err(SubscribeError::Nothing);
+        } else if self.started.elapsed() > NO_CATALOG_TIMEOUT {
+            if provider.has_others {
+                // A replica may serve the catalog.
+                return Err(SubscribeError::NoCatalog);
             }
-            let words = format!(
+            let message = format!(
                 "the author is not serving the catalog of bucket '{}': its publication is still starting or waiting",
-                self.subscription.remote
+                subscription.remote
             );
-            self.subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, words));
+            subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
         self.show_lag();
-        self.patience.came(self.moved);
-        if !self.held.lacks_operations() {
-            self.moved = self.moved.max(Instant::now() - STALL / 2);
-        } else if self.patience.is_over(&self.provider.connection) {
+        // Only the catalog is watched here, and a pause does not stop that.
+        self.stall.came(self.last_progress);
+        if !self.catalog.lacks_operations() {
+            self.last_progress = self.last_progress.max(Instant::now() - STALL_TIMEOUT / 2);
+        } else if self.stall.is_over(&provider.connection) {
             return Err(SubscribeError::Stalled);
         }
         Ok(())
     }
 
-    pub(super) fn show_lag(&mut self) {
-        show(self.subscription, &mut self.held);
+    fn show_lag(&mut self) {
+        let BucketSubscription { status, failures, .. } = self.subscription;
+        show(self.subscription, &mut self.catalog);
         if self.provider.is_replica() {
-            // What the author has said since nobody knows.
-            self.awaited.explain(&self.subscription.failures, 0);
-            self.subscription.status.set_lag(Lag::default());
-            return;
+            // A replica does not know how far the author is.
+            self.author_backlog.update(failures, 0);
+            return status.set_lag(Lag::default());
         }
-        let (Some(said), Some(listed)) = (self.held.lag(), self.held.listed()) else { return };
-        // While the author has not looked at its whole bucket, nobody knows how much there is.
-        let Some(pending) = listed.pending else {
-            self.subscription.status.set_lag(Lag::default());
-            return;
-        };
-        let (objects, bytes) = (said.items + pending, said.bytes);
-        self.subscription.status.set_lag(Lag::new(said.items, bytes, Some(pending)));
-        self.awaited.explain(&self.subscription.failures, pending);
-        if objects > 0 && self.lagged.elapsed() >= LAG_LOG {
-            self.lagged = Instant::now();
+        let (Some(lag), Some(listed)) = (self.catalog.lag(), self.catalog.listed()) else { return };
+        // The lag is unknown until the author has listed its whole bucket.
+        let Some(pending) = listed.pending else { return status.set_lag(Lag::default()) };
+        status.set_lag(Lag::new(lag.items, lag.bytes, Some(pending)));
+        self.author_backlog.update(failures, pending);
+        let objects = lag.items + pending;
+        if objects == 0 || self.scheduler.is_paused() {
+            self.lag_logged = Instant::now();
+        } else if self.lag_logged.elapsed() >= LAG_LOG_INTERVAL {
+            self.lag_logged = Instant::now();
             info!(
-                parent: self.subscription.status.span(),
+                parent: status.span(),
                 code = "bucket_catching_up",
                 objects,
-                bytes,
+                bytes = lag.bytes,
                 "destination bucket is behind the author; catching up"
             );
-        }
-        if objects == 0 {
-            self.lagged = Instant::now();
         }
     }
 }

@@ -1,57 +1,50 @@
-//! One subscription to a bucket: follows the author's catalog, whoever serves it, and has each object brought here.
+//! The worker of one subscription: recovers its state, and runs a [`Session`] with whichever peer serves the catalog.
 //!
-//! The invariant: an object is settled only when the local bucket has it whole, and which entries are settled is noted in
-//! the state stream only then. After any crash what was settled and not noted is looked at again, and found there.
-//! The catalog's operations are stored here too, so that a restart knows what there is without asking the author.
+//! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last checkpoint
+//! are applied again and find their objects. The catalog is stored locally too, so a restart does not need the author.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use rhio_blobs::bucket::{Bucket, BucketError};
-use rhio_core::catalog::depth::Depth;
 use rhio_core::id::PublicKey;
-use rhio_core::object::ObjectKey;
 use rhio_core::wire::{CloseCode, Interest};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-use super::checkpoint::{FollowedBucket, forget, load, show};
-use super::error::{STALL, SubscribeError};
-use super::replicas;
-use super::session::{Noting, Session, Storing};
+use super::checkpoint::{FollowedBucket, load, reset, show};
+use super::error::SubscribeError;
+use super::scheduler::abort_obsolete_uploads;
+use super::session::Session;
+use super::{missing, replicas};
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
-use crate::objects::writer::multipart_checkpoint;
 use crate::replication::client::{Fault, LogConsumer, Subscriber};
 use crate::replication::control::Control;
 use crate::replication::log_watch::LogWatch;
 use crate::replication::replica::LogReplicas;
 use crate::replication::source_selection::Provider;
 use crate::runtime::supervisor::{self, Job, Supervised};
-use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::diagnostic::Diagnostic;
 
-/// The shortest time between two looks at whether the local bucket is there.
-const LOOK: Duration = Duration::from_secs(1);
-/// How long the state stream may take to answer when a session ends.
-const ANSWER: Duration = Duration::from_secs(10);
+/// The shortest interval between checks that the destination bucket exists.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Follows one subscription until stopped.
+/// Runs one subscription until it is stopped.
 pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Job {
     Box::pin(async move {
-        supervisor::run(Subscriber::new(Arc::clone(&cx.replication), Objects { cx, subscription })).await;
+        let replication = Arc::clone(&cx.replication);
+        let destination = Arc::new(Destination::new(cx, Arc::clone(&subscription)));
+        supervisor::run(Subscriber::new(replication, BucketSubscriber { subscription, destination })).await;
     })
 }
 
-/// Waits until the local bucket is gone, or another one has its name.
-async fn gone(bucket: &dyn Bucket, every: Duration) -> BucketError {
+/// Waits until the bucket is deleted or re-created.
+async fn deleted(bucket: &dyn Bucket, interval: Duration) -> BucketError {
     loop {
-        tokio::time::sleep(every.max(LOOK)).await;
+        tokio::time::sleep(interval.max(MIN_CHECK_INTERVAL)).await;
         if bucket.is_anew().await {
             return BucketError::Missing(bucket.name().to_owned());
         }
@@ -61,13 +54,12 @@ async fn gone(bucket: &dyn Bucket, every: Duration) -> BucketError {
     }
 }
 
-/// What is done with a bucket's log: each object that it tells of is brought here.
-struct Objects {
-    cx: Arc<Context>,
+struct BucketSubscriber {
     subscription: Arc<BucketSubscription>,
+    destination: Arc<Destination>,
 }
 
-impl LogConsumer for Objects {
+impl LogConsumer for BucketSubscriber {
     type Failure = SubscribeError;
     type Recovered = FollowedBucket;
 
@@ -92,81 +84,51 @@ impl LogConsumer for Objects {
     }
 
     async fn prepare(&self) -> Result<FollowedBucket, SubscribeError> {
-        let cx = &self.cx;
-        let subscription = &self.subscription;
-        let mut held = load(cx, subscription).await?;
-        if let Err(error) = subscription.bucket.check().await {
+        let (subscription, destination, bucket) = (&self.subscription, &self.destination, self.destination.bucket());
+        let mut catalog = load(&destination.cx, subscription).await?;
+        if let Err(error) = bucket.check().await {
             if matches!(error, BucketError::Missing(_)) {
-                forget(cx, subscription).await?;
+                reset(destination).await?;
             }
             return Err(error.into());
         }
-        if subscription.bucket.is_anew().await {
-            forget(cx, subscription).await?;
-            subscription.bucket.is_taken().await;
-            return Err(BucketError::Missing(subscription.bucket.name().to_owned()).into());
+        if bucket.is_anew().await {
+            reset(destination).await?;
+            bucket.is_taken().await;
+            return Err(BucketError::Missing(bucket.name().to_owned()).into());
         }
-        subscription.bucket.is_taken().await;
-        let known = |record: &multipart_checkpoint::MultipartCheckpoint| {
-            record.bucket != subscription.bucket.name()
-                || record.is_import()
-                || ObjectKey::new(record.key.clone())
-                    .is_ok_and(|key| held.plan.wanted(&key).is_some_and(|put| record.is_of(&put)))
-        };
-        multipart_checkpoint::sweep(cx, known).await.map_err(SubscribeError::Land)?;
-        subscription.recall(&held.plan);
-        show(subscription, &mut held);
-        Ok(held)
+        bucket.is_taken().await;
+        if let Some(permit) = subscription.control.permit() {
+            abort_obsolete_uploads(destination, &catalog.plan, &permit).await?;
+        }
+        catalog.plan.unread().for_each(|(key, reason)| missing::report_unreadable(subscription, key, reason));
+        show(subscription, &mut catalog);
+        Ok(catalog)
     }
 
-    async fn idle(&self, held: &mut FollowedBucket) -> Infallible {
-        let mut questions = self.subscription.queries.questions.lock().await;
-        while let Some(question) = questions.recv().await {
-            question.answer(&held.plan);
+    async fn idle(&self, catalog: &mut FollowedBucket) -> Infallible {
+        let mut queries = self.subscription.queries.receiver.lock().await;
+        while let Some(query) = queries.recv().await {
+            query.answer(&catalog.plan);
         }
         pending().await
     }
 
     async fn follow(
         &self,
-        held: FollowedBucket,
+        catalog: FollowedBucket,
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, SubscribeError> {
-        let cx = &self.cx;
-        let subscription = &self.subscription;
-        let mut questions = subscription.queries.questions.lock().await;
+        let (cx, subscription) = (&self.destination.cx, &self.subscription);
         subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
-        let mut run = Session {
-            cx,
-            subscription,
-            provider,
-            held,
-            writer: None,
-            in_flight: HashMap::new(),
-            running: JoinSet::new(),
-            depth: Depth::default(),
-            begun: Instant::now(),
-            moved: Instant::now(),
-            patience: IdleTimeout::new(STALL, FRAME_TIMEOUT),
-            lagged: Instant::now(),
-            awaited: Default::default(),
-            compared: Default::default(),
-        };
-        let (mut storing, mut noting): (Storing, Noting) = (None, None);
+        let mut session = Session::new(&self.destination, provider, catalog);
         let outcome = tokio::select! {
-            outcome = run.run(watch, &mut questions, &mut storing, &mut noting) => outcome,
+            outcome = session.run(watch) => outcome,
             never = replicas::keep(cx, subscription, provider) => match never {},
-            error = gone(&*subscription.bucket, cx.poll_interval) => Err(error.into()),
+            error = deleted(&*subscription.bucket, cx.poll_interval) => Err(error.into()),
         };
-        run.running.shutdown().await;
-        subscription.sources.end();
-        // What becomes of these must be known before anybody reads what is stored.
-        let both = async { (OptionFuture::from(storing).await, OptionFuture::from(noting).await) };
-        let _ = tokio::time::timeout(ANSWER, both).await;
-        if let Some(mut pulling) = run.writer.take() {
-            pulling.reset(CloseCode::Done);
-        }
+        session.close().await;
         outcome
     }
 
@@ -176,10 +138,10 @@ impl LogConsumer for Objects {
             SubscribeError::State(error) => Fault::State(error),
             SubscribeError::Violation(why, _) => Fault::Violation(*why, CloseCode::Unverified),
             SubscribeError::Stalled => Fault::Stalled,
-            SubscribeError::Nothing => Fault::Nothing,
-            SubscribeError::Land(WriteError::Fetch(_) | WriteError::Stream(_)) => Fault::Transient,
+            SubscribeError::NoCatalog => Fault::Nothing,
+            SubscribeError::Write(WriteError::Fetch(_) | WriteError::Stream(_)) => Fault::Transient,
             SubscribeError::PeerTimeout(_) => Fault::PeerTimeout,
-            SubscribeError::Bucket(_) | SubscribeError::Land(_) => Fault::Other,
+            SubscribeError::Bucket(_) | SubscribeError::Write(_) => Fault::Other,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Why an object did not land.
+//! Why a write or a delete failed.
 
 use std::time::Duration;
 
@@ -13,50 +13,40 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 use rhio_nats::state::StateError;
 
-/// A fetch is given up when nothing arrives for this long, neither for it nor for anything else. Longer than a provider may
-/// take to read a large object again whose outboard it has lost, within reason: the reading goes on, and the next attempt
-/// finds it.
-const STALL: Duration = Duration::from_secs(60);
+/// A download fails after its connection has been idle for this long. A provider may need most of it to rebuild the outboard
+/// of a large object; the rebuild continues, and the retry finds it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The same, as tests may set it.
+/// The stall timeout, which tests may override.
 pub(crate) fn stall() -> Duration {
-    failpoint::setting("RHIO_TEST_STALL_SECONDS").map_or(STALL, Duration::from_secs)
+    failpoint::setting("RHIO_TEST_STALL_SECONDS").map_or(STALL_TIMEOUT, Duration::from_secs)
 }
 
-/// Why an object did not land.
 #[derive(Debug, Error)]
 pub enum WriteError {
-    /// The local bucket.
     #[error("{0}")]
     Bucket(#[from] BucketError),
-    /// The state stream.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The connection.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The content did not come, or was not what was signed.
+    /// The content did not arrive, or failed verification.
     #[error(transparent)]
     Fetch(FetchError),
-    /// The bucket that has it does not give it.
     #[error("the author cannot read the object (run 'rhio status' on the author)")]
     Unread,
-    /// The bucket would refuse it: its content was not asked for.
+    /// The bucket is expected to reject the object, so it was not downloaded.
     #[error("{0}")]
     Refused(Diagnostic),
-    /// Nobody has it who can be asked.
     #[error("no reachable peer has the object's content")]
     Nowhere,
-    /// Nothing came.
     #[error("timeout: no object data received for {} s", stall().as_secs())]
     Stalled,
-    /// It must be tried again from the beginning.
+    /// A race that a retry resolves.
     #[error("{0}")]
-    Again(&'static str),
-    /// The node stops.
+    Retry(&'static str),
     #[error("rhio is shutting down")]
     Stopped,
-    /// The author said something newer of it.
     #[error("superseded by a newer change to the object")]
     Superseded,
 }
@@ -78,7 +68,7 @@ impl From<&WriteError> for ErrorCode {
             WriteError::Unread => Self::ObjectUnread,
             WriteError::Nowhere => Self::HeldByNobody,
             WriteError::Stalled => Self::NoProgress,
-            WriteError::Again(_) | WriteError::Superseded => Self::ObjectChanging,
+            WriteError::Retry(_) | WriteError::Superseded => Self::ObjectChanging,
             WriteError::Stopped => Self::Internal,
         }
     }
@@ -100,17 +90,19 @@ impl From<PeerTimeout> for WriteError {
 }
 
 impl WriteError {
+    pub const CONCURRENT: Self = Self::Retry("the destination object was modified concurrently");
+
     /// Whether the connection to the provider is gone, or the node stops.
     pub fn is_connection(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Stopped | Self::Fetch(FetchError::Lost { .. }))
     }
 
-    /// Whether the bucket does not have what it confirmed.
+    /// Whether the bucket has lost or corrupted what it acknowledged.
     pub fn is_not_kept(&self) -> bool {
         matches!(self, Self::Bucket(BucketError::NotKept(_)))
     }
 
-    /// Whether nobody can send it now.
+    /// Whether no peer can send the content now.
     pub fn is_unavailable(&self) -> bool {
         match self {
             Self::Nowhere | Self::Unread => true,
@@ -121,12 +113,12 @@ impl WriteError {
         }
     }
 
-    /// Whether the author serves enough others, who can be asked.
+    /// Whether the author is at its fan-out limit.
     pub fn is_crowded(&self) -> bool {
         matches!(self, Self::Fetch(FetchError::Reset { code }) if CloseCode::from_code(*code) == CloseCode::Crowded)
     }
 
-    /// Whether the peer sent what can't be accepted.
+    /// Whether the peer sent invalid data.
     pub fn is_violation(&self) -> bool {
         matches!(self, Self::Fetch(error) if error.is_violation())
     }

@@ -1,9 +1,14 @@
-//! Downloads one object with verification, and writes it to the destination bucket with a PUT or a multipart upload.
+//! Writes or deletes one object in the destination bucket.
+//!
+//! [`rhio_policy::bucket`] chooses the requests and decides what happens to an existing object. These modules do the IO.
 
-pub mod adopt;
+pub mod copy;
+pub mod delete;
+pub mod destination;
 pub mod download;
 pub mod error;
 pub mod fetcher;
+pub mod inspect;
 pub mod multipart;
 pub mod multipart_checkpoint;
 pub mod put;

@@ -1,193 +1,173 @@
-//! Brings a large object into a local bucket in parts, and goes on where an earlier attempt was broken off.
-//!
-//! Only verified bytes are sent, and only a part that the bucket has confirmed counts, now and after a crash: see
-//! [`upload_note`](super::multipart_checkpoint). What the bucket makes of the parts is checked before the note goes.
+//! Stores a large object with a multipart upload that resumes from its [checkpoint](super::multipart_checkpoint).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Part, Upload, Written};
-use rhio_core::catalog::Put;
+use rhio_policy::bucket::WriteAttempts;
 use tokio::sync::Mutex;
 use tracing::info;
 
+use super::destination::Destination;
 use super::error::WriteError;
 use super::fetcher::Fetcher;
-use super::multipart_checkpoint::Noted;
-use super::verify::check_condition;
-use crate::objects::subscription::capabilities::Vacancy;
+use super::multipart_checkpoint::CheckpointedUpload;
+use super::verify;
 use crate::objects::transfers::TransferMeter;
 
-/// Parts of one object that are under way at once: some arrive while others are sent.
-const AT_ONCE: usize = 4;
+/// Parts of one object that are in flight, so that downloads and uploads overlap.
+const CONCURRENT_PARTS: usize = 4;
 
-/// Part numbers, from 1, with what each one covers.
+/// Part numbers, from 1, with their byte ranges.
 fn layout(size: u64, part: u64) -> impl Iterator<Item = (u32, Range<u64>)> {
     (0..size.div_ceil(part)).map(move |index| (index as u32 + 1, index * part..((index + 1) * part).min(size)))
 }
 
-/// Brings an object here in parts.
-pub(crate) async fn land(
-    landing: &Fetcher,
-    put: &Put,
+pub async fn upload(
+    content: &Fetcher<'_>,
     labels: &Labels,
     condition: &Condition,
-    progress: &TransferMeter,
+    meter: &TransferMeter,
 ) -> Result<Etag, WriteError> {
-    let (cx, bucket) = (&landing.cx, &*landing.subscription.bucket);
-    let mut noted = Noted::open(cx, bucket, put, labels).await?;
-    let there = there(bucket, put, &noted).await;
-    if let Err(BucketError::NoUpload) = there {
-        noted.forget(cx).await?;
-        return Err(WriteError::Again("the multipart upload no longer exists"));
-    }
-    let there = there?;
-    let before: u64 = there.values().map(|part| part.size).sum();
-    progress.resume(before);
-    if before > 0 {
+    let Fetcher { destination, put, .. } = *content;
+    let (cx, bucket, span) = (&destination.cx, destination.bucket(), destination.subscription.status.span());
+    let mut upload = CheckpointedUpload::open(cx, bucket, put, labels).await?;
+    let stored = match stored_parts(bucket, &upload).await {
+        Err(BucketError::NoUpload) => {
+            upload.forget(cx).await?;
+            return Err(WriteError::Retry("the multipart upload no longer exists"));
+        }
+        stored => stored?,
+    };
+    let resumed_at: u64 = stored.values().map(|part| part.size).sum();
+    meter.resume(resumed_at);
+    if resumed_at > 0 {
         info!(
-            parent: landing.subscription.status.span(),
+            parent: span,
             code = "upload_resumed",
             key = %put.key,
             size = put.size,
-            there = before,
+            there = resumed_at,
             "resuming multipart upload"
         );
     }
-    let resumed = noted.is_resumed();
-    if let Err(error) = bucket.reserve(noted.upload(), put.size).await {
-        // It may have taken the room that is left for others, and nothing of the content is lost with it.
-        noted.abort(cx, bucket).await?;
+    if let Err(error) = bucket.reserve(upload.id(), put.size).await {
+        // It may hold the space that smaller objects need.
+        upload.abort(cx, bucket).await?;
         return Err(error.into());
     }
-    let noted = Mutex::new(noted);
-    let (parts, checked) = bring(landing, put, &noted, there, progress).await?;
-    let mut noted = noted.into_inner();
-    let written = complete(landing, &mut noted, &parts, condition).await?;
+    let parts = upload_parts(content, &mut upload, stored, meter).await?;
+    let mut written = complete(destination, &mut upload, &parts.what, condition).await?;
     failpoint::hit("upload-completed");
-    // What an earlier attempt had under way when it broke off may be stored later, over a part that was confirmed since.
-    let sure = written.checked && checked && !resumed;
-    let etag = match landing.settle(put, labels, &written.what, sure).await {
-        // From the beginning: nobody knows what is wrong with it.
+    // A part that an earlier attempt had in flight may be stored late, over one that was confirmed since.
+    written.checked &= parts.checked && !upload.is_resumed();
+    let etag = match verify::by_head(destination, put, written).await {
+        // Any part may be the corrupt one.
         Err(error) if error.is_not_kept() => {
-            noted.abort(cx, bucket).await?;
+            upload.abort(cx, bucket).await?;
             return Err(error);
         }
-        settled => settled?,
+        verified => verified?,
     };
     failpoint::hit("upload-checked");
-    let (fetched, rate) = (put.size - before, progress.report().rate as u64);
     info!(
-        parent: landing.subscription.status.span(),
+        parent: span,
         code = "upload_completed",
         key = %put.key,
         size = put.size,
-        fetched,
-        bytes_per_second = rate,
+        fetched = put.size - resumed_at,
+        bytes_per_second = meter.report().rate as u64,
         "replicated a large object"
     );
-    noted.forget(cx).await?;
+    upload.forget(cx).await?;
     Ok(etag)
 }
 
 /// The parts that need not be sent again.
-async fn there(bucket: &dyn Bucket, put: &Put, noted: &Noted) -> Result<BTreeMap<u32, Part>, BucketError> {
-    if !noted.is_resumed() {
+async fn stored_parts(bucket: &dyn Bucket, upload: &CheckpointedUpload) -> Result<BTreeMap<u32, Part>, BucketError> {
+    if !upload.is_resumed() {
         return Ok(BTreeMap::new());
     }
+    let record = upload.record();
     let sizes: BTreeMap<u32, u64> =
-        layout(put.size, noted.record().part).map(|(number, range)| (number, range.end - range.start)).collect();
-    let counts = |part: &Part| sizes.get(&part.number) == Some(&part.size) && noted.record().has_confirmed(part);
-    let listed = bucket.parts(noted.upload()).await?;
-    Ok(listed.into_iter().filter(counts).map(|part| (part.number, part)).collect())
+        layout(record.size, record.part).map(|(number, range)| (number, range.end - range.start)).collect();
+    let is_valid = |part: &Part| sizes.get(&part.number) == Some(&part.size) && record.has_confirmed(part);
+    Ok(bucket.parts(upload.id()).await?.into_iter().filter(is_valid).map(|part| (part.number, part)).collect())
 }
 
-/// Brings the parts that are not there. All of them in order, and whether each of these was checked.
-async fn bring(
-    landing: &Fetcher,
-    put: &Put,
-    noted: &Mutex<Noted>,
-    mut there: BTreeMap<u32, Part>,
-    progress: &TransferMeter,
-) -> Result<(Vec<Part>, bool), WriteError> {
-    let (upload, part) = {
-        let noted = noted.lock().await;
-        (noted.upload().clone(), noted.record().part)
-    };
-    let missing: Vec<_> = layout(put.size, part).filter(|(number, _)| !there.contains_key(number)).collect();
-    let mut missing = missing.into_iter();
-    let (mut running, mut checked) = (FuturesUnordered::new(), true);
+/// Uploads the missing parts, and returns all parts in order.
+async fn upload_parts(
+    content: &Fetcher<'_>,
+    upload: &mut CheckpointedUpload,
+    mut stored: BTreeMap<u32, Part>,
+    meter: &TransferMeter,
+) -> Result<Written<Vec<Part>>, WriteError> {
+    let parts = layout(content.put.size, upload.record().part);
+    let mut missing = parts.filter(|(number, _)| !stored.contains_key(number)).collect::<Vec<_>>().into_iter();
+    let (id, upload) = (upload.id().clone(), Mutex::new(upload));
+    let (mut in_flight, mut checked) = (FuturesUnordered::new(), true);
     loop {
-        while running.len() < AT_ONCE
+        while in_flight.len() < CONCURRENT_PARTS
             && let Some((number, range)) = missing.next()
         {
-            running.push(bring_part(landing, put, (&upload, noted), number, range, progress));
+            in_flight.push(upload_part(content, &id, &upload, number, range, meter));
         }
-        let Some(part) = running.next().await else { break };
-        let part = part?;
+        let Some(part) = in_flight.next().await.transpose()? else { break };
         checked &= part.checked;
-        there.insert(part.what.number, part.what);
+        stored.insert(part.what.number, part.what);
     }
-    Ok((there.into_values().collect(), checked))
+    Ok(Written { what: stored.into_values().collect(), checked })
 }
 
-async fn bring_part(
-    landing: &Fetcher,
-    put: &Put,
-    (upload, noted): (&Upload, &Mutex<Noted>),
+async fn upload_part(
+    content: &Fetcher<'_>,
+    id: &Upload,
+    upload: &Mutex<&mut CheckpointedUpload>,
     number: u32,
     range: Range<u64>,
-    progress: &TransferMeter,
+    meter: &TransferMeter,
 ) -> Result<Written<Part>, WriteError> {
-    let part = {
-        let _room = landing.room(range.end - range.start).await?;
-        let (content, watch) = landing.fetch(put, range.clone(), progress).await?;
-        let stored = landing.subscription.bucket.put_part(upload, number, range.start, content).await;
-        stored.map_err(|error| watch.explain(error))?
-    };
+    let (destination, offset) = (content.destination, range.start);
+    let part = content.pipe(range, meter, |body| destination.bucket().put_part(id, number, offset, body)).await?;
     failpoint::hit("part-stored");
-    // While one is noted the others go on.
-    noted.lock().await.confirm(&landing.cx, &part.what).await?;
+    upload.lock().await.confirm(&destination.cx, &part.what).await?;
     failpoint::hit("part-noted");
     Ok(part)
 }
 
 async fn complete(
-    landing: &Fetcher,
-    noted: &mut Noted,
+    destination: &Destination,
+    upload: &mut CheckpointedUpload,
     parts: &[Part],
     condition: &Condition,
 ) -> Result<Written<Etag>, WriteError> {
-    let (cx, bucket) = (&landing.cx, &*landing.subscription.bucket);
-    let (mut condition, mut vacancy) = (condition.clone(), Vacancy::default());
+    let (cx, bucket, id) = (&destination.cx, destination.bucket(), upload.id());
+    let mut attempts = WriteAttempts::new(true);
     let completed = loop {
-        let completed = match check_condition(bucket, &noted.upload().key, &condition).await {
-            Ok(()) => bucket.complete(noted.upload(), parts, &condition).await,
+        let condition = if attempts.requires_absent() { condition } else { &Condition::None };
+        let completed = match verify::precondition(bucket, &id.key, condition).await {
+            Ok(()) => bucket.complete(id, parts, condition).await,
             Err(error) => Err(error),
         };
         match completed {
-            Err(BucketError::Conflict)
-                if condition == Condition::Absent && bucket.head(&noted.upload().key).await?.is_none() =>
-            {
-                vacancy.doubt();
-                condition = vacancy.condition();
+            Err(BucketError::Conflict) if *condition == Condition::Absent && bucket.head(&id.key).await?.is_none() => {
+                attempts.rejected(true);
             }
             completed => break completed,
         }
     };
     match completed {
-        Ok(written) => Ok(written),
         Err(BucketError::NoUpload) => {
-            // An answer that got lost: the next attempt looks what is there.
-            noted.forget(cx).await?;
-            Err(WriteError::Again("the multipart upload disappeared before it was completed"))
+            // A response may have been lost. The retry's HEAD shows whether the object exists.
+            upload.forget(cx).await?;
+            Err(WriteError::Retry("the multipart upload disappeared before it was completed"))
         }
         Err(error @ (BucketError::Conflict | BucketError::NotKept(_))) => {
-            noted.abort(cx, bucket).await?;
+            upload.abort(cx, bucket).await?;
             Err(error.into())
         }
-        Err(error) => Err(error.into()),
+        completed => Ok(completed?),
     }
 }
 

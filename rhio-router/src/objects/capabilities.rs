@@ -1,0 +1,22 @@
+//! Collects what a bucket's server can do into one value.
+
+use rhio_blobs::bucket::Bucket;
+use rhio_policy::bucket::BucketCapabilities;
+
+/// What the bucket's client knows. A subscription's writer detects the rest.
+pub fn of(bucket: &dyn Bucket) -> BucketCapabilities {
+    let (limits, server) = (bucket.limits(), bucket.behavior());
+    BucketCapabilities {
+        max_put: limits.max_put,
+        max_copy: limits.max_copy,
+        min_part: limits.min_part,
+        max_parts: limits.max_parts,
+        conditional_put: None,
+        matching_etags: None,
+        part_crc: server.verifies_part_crc,
+        normalizes_keys: server.normalizes_keys,
+        hides_nested_keys: server.hides_nested_keys,
+        keeps_stale_metadata: server.keeps_stale_metadata,
+        rejects_attributes: server.rejects_attributes,
+    }
+}

@@ -1,0 +1,65 @@
+//! Server-side copies, which save a download. Each function returns `None` if the copy is not possible.
+
+use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
+use rhio_core::catalog::Put;
+use rhio_core::object::ObjectKey;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::destination::Destination;
+use super::error::WriteError;
+use super::inspect::Inspection;
+use super::verify;
+
+/// Copies a replica that has the same content under another key.
+pub async fn from_key(
+    destination: &Destination,
+    from: &ObjectKey,
+    put: &Put,
+    labels: &Labels,
+    condition: &Condition,
+    stop: &CancellationToken,
+) -> Result<Option<Etag>, WriteError> {
+    let bucket = destination.bucket();
+    if *from == put.key || put.size == 0 || !destination.subscription.strategy().can_copy(put.size) {
+        return Ok(None);
+    }
+    let Some(source) = bucket.head(from).await? else { return Ok(None) };
+    let mut inspection = Inspection::new(destination, from, &source, Some(put));
+    if !inspection.decide(stop, |existing, evidence| existing.is_copy_source(put.size, evidence)).await? {
+        return Ok(None);
+    }
+    verify::precondition(bucket, &put.key, condition).await?;
+    match bucket.copy((from, &source.etag), &put.key, labels, condition).await {
+        Ok(written) => {
+            let etag = verify::unless_checksummed(destination, put, written).await?;
+            let span = destination.subscription.status.span();
+            debug!(parent: span, key = %put.key, %from, "copied the object from a local key with the same content");
+            Ok(Some(etag))
+        }
+        Err(error @ BucketError::Conflict) => Err(error.into()),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Replaces the metadata of an object whose content is known to be right, by copying it onto itself.
+pub async fn in_place(
+    destination: &Destination,
+    put: &Put,
+    labels: &Labels,
+    etag: &Etag,
+) -> Result<Option<Etag>, WriteError> {
+    if !destination.subscription.strategy().can_copy(put.size) {
+        return Ok(None);
+    }
+    match destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await {
+        Ok(written) => verify::by_head(destination, put, written).await.map(Some),
+        Err(BucketError::Conflict | BucketError::Changed) => Err(WriteError::CONCURRENT),
+        Err(error) if error.is_general() => Err(error.into()),
+        Err(error) => {
+            let span = destination.subscription.status.span();
+            debug!(parent: span, key = %put.key, %error, "failed to update object metadata in place");
+            Ok(None)
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Replicates the deletion of one object.
+
+use rhio_blobs::bucket::BucketError;
+use rhio_core::object::ObjectKey;
+use tokio_util::sync::CancellationToken;
+
+use super::destination::Destination;
+use super::error::WriteError;
+use super::inspect::Inspection;
+
+/// Deletes the object under a key, if it is still the author's.
+pub async fn delete(destination: &Destination, key: &ObjectKey, stop: &CancellationToken) -> Result<(), WriteError> {
+    let bucket = destination.bucket();
+    let found = match bucket.head(key).await {
+        // The bucket cannot store this key, so nothing is under it.
+        Err(BucketError::Unsuitable(_)) => None,
+        found => found?,
+    };
+    let Some(object) = found else {
+        bucket.forget(key).await;
+        return Ok(());
+    };
+    let mut inspection = Inspection::new(destination, key, &object, None);
+    if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
+        // This is the last safe point to stop: an abandoned DELETE could remove the next version.
+        if stop.is_cancelled() {
+            return Err(WriteError::Superseded);
+        }
+        bucket.delete_version(key, &object.etag).await?;
+        failpoint::hit("object-removed");
+    }
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! A destination bucket, and what its writers remember about it. It outlives connections to the author.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rhio_blobs::bucket::{Bucket, Etag};
+use rhio_core::id::BlobHash;
+use rhio_core::object::ObjectKey;
+use tokio::sync::Semaphore;
+
+use crate::objects::context::Context;
+use crate::objects::store::RESERVED_LANDINGS;
+use crate::objects::subscription::BucketSubscription;
+
+/// The cache is cleared when it has this many entries.
+const MAX_CACHED_HASHES: usize = 20_000;
+
+/// Shared by the tasks that write to one bucket.
+pub struct Destination {
+    pub cx: Arc<Context>,
+    pub subscription: Arc<BucketSubscription>,
+    pub hashes: HashCache,
+    pub quota: Quota,
+    /// Held by the write that probes `If-None-Match`.
+    pub put_probe: tokio::sync::Mutex<()>,
+    /// The memory that it gets even when other subscriptions have taken the shared budget.
+    pub reserved: [Arc<Semaphore>; 2],
+    /// When replicated objects were last found missing, in milliseconds since the Unix epoch; 0 for never.
+    pub missing_at: AtomicU64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Destination {
+    pub fn new(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Self {
+        let reserved = RESERVED_LANDINGS.map(|permits| Arc::new(Semaphore::new(permits)));
+        let (hashes, quota, put_probe, missing_at) = Default::default();
+        Self { cx, subscription, hashes, quota, put_probe, reserved, missing_at }
+    }
+
+    pub fn bucket(&self) -> &dyn Bucket {
+        &*self.subscription.bucket
+    }
+}
+
+/// Whether a version of an object has a hash, so that it is read only once.
+#[derive(Default)]
+pub struct HashCache(Mutex<HashMap<ObjectKey, (Etag, BlobHash, bool)>>);
+
+impl HashCache {
+    pub fn get(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash) -> Option<bool> {
+        lock(&self.0).get(key).filter(|cached| cached.0 == *etag && cached.1 == *hash).map(|cached| cached.2)
+    }
+
+    pub fn insert(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash, matches: bool) {
+        let mut cache = lock(&self.0);
+        if cache.len() >= MAX_CACHED_HASHES {
+            cache.clear();
+        }
+        cache.insert(key.clone(), (etag.clone(), *hash, matches));
+    }
+}
+
+/// The size of the smallest object that did not fit into the bucket, and the server's error.
+#[derive(Default)]
+pub struct Quota(Mutex<Option<(u64, String)>>);
+
+impl Quota {
+    pub fn rejected(&self, size: u64, error: String) {
+        let mut smallest = lock(&self.0);
+        if smallest.as_ref().is_none_or(|(limit, _)| size <= *limit) {
+            *smallest = Some((size, error));
+        }
+    }
+
+    pub fn accepted(&self, size: u64) {
+        lock(&self.0).take_if(|(limit, _)| size >= *limit);
+    }
+
+    /// The error to expect for an object of this size.
+    pub fn expected_error(&self, size: u64) -> Option<String> {
+        lock(&self.0).as_ref().filter(|(limit, _)| size >= *limit).map(|(_, error)| error.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_larger_than_a_rejected_one_is_expected_to_fail() {
+        let quota = Quota::default();
+        for (size, error) in [(5, "first"), (3, "second"), (4, "third")] {
+            quota.rejected(size, error.to_owned());
+        }
+        assert_eq!((quota.expected_error(2), quota.expected_error(3).as_deref()), (None, Some("second")));
+        quota.accepted(2);
+        assert!(quota.expected_error(9).is_some());
+        quota.accepted(3);
+        assert_eq!(quota.expected_error(9), None);
+    }
+}

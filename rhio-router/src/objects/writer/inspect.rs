@@ -1,0 +1,145 @@
+//! Runs the checks that [`rhio_policy::bucket`] needs to decide about an existing object.
+
+use futures_util::StreamExt;
+use rhio_blobs::bucket::{Bucket, BucketError, Object};
+use rhio_blobs::hashing::Hasher;
+use rhio_core::catalog::Put;
+use rhio_core::id::BlobHash;
+use rhio_core::object::ObjectKey;
+use rhio_policy::bucket::{Check, Evidence, Existing, Origin};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use super::destination::Destination;
+use super::error::WriteError;
+use super::multipart_checkpoint;
+
+/// Reading back an object of at least this size is logged.
+const LOGGED_SIZE: u64 = 256 * 1024 * 1024;
+/// How often an interrupted read is started before the task fails.
+const READ_ATTEMPTS: usize = 2;
+
+/// An object in the destination bucket, and what is known about it.
+pub struct Inspection<'a> {
+    destination: &'a Destination,
+    key: &'a ObjectKey,
+    object: &'a Object,
+    /// The source's object. `None` for a delete.
+    source: Option<&'a Put>,
+    pub existing: Existing,
+    pub evidence: Evidence,
+}
+
+impl<'a> Inspection<'a> {
+    pub fn new(destination: &'a Destination, key: &'a ObjectKey, object: &'a Object, source: Option<&'a Put>) -> Self {
+        let origin = match &object.origin {
+            _ if object.is_elsewhere => Origin::OtherKey,
+            None => Origin::None,
+            Some(origin) => Origin::ThisKey {
+                same_author: origin.author == destination.subscription.author.to_string(),
+                same_hash: source.is_some_and(|put| origin.hash == put.hash.to_string()),
+                same_attributes: source.is_some_and(|put| origin.attributes == put.attributes.digest()),
+            },
+        };
+        let is_published = destination.cx.registry.publication(destination.bucket().name()).is_some();
+        let existing = Existing { origin, size: object.size, has_written_etag: object.is_as_written, is_published };
+        Self { destination, key, object, source, existing, evidence: Evidence::default() }
+    }
+
+    /// Runs checks until `rule` has a result. A read may take hours, so `stop` ends it.
+    pub async fn decide<T>(
+        &mut self,
+        stop: &CancellationToken,
+        rule: impl Fn(&Existing, &Evidence) -> Result<T, Check>,
+    ) -> Result<T, WriteError> {
+        loop {
+            let check = match rule(&self.existing, &self.evidence) {
+                Ok(decision) => return Ok(decision),
+                Err(check) => check,
+            };
+            let result = self.run(check, stop).await?;
+            self.evidence.record(check, result);
+        }
+    }
+
+    async fn run(&self, check: Check, stop: &CancellationToken) -> Result<bool, WriteError> {
+        let Self { destination, key, object, .. } = *self;
+        let bucket = destination.bucket();
+        match check {
+            Check::IsListed => Ok(bucket.is_listed(key).await?),
+            Check::KeepsStaleMetadata => Ok(bucket.outlived_by_labels(key).await?),
+            Check::HasUploadCheckpoint => multipart_checkpoint::exists(&destination.cx, bucket, key).await,
+            Check::MatchesOrigin => {
+                let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse().ok()) else {
+                    return Ok(false);
+                };
+                if let Some(matches) = destination.hashes.get(key, &object.etag, &hash) {
+                    return Ok(matches);
+                }
+                let reading = stop.run_until_cancelled(has_content(bucket, key, object, (&hash, object.size)));
+                let matches = reading.await.ok_or(WriteError::Superseded)??;
+                destination.hashes.insert(key, &object.etag, &hash, matches);
+                Ok(matches)
+            }
+            Check::MatchesSource => {
+                let Some(put) = self.source else { return Ok(false) };
+                let reading = has_content(bucket, key, object, (&put.hash, put.size));
+                // An earlier attempt's write is visible already, so it is verified even if it is superseded.
+                if self.existing.is_same_version(put.size) {
+                    return reading.await;
+                }
+                stop.run_until_cancelled(reading).await.ok_or(WriteError::Superseded)?
+            }
+        }
+    }
+}
+
+/// Reads an object, and returns whether it has this hash and size.
+pub async fn has_content(
+    bucket: &dyn Bucket,
+    key: &ObjectKey,
+    object: &Object,
+    (hash, size): (&BlobHash, u64),
+) -> Result<bool, WriteError> {
+    if object.size != size {
+        return Ok(false);
+    }
+    if size >= LOGGED_SIZE {
+        info!(
+            code = "object_verifying",
+            bucket = bucket.name(),
+            %key,
+            size,
+            "reading back a large object to verify it"
+        );
+    } else {
+        debug!(bucket = bucket.name(), %key, size, "reading back an object to verify it");
+    }
+    let mut failure = String::new();
+    for _ in 0..READ_ATTEMPTS {
+        match hash_of(bucket, key, object).await {
+            Ok(found) => return Ok(found == Some(*hash)),
+            Err(BucketError::Changed) => {
+                return Err(WriteError::Retry("the object changed while it was being verified"));
+            }
+            // If the server is down, the next request reports that.
+            Err(BucketError::Body(reason)) => failure = reason,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let reason = format!("failed to read back the stored object: {failure}");
+    Err(BucketError::Unavailable { bucket: bucket.name().to_owned(), reason }.into())
+}
+
+/// `None` if the content cannot be hashed.
+async fn hash_of(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Result<Option<BlobHash>, BucketError> {
+    let mut content = bucket.read(key, &object.etag, 0..object.size).await?;
+    let mut hasher = Hasher::new(std::io::sink());
+    while let Some(chunk) = content.body.next().await {
+        let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
+        if hasher.update(&chunk).is_err() {
+            return Ok(None);
+        }
+    }
+    Ok(hasher.finish().ok().map(|hashed| hashed.hash))
+}
