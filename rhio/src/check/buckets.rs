@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::s3::S3Server;
 use rhio_blobs::bucket::{Bucket, BucketError};
+use rhio_policy::bucket::{BucketCapabilities, Observations};
+use tokio::task::JoinError;
 use tokio::time::timeout;
 
 use crate::config::{S3, S3Endpoint};
@@ -17,7 +19,7 @@ use rhio_router::ErrorCode;
 use super::finding::quoted;
 use super::nats::NO_NATS;
 use super::world::World;
-use super::{CheckResult, Item, Plan};
+use super::{CheckResult, Item, Outcome, Plan};
 
 /// How long a server may take to list a bucket's first objects.
 const LIST: Duration = Duration::from_secs(8);
@@ -34,14 +36,6 @@ impl Use {
         match self {
             Self::Publish => "source",
             Self::Subscribe => "destination",
-        }
-    }
-
-    /// What a listing does not show.
-    fn unseen(self) -> &'static str {
-        match self {
-            Self::Publish => "",
-            Self::Subscribe => "; write not tested",
         }
     }
 }
@@ -63,16 +57,21 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
         let item = Item::named(check, "bucket", &name);
         match (&config.s3, &server) {
             (Some(S3 { endpoint: S3Endpoint::Folder(root), .. }), _) => {
-                let root = root.clone();
-                let look = tokio::task::spawn_blocking(move || folder(&root, &name, used));
+                let (root, bucket, world) = (root.clone(), name.clone(), Arc::clone(world));
+                let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used));
                 plan.add(item, async move {
-                    look.await
-                        .unwrap_or_else(|error| CheckResult::fail(error.to_string(), "this is a bug; please report it"))
+                    let bug =
+                        |error: JoinError| CheckResult::fail(error.to_string(), "this is a bug; please report it");
+                    let unlimited = BucketCapabilities { max_put: u64::MAX, max_copy: u64::MAX, ..Default::default() };
+                    with_writes(checking.await.unwrap_or_else(bug), &world, &name, used, unlimited).await
                 });
             }
             (Some(s3), Some(Ok(server))) => {
-                let (server, s3) = (server.clone(), s3.clone());
-                plan.add(item, async move { on_server(&server, &s3, &name, used).await });
+                let (server, s3, world) = (server.clone(), s3.clone(), Arc::clone(world));
+                plan.add(item, async move {
+                    let result = on_server(&server, &s3, &name, used).await;
+                    with_writes(result, &world, &name, used, BucketCapabilities::default()).await
+                });
             }
             (Some(_), Some(Err(reason))) => {
                 plan.known(item, CheckResult::fail(format!("{}: {reason}", used.about()), "correct the 's3' section"));
@@ -97,6 +96,25 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     }
 }
 
+/// Adds a destination's write strategy and capabilities. The check writes nothing, so they are the running daemon's, or else
+/// those of an `unprobed` bucket.
+async fn with_writes(
+    mut result: CheckResult,
+    world: &World,
+    bucket: &str,
+    used: Use,
+    unprobed: BucketCapabilities,
+) -> CheckResult {
+    if used == Use::Subscribe && result.outcome == Outcome::Ok {
+        let mut running = world.daemon().await.into_iter().flat_map(|status| &status.subscriptions);
+        let detected = running.find(|entry| entry.bucket.as_deref() == Some(bucket));
+        let writes = detected.and_then(|entry| entry.write_strategy.clone());
+        let writes = writes.unwrap_or_else(|| format!("{}; {unprobed}", unprobed.strategy(Observations::default())));
+        result.detail = format!("{}; write not tested (writes: {writes})", result.detail);
+    }
+    result
+}
+
 async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckResult {
     let about = used.about();
     let S3Endpoint::Server(endpoint) = &s3.endpoint else { return CheckResult::skipped("s3.endpoint is a directory") };
@@ -110,10 +128,7 @@ async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckRe
             let more = if page.next.is_some() { " or more" } else { "" };
             let number = counted(page.objects.len() as u64, "object");
             let unsigned = if matches!(server.signed_with().await, Ok(None)) { " without credentials" } else { "" };
-            CheckResult::ok(format!(
-                "{about}, on {endpoint}: can be listed{unsigned} ({number}{more}){}",
-                used.unseen()
-            ))
+            CheckResult::ok(format!("{about}, on {endpoint}: can be listed{unsigned} ({number}{more})"))
         }
         Ok(Err(BucketError::Missing(_))) => CheckResult::fail(
             format!("{about}: does not exist on {endpoint}"),
@@ -160,14 +175,13 @@ fn folder(root: &Path, name: &str, used: Use) -> CheckResult {
         }
     }
     match fs::read_dir(&path) {
-        Ok(_) => CheckResult::ok(format!("{about}: directory {shown} is readable{}", used.unseen())),
+        Ok(_) => CheckResult::ok(format!("{about}: directory {shown} is readable")),
         Err(error) => CheckResult::fail(format!("{about}: {shown}: {error}"), "grant rhio's user read access"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Outcome;
     use super::*;
 
     #[test]
