@@ -11,9 +11,15 @@
 # Changes to nodes, publish, subscribe and network.max_rate apply within seconds or on SIGHUP. Other keys need a restart.
 #
 # Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
-# Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #.
+# Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #. Every secret can be read from a
+# file instead: append _file to its key and give a path. A final newline in the file is ignored.
+#
+# Names have up to 40 letters, digits, '-' and '_'. They are local labels: peers never see them.
 
 # ---- This node --------------------------------------------------------------------------------------------------------
+
+# This node's name in its own status and dashboard.
+#name: "berlin"
 
 # UDP port for peers. 0 picks a free port. rhio fails to start if the port is in use.
 #bind_port: 9102
@@ -21,9 +27,14 @@
 # TCP port for health checks, metrics, status and the dashboard. 0 disables HTTP.
 #http_bind_port: 3000
 
-# HTTP listen address. Default: all IPv4 and IPv6 addresses. The API is read-only and unauthenticated: on a shared
+# HTTP listen address. Default: all IPv4 and IPv6 addresses. Status and metrics need no authentication: on a shared
 # network, use "127.0.0.1", or restrict access with a NetworkPolicy or firewall.
 #http_bind_address: "127.0.0.1"
+
+# Bearer token of the HTTP routes that change something, such as pause and invite. Without it they are disabled.
+#api:
+#  token: 'secret'
+  # Or token_file: "/etc/rhio/api-token"
 
 # Nodes with different network ids do not connect.
 #network_id: "rhio-default-network-1"
@@ -120,6 +131,11 @@
 #    token: 'secret'
 #    nkey: 'SU…'
 #    creds_file: "/etc/rhio/user.creds"
+    # From files, in place of the keys above:
+    #   username_file: "/etc/rhio/nats-username"
+    #   password_file: "/etc/rhio/nats-password"
+    #   token_file: "/etc/rhio/nats-token"
+    #   nkey_file: "/etc/rhio/nats-seed"
 
   # This section makes TLS mandatory. The files are PEM and are re-read on every connect.
 #  tls:
@@ -162,6 +178,10 @@
 #    secret_key: 'secret'
     # Only for temporary credentials.
 #    session_token: 'secret'
+    # From files, in place of the keys above:
+    #   access_key_file: "/etc/rhio/s3-access-key"
+    #   secret_key_file: "/etc/rhio/s3-secret-key"
+    #   session_token_file: "/etc/rhio/s3-session-token"
 
   # Interval between bucket listings, 100ms to 1d.
 #  poll_interval: "5s"
@@ -200,13 +220,16 @@
   # HTTP headers for the collector. Their values are never logged.
 #  headers:
 #    Authorization: 'Bearer secret'
+  # Or headers_file: "/etc/rhio/otlp-headers", with one "Name: value" line per header.
 
 # ---- Peers ------------------------------------------------------------------------------------------------------------
 
 # Known peers. Host names are resolved on every connection attempt; the default port is 9102. A peer without endpoints must
-# connect to this node, or be reachable through a relay or discovery. max_rate limits the send rate to that peer.
+# connect to this node, or be reachable through a relay or discovery. max_rate limits the send rate to that peer. Peers
+# that are linked with `rhio invite` and `rhio join` need no entry.
 #nodes:
-#  - public_key: "d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"
+#  - name: "hamburg"
+#    public_key: "d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"
 #    endpoints:
 #      - "rhio.example.org"
 #      - "192.168.178.100:9102"
@@ -216,11 +239,12 @@
 # ---- Publications -----------------------------------------------------------------------------------------------------
 
 #publish:
-  # Source buckets, by name or with an "allow" list of the peers that may read them.
+  # Source buckets, by name or with an "allow" list of the peers that may read them: names or public keys.
 #  s3_buckets:
 #    - "bucket-out-1"
 #    - bucket: "bucket-out-2"
-#      allow: ["d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"]
+#      name: "reports"
+#      allow: ["hamburg"]
 
   # Subject filters and their source streams. Existing messages are published too. Two filters on one stream must be
   # disjoint or nested.
@@ -228,6 +252,8 @@
 #    - subject: "workload.*.energy"
 #      stream: "workload"
 #    - subject: "data.berlin.>"
+      # The entry's name in status.
+#      name: "data"
 #      stream: "data"
       # Application signatures: "check" skips messages with an invalid signature, "require" also skips unsigned ones,
       # "ignore" skips none.
@@ -240,16 +266,19 @@
 # ---- Subscriptions ----------------------------------------------------------------------------------------------------
 
 #subscribe:
-  # Each remote bucket needs its own destination bucket. public_key is the publisher's.
+  # Each remote bucket needs its own destination bucket. The publisher is given by "node", the name of a peer, or by
+  # "public_key". An entry whose node has not joined yet waits for it.
 #  s3_buckets:
 #    - remote_bucket: "bucket-out-1"
 #      local_bucket: "bucket-in-1"
-#      public_key: "d759793bbc13a2819a827c76adb6fba8a49aee007f49f2d0992d99b825ad2c48"
+#      node: "hamburg"
+      # The entry's name in status and for `rhio pause`, `rhio resume` and `rhio resync`.
+#      name: "files"
       # When the publisher deletes an object: "keep" the local copy, or "follow" and delete it.
 #      deletes: "keep"
 
   # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
-  # publisher into one stream must not overlap.
+  # publisher into one stream must not overlap, neither in "subject" nor in "local_subject".
 #  nats_subjects:
 #    - subject: "workload.>"
 #      stream: "workload"
@@ -257,3 +286,12 @@
       # When the publisher is unreachable and no replica has the next message: "wait", or "skip" if the publisher is
       # permanently gone. Skipped messages are counted as lost.
 #      missing: "wait"
+#    - subject: "meters.>"
+#      stream: "meters"
+#      node: "hamburg"
+#      name: "meters"
+      # Where a new subscription begins: "all", "new", an RFC 3339 time such as "2026-01-31T12:00:00Z", or a sequence
+      # number of the source stream.
+#      start: "new"
+      # Store the messages under another prefix. Only literal tokens before the first wildcard may differ from "subject".
+#      local_subject: "hamburg.meters.>"

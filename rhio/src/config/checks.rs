@@ -4,9 +4,10 @@
 
 use std::collections::hash_map::{Entry, HashMap};
 
-use super::decode::Located;
-use super::reader::{At, Notes};
-use super::{Node, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject};
+use rhio_core::id::PublicKey;
+use rhio_router::settings::{Node, PeerRef, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject};
+
+use super::reader::{At, Located, Notes};
 
 /// Bytes of names that are compared in one list. It is enough for about 2,000 subjects of one stream that are equal up to
 /// their first wildcard; other names are hardly compared at all.
@@ -60,8 +61,14 @@ fn values<T>(entries: Located<T>) -> Vec<T> {
 /// A node that is listed twice is one node with all the addresses.
 pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
-    let mut places = HashMap::new();
+    let (mut places, mut names) = (HashMap::new(), HashMap::new());
     for (at, node) in entries {
+        if let Some(name) = &node.name {
+            let (key, before) = names.entry(name.clone()).or_insert_with(|| (node.public_key, at.clone()));
+            if *key != node.public_key {
+                name_taken(notes, &at, name, before);
+            }
+        }
         match places.entry(node.public_key) {
             Entry::Vacant(place) => {
                 place.insert(nodes.len());
@@ -74,12 +81,44 @@ pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
                     &at.key,
                     format!("{} is listed twice; the endpoints of both entries are used", node.public_key),
                 );
+                match (&known.name, node.name) {
+                    (Some(first), Some(second)) if *first != second => {
+                        let message =
+                            format!("names the node \"{first}\" also \"{second}\", expected one name per public key");
+                        notes.problem(&at.origin, &at.key, message);
+                    }
+                    (None, name) => known.name = name,
+                    _ => {}
+                }
                 known.endpoints.extend(node.endpoints);
                 known.max_rate = known.max_rate.or(node.max_rate);
             }
         }
     }
     nodes
+}
+
+/// Commands address an entry by its name, whether it is about subjects or a bucket.
+pub(super) fn entry_names<'e>(notes: &Notes, entries: impl Iterator<Item = (&'e At, &'e Option<String>)>) {
+    let mut seen = HashMap::new();
+    for (at, name) in entries.filter_map(|(at, name)| Some((entry_of(at), name.as_deref()?))) {
+        match seen.entry(name) {
+            Entry::Vacant(place) => {
+                place.insert(at);
+            }
+            Entry::Occupied(before) => name_taken(notes, &at, name, before.get()),
+        }
+    }
+}
+
+/// The list entry that a place is in.
+fn entry_of(at: &At) -> At {
+    At { origin: at.origin.clone(), key: at.key.split_inclusive(']').next().unwrap_or_default().to_owned() }
+}
+
+fn name_taken(notes: &Notes, entry: &At, name: &str, before: &At) {
+    let message = format!("\"{name}\" is already the name of {}, expected a unique name", before.describe());
+    notes.problem(&entry.origin, &format!("{}.name", entry.key), message);
 }
 
 pub(super) fn published_buckets(notes: &Notes, entries: Located<PublishBucket>) -> Vec<PublishBucket> {
@@ -142,14 +181,22 @@ pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket
     values(entries)
 }
 
-pub(super) fn subscribed_subjects(notes: &Notes, entries: Located<SubscribeSubject>) -> Vec<SubscribeSubject> {
+/// `keys` has the named nodes: an author is the same by name and by key.
+pub(super) fn subscribed_subjects(
+    notes: &Notes,
+    entries: Located<SubscribeSubject>,
+    keys: &HashMap<&str, PublicKey>,
+) -> Vec<SubscribeSubject> {
+    let group = |entry: &SubscribeSubject| match &entry.author {
+        PeerRef::Name(name) if keys.contains_key(name.as_str()) => format!("{} {}", keys[name.as_str()], entry.stream),
+        author => format!("{author} {}", entry.stream),
+    };
     each_pair(
         notes,
         &entries,
-        |entry| (format!("{} {}", entry.author, entry.stream), entry.subject.as_str()),
+        |entry| (group(entry), entry.subject.as_str()),
         |entry, other, before| {
-            let same = entry.author == other.author && entry.stream == other.stream;
-            (same && entry.subject.overlaps(&other.subject)).then(|| {
+            entry.subject.overlaps(&other.subject).then(|| {
                 format!(
                     "\"{}\" overlaps with \"{}\" from the same author into the same stream \"{}\" ({}), \
                  expected disjoint subject filters, or messages would arrive twice",
@@ -161,5 +208,23 @@ pub(super) fn subscribed_subjects(notes: &Notes, entries: Located<SubscribeSubje
             })
         },
     );
+    if entries.iter().any(|(_, entry)| !entry.subjects.is_identity()) {
+        let local = entries.iter().map(|(at, entry)| (entry_of(at), (entry, entry.local_subject()))).collect();
+        each_pair(
+            notes,
+            &local,
+            |(entry, local)| (group(entry), local.as_str()),
+            |(entry, local), (other, other_local), before| {
+                (local.overlaps(other_local) && !entry.subject.overlaps(&other.subject)).then(|| {
+                    format!(
+                        "its local_subject \"{local}\" overlaps with \"{other_local}\" from the same author in the same \
+                         stream \"{}\" ({}), expected disjoint local subjects, or recovery could not tell their messages apart",
+                        entry.stream,
+                        before.describe()
+                    )
+                })
+            },
+        );
+    }
     values(entries)
 }

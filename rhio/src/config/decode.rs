@@ -5,38 +5,29 @@ use std::time::Duration;
 
 use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
-use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
 use rhio_nats::address;
 
 use crate::otlp;
-use rhio_router::settings::PeerRef;
 use rhio_router::traces::Sample;
 
 use super::network::parse_node_endpoint;
-use super::reader::{At, Item, Notes, Table};
+use super::reader::{Item, Notes, Table};
+use super::secrets::Given;
 use super::tree::Node as Tree;
-use super::units::{boolean, duration, parse_rate, parse_size, short_time, validity};
+use super::units::{duration, parse_rate, parse_size, short_time, validity};
+use super::values::{BUCKET, NODE_ADDRESS, PATH, RATE, STREAM, bucket_name, choice, name, path, stream_name, switch};
 use super::*;
 
-const PUBLIC_KEY: &str = "a public key: 64 hex digits, as `rhio id` prints it";
-const SUBJECT: &str = "a NATS subject such as \"workload.*.energy\" or \"workload.>\"";
 const PREFIX: &str = "a reply subject prefix such as _INBOX_rhio, without spaces, wildcards or outer dots";
 const DOMAIN: &str = "the name of a JetStream domain: no spaces, dots, '*' or '>'";
-const NODE_ADDRESS: &str = "the address of a node: host, host:port or [IPv6]:port";
 const SIZE: &str = "a size of at least 1MiB, such as 512Mi, 1GB or 1073741824";
-const RATE: &str = "a rate from 64kbit/s to 1TB/s, such as 10Mbit/s or 2MB/s";
-const STREAM: &str = "the name of a JetStream stream: no spaces, dots, slashes, '*' or '>'";
-const BUCKET: &str = "the name of a bucket, such as \"bucket-out-1\"";
-const PATH: &str = "a path";
 const TEXT: &str = "text";
-
-/// Items with the places they were read from.
-pub(super) type Located<T> = Vec<(At, T)>;
 
 pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     let mut config = Config::default();
     let Some(table) = Table::root(notes, root) else { return config };
+    config.name = name(&table);
     if let Some(port) = table.get("bind_port").and_then(|item| item.number(0, 65535, "a UDP port")) {
         config.bind_port = port as u16;
     }
@@ -46,6 +37,7 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     let address = "an IP address such as \"127.0.0.1\" or \"::\"";
     config.http_bind_address =
         table.get("http_bind_address").and_then(|item| item.parse(address, str::parse::<std::net::IpAddr>));
+    config.api_token = section(&table, "api").and_then(api_token);
     set(&mut config.network_id, table.get("network_id").and_then(|item| item.verbatim().parse(TEXT, not_empty)));
     set(&mut config.private_key_path, table.get("private_key_path").and_then(path));
     let level =
@@ -75,15 +67,10 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
         section.done();
     }
     config.tracing = section(&table, "tracing").and_then(tracing);
-    if let Some(item) = table.get("nodes") {
-        config.nodes = checks::nodes(notes, item.list("a list of nodes").iter().filter_map(node).collect());
-    }
-    if let Some(section) = section(&table, "publish") {
-        config.publish = publish(notes, section, &config.nats.state.stream);
-    }
-    if let Some(section) = section(&table, "subscribe") {
-        config.subscribe = subscribe(notes, section, &config.nats.state.stream);
-    }
+    config.nodes = table.get("nodes").map(|item| entries::nodes(notes, &item)).unwrap_or_default();
+    let context = entries::Context::new(notes, &config.nodes, &config.nats.state.stream);
+    config.publish = section(&table, "publish").map(|section| context.publish(section)).unwrap_or_default();
+    config.subscribe = section(&table, "subscribe").map(|section| context.subscribe(section)).unwrap_or_default();
     if config.s3.is_none() && !(config.publish.s3_buckets.is_empty() && config.subscribe.s3_buckets.is_empty()) {
         notes.warning(&table.at().origin, "s3", "is missing, so no bucket is replicated; add an s3 section".into());
     }
@@ -114,6 +101,18 @@ fn section<'a>(table: &Table<'a>, key: &'static str) -> Option<Table<'a>> {
         "" => item.table("a section"),
         keys => item.table(&format!("a section with \"key: value\" lines for {keys}")),
     }
+}
+
+fn api_token(table: Table) -> Option<Secret> {
+    let token = secrets::either(&table, "token", "token_file");
+    table.done();
+    token?.parse("a bearer token, such as the output of `openssl rand -hex 32`", |text| match text {
+        "" => Err("is empty"),
+        _ if text.trim() != text || !text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {
+            Err("cannot be sent in an HTTP header")
+        }
+        _ => Ok(Secret::new(text)),
+    })
 }
 
 fn network(table: Table) -> Network {
@@ -234,10 +233,10 @@ fn nats(table: Table) -> Nats {
 }
 
 fn credentials(table: Table) -> Option<Credentials> {
-    let username = table.credential("username").map(str::to_owned);
-    let password = table.credential("password").map(Secret::new);
-    let token = table.credential("token").map(Secret::new);
-    let nkey = table.get_secret("nkey");
+    let username = secrets::either(&table, "username", "username_file").map(Given::text);
+    let password = secrets::either(&table, "password", "password_file").map(Given::secret);
+    let token = secrets::either(&table, "token", "token_file").map(Given::secret);
+    let nkey = secrets::either(&table, "nkey", "nkey_file");
     let creds_file = table.get("creds_file").and_then(path);
 
     let mut ways = Vec::new();
@@ -255,12 +254,12 @@ fn credentials(table: Table) -> Option<Credentials> {
         ways.push("token");
         chosen = chosen.or(Some(Credentials::Token(token)));
     }
-    if let Some(item) = nkey {
+    if let Some(nkey) = nkey {
         ways.push("nkey");
         // What is not used is not checked either: example files have placeholders there.
         if chosen.is_none() {
             let seed = |text: &str| nkey_seed(text).map(|()| Secret::new(text));
-            chosen = item.parse("an nkey user seed, which starts with SU", seed).map(Credentials::Nkey);
+            chosen = nkey.parse("an nkey user seed, which starts with SU", seed).map(Credentials::Nkey);
         }
     }
     if let Some(path) = creds_file {
@@ -306,10 +305,10 @@ fn s3(table: Table) -> S3 {
     s3.events = table.get("events").and_then(|item| item.parse("a NATS subject", Filter::parse));
     set(&mut s3.region, table.get("region").and_then(|item| item.parse(TEXT, not_empty)));
     if let Some(section) = section(&table, "credentials") {
-        let access_key = section.credential("access_key").map(str::to_owned);
-        let secret_key = section.credential("secret_key").map(Secret::new);
-        let session_token = section.credential("session_token").map(Secret::new);
-        let security_token = section.credential("security_token").map(Secret::new);
+        let access_key = secrets::either(&section, "access_key", "access_key_file").map(Given::text);
+        let secret_key = secrets::either(&section, "secret_key", "secret_key_file").map(Given::secret);
+        let session_token = secrets::either(&section, "session_token", "session_token_file").and_then(Given::optional);
+        let security_token = secrets::inline(&section, "security_token").map(Given::secret);
         section.accept("expiration", "the S3 server enforces the expiry");
         match (access_key, secret_key) {
             (Some(access_key), Some(secret_key)) => {
@@ -358,23 +357,45 @@ fn tracing(table: Table) -> Option<Tracing> {
     let otlp_endpoint = otlp_endpoint.and_then(|item| item.parse(expected, otlp_url));
     let sample =
         table.get("sample").and_then(|item| item.parse("a sampling ratio from 0 to 1, such as 0.1", str::parse));
-    let headers = table.get_secret("headers").and_then(|item| item.table("headers and their values"));
-    let headers = headers.map(|headers| headers.all_secret()).unwrap_or_default();
-    let headers = headers.into_iter().filter_map(|(name, item)| header(name, &item)).collect();
+    let headers = match secrets::either(&table, "headers", "headers_file") {
+        None | Some(Given::Invalid) => Vec::new(),
+        Some(Given::Inline(item)) => {
+            let headers = item.table("headers and their values").map(|headers| headers.all_secret());
+            headers.unwrap_or_default().into_iter().filter_map(|(name, item)| header(name, &item)).collect()
+        }
+        Some(file) => file.parse("one \"Name: value\" line for each header", header_lines).unwrap_or_default(),
+    };
     table.done();
     Some(Tracing { otlp_endpoint: otlp_endpoint?, sample: sample.unwrap_or(Sample::ALL), headers })
 }
 
 fn header(name: &str, item: &Item) -> Option<(String, Secret)> {
-    match name.parse::<HeaderName>() {
-        Err(_) => item.problem("is not a valid HTTP header name".into()),
-        Ok(own) if otlp::is_own_header(&own) => item.problem("is a header that rhio sets itself; remove it".into()),
-        Ok(_) => {}
+    if let Err(why) = check_header_name(name) {
+        item.problem(why.into());
     }
-    let value = item.parse("an HTTP header value", |text| {
-        HeaderValue::from_str(text).map_err(|_| "contains a control character").map(|_| text.to_owned())
-    })?;
-    Some((name.to_owned(), Secret::new(value)))
+    Some((name.to_owned(), item.parse("an HTTP header value", header_value)?))
+}
+
+fn header_lines(text: &str) -> Result<Vec<(String, Secret)>, String> {
+    let header = |(number, line): (usize, &str)| {
+        let (name, value) = line.split_once(':').ok_or_else(|| format!("has no colon in line {number}"))?;
+        check_header_name(name.trim()).map_err(|why| format!("has a name in line {number} that {why}"))?;
+        let value = header_value(value.trim()).map_err(|why| format!("has a value in line {number} that {why}"))?;
+        Ok((name.trim().to_owned(), value))
+    };
+    (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()).map(header).collect()
+}
+
+fn check_header_name(name: &str) -> Result<(), &'static str> {
+    match name.parse::<HeaderName>() {
+        Err(_) => Err("is not a valid HTTP header name"),
+        Ok(own) if otlp::is_own_header(&own) => Err("is a header that rhio sets itself; remove it"),
+        Ok(_) => Ok(()),
+    }
+}
+
+fn header_value(text: &str) -> Result<Secret, &'static str> {
+    HeaderValue::from_str(text).map(|_| Secret::new(text)).map_err(|_| "contains a control character")
 }
 
 fn otlp_url(text: &str) -> Result<String, &'static str> {
@@ -389,155 +410,6 @@ fn otlp_url(text: &str) -> Result<String, &'static str> {
         return Err("has a query or a fragment");
     }
     Ok(text.trim_end_matches('/').to_owned())
-}
-
-fn node(item: &Item) -> Option<(At, Node)> {
-    let table = item.table("a node with public_key and endpoints")?;
-    let public_key = table.require("public_key", PUBLIC_KEY).and_then(|item| public_key(&item));
-    let endpoints = table.get("endpoints").map(|item| item.list("a list of addresses")).unwrap_or_default();
-    let endpoints = endpoints.iter().filter_map(|item| item.parse(NODE_ADDRESS, parse_node_endpoint)).collect();
-    let max_rate = table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate));
-    table.done();
-    Some((item.at().clone(), Node { name: None, public_key: public_key?, endpoints, max_rate }))
-}
-
-fn publish(notes: &Notes, table: Table, state_stream: &str) -> Publish {
-    let buckets = table.get("s3_buckets").map(|item| item.list("a list of buckets")).unwrap_or_default();
-    let subjects = table.get("nats_subjects").map(|item| item.list("a list of subjects")).unwrap_or_default();
-    table.done();
-    let buckets = buckets.iter().filter_map(publish_bucket).collect();
-    let subjects = subjects.iter().filter_map(|item| publish_subject(item, state_stream)).collect();
-    Publish {
-        s3_buckets: checks::published_buckets(notes, buckets),
-        nats_subjects: checks::published_subjects(notes, subjects),
-    }
-}
-
-fn publish_bucket(item: &Item) -> Option<(At, PublishBucket)> {
-    if item.is_text() {
-        let bucket = item.parse(BUCKET, bucket_name)?;
-        return Some((
-            item.at().clone(),
-            PublishBucket { name: None, bucket, allow: None, max_direct: DEFAULT_MAX_DIRECT },
-        ));
-    }
-    let table = item.table("the name of a bucket, or bucket and allow")?;
-    let bucket = table.require("bucket", BUCKET).and_then(|item| item.parse(BUCKET, bucket_name));
-    let (allow, max_direct) = (allow(&table), max_direct(&table));
-    table.done();
-    Some((item.at().clone(), PublishBucket { name: None, bucket: bucket?, allow, max_direct }))
-}
-
-fn publish_subject(item: &Item, state_stream: &str) -> Option<(At, PublishSubject)> {
-    let table = item.table("a subject with its stream")?;
-    let subject = table.require("subject", SUBJECT);
-    let at = subject.as_ref().map_or(item.at(), Item::at).clone();
-    let subject = subject.and_then(|item| item.parse(SUBJECT, Filter::parse));
-    let stream = stream(&table, state_stream);
-    let (allow, max_direct) = (allow(&table), max_direct(&table));
-    let demands = [("check", Signatures::Check), ("require", Signatures::Require), ("ignore", Signatures::Ignore)];
-    let signatures = table.get("signatures").and_then(|item| choice(&item, &demands)).unwrap_or_default();
-    table.done();
-    Some((at, PublishSubject { name: None, subject: subject?, stream: stream?, allow, max_direct, signatures }))
-}
-
-fn max_direct(table: &Table) -> u32 {
-    let max = table.get("max_direct").and_then(|item| item.number(1, 1024, "a number of subscribers"));
-    max.map_or(DEFAULT_MAX_DIRECT, |max| max as u32)
-}
-
-fn allow(table: &Table) -> Option<Vec<PeerRef>> {
-    let keys = table.get("allow")?.list("a list of public keys");
-    Some(keys.iter().filter_map(public_key).map(PeerRef::Key).collect())
-}
-
-fn subscribe(notes: &Notes, table: Table, state_stream: &str) -> Subscribe {
-    let buckets = table.get("s3_buckets").map(|item| item.list("a list of buckets")).unwrap_or_default();
-    let subjects = table.get("nats_subjects").map(|item| item.list("a list of subjects")).unwrap_or_default();
-    table.done();
-    let buckets = buckets.iter().filter_map(subscribe_bucket).collect();
-    let subjects = subjects.iter().filter_map(|item| subscribe_subject(item, state_stream)).collect();
-    Subscribe {
-        s3_buckets: checks::subscribed_buckets(notes, buckets),
-        nats_subjects: checks::subscribed_subjects(notes, subjects),
-    }
-}
-
-fn subscribe_bucket(item: &Item) -> Option<(At, SubscribeBucket)> {
-    let table = item.table("a bucket with remote_bucket, local_bucket and public_key")?;
-    let remote = table.require("remote_bucket", BUCKET).and_then(|item| item.parse(BUCKET, bucket_name));
-    let local = table.require("local_bucket", BUCKET);
-    let at = local.as_ref().map_or(item.at(), Item::at).clone();
-    let local = local.and_then(|item| item.parse(BUCKET, bucket_name));
-    let public_key = table.require("public_key", PUBLIC_KEY).and_then(|item| public_key(&item));
-    let choices = [("keep", Deletes::Keep), ("follow", Deletes::Follow)];
-    let deletes = table.get("deletes").and_then(|item| choice(&item, &choices)).unwrap_or_default();
-    table.done();
-    Some((
-        at,
-        SubscribeBucket {
-            remote_bucket: remote?,
-            local_bucket: local?,
-            name: None,
-            author: PeerRef::Key(public_key?),
-            deletes,
-        },
-    ))
-}
-
-fn subscribe_subject(item: &Item, state_stream: &str) -> Option<(At, SubscribeSubject)> {
-    let table = item.table("a subject with stream and public_key")?;
-    let subject = table.require("subject", SUBJECT);
-    let at = subject.as_ref().map_or(item.at(), Item::at).clone();
-    let subject = subject.and_then(|item| item.parse(SUBJECT, Filter::parse));
-    let stream = stream(&table, state_stream);
-    let public_key = table.require("public_key", PUBLIC_KEY).and_then(|item| public_key(&item));
-    let choices = [("wait", Missing::Wait), ("skip", Missing::Skip)];
-    let missing = table.get("missing").and_then(|item| choice(&item, &choices)).unwrap_or_default();
-    table.done();
-    Some((
-        at,
-        SubscribeSubject {
-            subject: subject?,
-            stream: stream?,
-            name: None,
-            start: Default::default(),
-            subjects: Default::default(),
-            author: PeerRef::Key(public_key?),
-            missing,
-        },
-    ))
-}
-
-fn stream(table: &Table, state_stream: &str) -> Option<String> {
-    let item = table.require("stream", STREAM)?;
-    let name = item.parse(STREAM, stream_name)?;
-    if name == state_stream {
-        item.problem(format!("\"{name}\" is rhio's state stream (nats.state.stream), expected another stream"));
-        return None;
-    }
-    Some(name)
-}
-
-fn switch(item: &Item) -> Option<bool> {
-    item.parse("true or false", boolean)
-}
-
-fn choice<T: Copy>(item: &Item, choices: &[(&str, T)]) -> Option<T> {
-    let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-    item.parse(&names.join(" or "), |text| {
-        let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
-        found.map(|(_, value)| *value).ok_or("is not a valid choice")
-    })
-}
-
-fn public_key(item: &Item) -> Option<PublicKey> {
-    // The reason is put into our own words, because "expected …, expected …" would read badly.
-    item.parse(PUBLIC_KEY, |text| text.parse::<PublicKey>().map_err(|_| "is not a public key"))
-}
-
-fn path(item: Item) -> Option<PathBuf> {
-    item.verbatim().path(PATH)
 }
 
 fn not_empty(text: &str) -> Result<String, &'static str> {
@@ -557,28 +429,6 @@ fn domain(text: &str) -> Result<String, &'static str> {
         Err("is not a valid domain")
     } else {
         subject_prefix(text).map_err(|_| "is not a valid domain")
-    }
-}
-
-/// What nats-server accepts as a stream name.
-fn stream_name(text: &str) -> Result<String, &'static str> {
-    let bad = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '.' | '*' | '>' | '/' | '\\');
-    match text {
-        "" => Err("is empty"),
-        _ if text.len() > 255 => Err("is longer than 255 bytes"),
-        _ if text.contains(bad) => Err("is not a valid stream name"),
-        _ => Ok(text.to_owned()),
-    }
-}
-
-/// Wider than S3's rules, which differ between servers; narrow enough to be one folder's name.
-fn bucket_name(text: &str) -> Result<String, &'static str> {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    match text {
-        "" => Err("is empty"),
-        _ if text.len() > 255 => Err("is longer than 255 bytes"),
-        _ if text.starts_with('.') || !text.chars().all(good) => Err("is not a valid bucket name"),
-        _ => Ok(text.to_owned()),
     }
 }
 

@@ -18,7 +18,12 @@ fn settable() -> impl Iterator<Item = &'static KeyInfo> {
 }
 
 /// The ways to authenticate at NATS: a variable that sets one takes the place of whatever the file has.
-const AUTH: &[&[&str]] = &[&["username", "password"], &["token"], &["nkey"], &["creds_file"]];
+const AUTH: &[&[&str]] = &[
+    &["username", "username_file", "password", "password_file"],
+    &["token", "token_file"],
+    &["nkey", "nkey_file"],
+    &["creds_file"],
+];
 
 /// Lays the variables over the tree. An empty variable counts as not set.
 pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &Environment) {
@@ -41,7 +46,7 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
     }
     // A whole section first, then what is in it.
     found.sort_by_key(|(key, ..)| key.matches('.').count());
-    for (key, kind, name, text) in found {
+    for &(key, kind, name, text) in &found {
         let origin = Origin::Env(name.clone());
         let node = if kind == KeyKind::Text {
             Node::new(origin.clone(), Value::Text { text: text.clone(), plain: true })
@@ -55,6 +60,11 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
             }
         };
         insert(root, key, node, &origin);
+        // Either form of a secret overrides the other one too, unless that has a variable of its own.
+        let other_form = key.strip_suffix("_file").map_or_else(|| format!("{key}_file"), str::to_owned);
+        if settable().any(|known| known.path == other_form) && !found.iter().any(|(key, ..)| *key == other_form) {
+            remove(root, &other_form);
+        }
         if let Some(way) = key.strip_prefix("nats.credentials.") {
             drop_other_ways(root, way);
         }
@@ -148,6 +158,13 @@ fn insert(root: &mut Node, path: &str, node: Node, origin: &Origin) {
             *place = node;
             return;
         }
+    }
+}
+
+fn remove(root: &mut Node, path: &str) {
+    let Some((section, key)) = path.rsplit_once('.') else { return };
+    if let Some(Node { value: Value::Map(entries), .. }) = section.split('.').try_fold(root, child) {
+        entries.retain(|(entry, _)| entry.name != key);
     }
 }
 

@@ -64,6 +64,31 @@ pub(super) fn in_value(text: &str) -> Option<String> {
     Some(cause.to_owned())
 }
 
+/// Whether two different names differ only in case or by one added, dropped, changed or swapped letter. Members of a series,
+/// such as `edge-1` and `edge-2` or `site-a` and `site-b`, do not count.
+pub(super) fn is_typo_of(name: &str, known: &str) -> bool {
+    fn series(name: &str) -> &str {
+        match name.rsplit_once(['-', '_']) {
+            Some((stem, suffix)) if suffix.len() == 1 => stem,
+            _ => name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(['-', '_']),
+        }
+    }
+    let (mut a, mut b) = (name.as_bytes(), known.as_bytes());
+    while let ([x, rest_a @ ..], [y, rest_b @ ..]) = (a, b)
+        && x == y
+    {
+        (a, b) = (rest_a, rest_b);
+    }
+    while let ([rest_a @ .., x], [rest_b @ .., y]) = (a, b)
+        && x == y
+    {
+        (a, b) = (rest_a, rest_b);
+    }
+    let is_one_edit = a.len().max(b.len()) == 1 || matches!((a, b), ([w, x], [y, z]) if w == z && x == y);
+    let is_separator = matches!((a, b), ([b'-' | b'_'], [] | [b'-' | b'_']) | ([], [b'-' | b'_']));
+    name.eq_ignore_ascii_case(known) || is_separator || is_one_edit && known.len() > 2 && series(name) != series(known)
+}
+
 /// The lines with a character outside of quotes and comments that only looks like YAML syntax, and the cause.
 pub(super) fn lookalikes(text: &str) -> impl Iterator<Item = (usize, String)> {
     (1..).zip(text.lines()).filter(|(_, line)| !line.is_ascii()).filter_map(|(number, line)| {

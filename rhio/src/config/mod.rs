@@ -5,6 +5,7 @@
 
 mod checks;
 mod decode;
+mod entries;
 mod env;
 mod error;
 mod given;
@@ -13,9 +14,11 @@ mod mistakes;
 mod names;
 mod network;
 mod reader;
+mod secrets;
 mod source;
 mod tree;
 mod units;
+mod values;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -36,6 +39,7 @@ pub use rhio_router::settings::{
     DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, Node, PeerRef, Publish,
     PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket, SubscribeSubject,
 };
+pub(crate) use source::{FILE_NAME, load_text};
 pub use source::{Loaded, load, load_from, read_file};
 pub use units::parse_rate;
 

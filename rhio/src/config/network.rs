@@ -1,8 +1,7 @@
 //! Addresses as an operator writes them.
 
 use rhio_nats::address::parse_host_port;
-
-use super::{DEFAULT_BIND_PORT, NodeEndpoint};
+use rhio_net::settings::{DEFAULT_BIND_PORT, NodeEndpoint};
 
 /// Reads the address of a node: `host` or `host:port`.
 pub(super) fn parse_node_endpoint(text: &str) -> Result<NodeEndpoint, String> {

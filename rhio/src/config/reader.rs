@@ -3,7 +3,7 @@
 #![expect(clippy::indexing_slicing, reason = "a table with a row and a column more than the texts have letters")]
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Display;
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use super::tree::{Key, Node, Origin, Swallowed, Value};
 use super::{keys, mistakes, names, units};
 
 /// Longest value that is parsed, in bytes.
-const MAX_PARSED: usize = 64 << 10;
+pub(super) const MAX_PARSED: usize = 64 << 10;
 
 /// What reading leaves behind besides values.
 #[derive(Default)]
@@ -23,6 +23,10 @@ pub(super) struct Notes {
     pub file: Option<PathBuf>,
     /// What a path's `~` stands for.
     pub home: Option<PathBuf>,
+    /// The working directory.
+    pub folder: PathBuf,
+    /// The files that secrets were read from.
+    pub secret_files: RefCell<BTreeSet<PathBuf>>,
     pub problems: RefCell<Problems>,
     pub warnings: RefCell<Problems>,
     /// The path of every key that the decoder asked for.
@@ -46,6 +50,9 @@ pub(super) struct At {
     pub origin: Origin,
     pub key: String,
 }
+
+/// Items with the places they were read from.
+pub(super) type Located<T> = Vec<(At, T)>;
 
 impl At {
     /// How another message refers to this place.
@@ -115,28 +122,13 @@ impl<'a> Table<'a> {
         self.get(key).map(Item::hidden)
     }
 
-    /// A user name, password or token: any text, so nothing else would notice that YAML or a shell has altered it.
-    pub fn credential(&self, key: &'static str) -> Option<&'a str> {
-        let item = self.get_secret(key);
-        let (name, node) = self.entries.iter().find(|(entry, _)| entry.name == key)?;
-        let cause = node.swallowed.map(|swallowed| match swallowed {
-            Swallowed::Anchor(_) => "YAML reads the word that starts with \"&\" as an anchor",
-            Swallowed::Comment => "YAML reads the text from \"#\" on as a comment",
-        });
-        let Some(item) = item else {
-            let message = format!("has no value, because {}; put the value in single quotes", cause?);
-            self.notes.problem(&name.origin, &self.path(key), message);
-            return Some("");
-        };
-        if let Some(cause) = cause {
-            item.warning(&format!("may be incomplete, because {cause}; put the value in single quotes"));
-        }
-        let text = item.text("text; put a value that starts with [ or { in single quotes")?;
-        if matches!(&node.value, Value::Text { text: whole, .. } if whole.len() > text.len()) {
-            item.warning("ends in a newline, which rhio removed; create the value without one (echo -n)");
-        }
-        item.warn_if_odd(text);
-        Some(text)
+    /// Whether YAML took the whole value of a key for a comment or an anchor. That is reported as an error.
+    pub fn is_swallowed(&self, key: &str) -> bool {
+        let entry = self.entries.iter().find(|(entry, node)| entry.name == key && matches!(node.value, Value::Null));
+        let Some((name, Node { swallowed: Some(swallowed), .. })) = entry else { return false };
+        let message = format!("has no value, because {}; put the value in single quotes", cause(*swallowed));
+        self.notes.problem(&name.origin, &self.path(key), message);
+        true
     }
 
     /// Every key, whatever it is called, with its value, which must never be shown.
@@ -215,7 +207,8 @@ impl<'a> Table<'a> {
 
     /// How a message names a key that was not asked for.
     fn name<'k>(&self, key: &'k Key, node: &Node, is_near_miss: bool) -> &'k str {
-        let (is_bare, in_credentials) = (matches!(node.value, Value::Null), self.at.key.ends_with(".credentials"));
+        let is_bare = matches!(node.value, Value::Null);
+        let in_credentials = self.at.key.ends_with(".credentials") || self.at.key == "api";
         names::shown(&key.name, names::Context { is_bare, in_credentials, is_near_miss })
     }
 
@@ -247,7 +240,28 @@ impl<'a> Item<'a> {
         Self { verbatim: true, ..self }
     }
 
-    fn warn_if_odd(&self, text: &str) {
+    /// A user name, password or token: any text, so nothing else would notice that YAML or a shell has altered it.
+    pub fn credential(&self) -> Option<&'a str> {
+        self.warn_if_cut();
+        let text = self.text("text; put a value that starts with [ or { in single quotes")?;
+        if matches!(&self.node.value, Value::Text { text: whole, .. } if whole.len() > text.len()) {
+            self.warning("ends in a newline, which rhio removed; create the value without one (echo -n)");
+        }
+        self.warn_if_odd(text);
+        Some(text)
+    }
+
+    pub fn warn_if_cut(&self) {
+        if let Some(swallowed) = self.node.swallowed {
+            self.warning(&format!("may be incomplete, because {}; put the value in single quotes", cause(swallowed)));
+        }
+    }
+
+    pub fn notes(&self) -> &'a Notes {
+        self.notes
+    }
+
+    pub fn warn_if_odd(&self, text: &str) {
         if let Some(cause) = mistakes::in_value(text) {
             self.warning(&format!("is used as written, but it {cause}"));
         }
@@ -338,6 +352,13 @@ impl<'a> Item<'a> {
     fn shown(&self, text: &str) -> String {
         let quoted = if self.secret { None } else { redact::quotable(text) };
         quoted.map_or_else(|| "the value".into(), |text| format!("{text:?}"))
+    }
+}
+
+fn cause(swallowed: Swallowed) -> &'static str {
+    match swallowed {
+        Swallowed::Anchor(_) => "YAML reads the word that starts with \"&\" as an anchor",
+        Swallowed::Comment => "YAML reads the text from \"#\" on as a comment",
     }
 }
 

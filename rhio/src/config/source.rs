@@ -13,7 +13,7 @@ use super::tree::{self, Origin};
 use super::{Config, decode, mistakes};
 
 /// Name of the file, where no path is given.
-const FILE_NAME: &str = "config.yaml";
+pub(crate) const FILE_NAME: &str = "config.yaml";
 
 /// Largest file that is read, in bytes.
 const MAX_FILE: u64 = 8 << 20;
@@ -53,8 +53,6 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
         Some(path) => Some(folder.join(path)),
         None => find(environment, folder),
     };
-    let home = environment.get("HOME").map(PathBuf::from);
-    let notes = Notes { file: file.clone(), home, ..Notes::default() };
     let (text, digest) = match &file {
         Some(path) => {
             let (text, digest) = read(path).map_err(|problem| ConfigError::new(vec![problem]))?;
@@ -62,8 +60,21 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
         }
         None => (String::new(), None),
     };
-    let mut root = tree::parse(&text, Origin::File).map_err(|error| {
-        explain(file.as_ref(), &text, vec![Problem::new(file.as_ref(), &Origin::File(error.line), "", error.message)])
+    Ok(Loaded { digest, ..load_text(&text, file, overrides, environment, folder)? })
+}
+
+/// Loads a text as if `file` held it.
+pub(crate) fn load_text(
+    text: &str,
+    file: Option<PathBuf>,
+    overrides: &Overrides,
+    environment: &Environment,
+    folder: &Path,
+) -> Result<Loaded, ConfigError> {
+    let home = environment.get("HOME").map(PathBuf::from);
+    let notes = Notes { file: file.clone(), home, folder: folder.to_owned(), ..Notes::default() };
+    let mut root = tree::parse(text, Origin::File).map_err(|error| {
+        explain(file.as_ref(), text, vec![Problem::new(file.as_ref(), &Origin::File(error.line), "", error.message)])
     })?;
     overlay_environment(&notes, &mut root, environment);
     overlay_options(&mut root, overrides);
@@ -75,9 +86,10 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
             warnings.extend(misnamed(environment, folder));
         }
         let warnings = warnings.iter().map(ToString::to_string).collect();
-        Ok(Loaded { config, file, digest, secret_files: Vec::new(), warnings })
+        let secret_files = notes.secret_files.into_inner().into_iter().collect();
+        Ok(Loaded { config, file, digest: None, secret_files, warnings })
     } else {
-        Err(explain(file.as_ref(), &text, problems))
+        Err(explain(file.as_ref(), text, problems))
     }
 }
 

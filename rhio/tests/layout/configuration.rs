@@ -34,6 +34,21 @@ The file is YAML or JSON in UTF-8 or UTF-16, with or without a byte order mark, 
 Put secrets in single quotes: unquoted, YAML reads a leading `!`, `&`, `*` or `#` as syntax, which rhio rejects. A secret that looks
 like a number is used as written. Newlines at the end of a secret are removed, with a warning. To send one to NATS, write `%0A` in
 the credentials of `nats.endpoint`.
+
+## Names
+
+A name has 1 to 40 ASCII letters, digits, `-` and `_`, starts with a letter or a digit, and is case-sensitive. It must not look like
+a public key: rhio rejects 16 hex digits in a row, and 8 or more that make up the whole name. Names are local labels and are unique
+among nodes, among publications and among subscriptions.
+
+`node` and `allow` may name a peer that is not in `nodes`. The name then refers to the peer that joins under it; until then a
+subscription waits and an `allow` item grants nothing. rhio warns if such a name is one typo away from a name in `nodes`.
+
+## Secret files
+
+Every secret has a `_file` form, such as `password_file`, whose value is a path. The file is a regular text file of at most 64 KiB;
+newlines at its end are ignored. A missing, unreadable or empty file is a configuration error, also for `rhio check --offline`.
+Setting both forms is an error, except that a variable for one form overrides the other form in `config.yaml`.
 "#;
 
 const APPENDIX: &str = r"

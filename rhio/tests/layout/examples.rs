@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rhio::config::{self, ConfigError, Loaded, Overrides};
+use rhio::config::{self, ConfigError, Loaded, Overrides, Problem};
 
 /// Loads a configuration file with this text.
 pub fn load(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
@@ -69,16 +69,23 @@ fn sections(block: &str) -> Vec<(&str, String)> {
     sections
 }
 
+/// Whether a configuration is valid, given that its secret files exist.
+fn loads(text: &str) -> Result<(), String> {
+    let Err(error) = load(text, &[]) else { return Ok(()) };
+    let is_absent = |problem: &Problem| problem.key().ends_with("_file") && problem.to_string().contains("cannot read");
+    if error.problems().iter().all(is_absent) { Ok(()) } else { Err(error.to_string()) }
+}
+
 /// Loads a configuration, or the `config` section of Helm values, whose other sections must be the chart's.
 fn check(block: &str, is_about_helm: bool) -> Result<(), String> {
     let schema = std::fs::read_to_string(root().join("charts/rhio/values.schema.json")).unwrap();
     let schema: serde_json::Value = serde_json::from_str(&schema).unwrap();
     let sections = sections(block);
     let config = sections.iter().find(|(name, _)| *name == "config").map(|(_, text)| &text["config:".len()..]);
-    let as_configuration = load(block, &[]);
+    let as_configuration = loads(block);
     let is_values = config.is_some() || is_about_helm && as_configuration.is_err();
     if !is_values || sections.is_empty() {
-        return as_configuration.map(drop).map_err(|error| error.to_string());
+        return as_configuration;
     }
     if let Some(Err(error)) = granit_parser::Parser::new_from_str(block).find(Result::is_err) {
         return Err(error.to_string());
@@ -94,7 +101,7 @@ fn check(block: &str, is_about_helm: bool) -> Result<(), String> {
             return Err(format!("{name}.{child} is not a value of the chart"));
         }
     }
-    load(config.unwrap_or_default(), &[]).map(drop).map_err(|error| error.to_string())
+    loads(config.unwrap_or_default())
 }
 
 #[test]

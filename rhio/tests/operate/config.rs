@@ -6,8 +6,8 @@ use std::time::Duration;
 use rhio::config::{self, *};
 use rhio_router::traces::Sample;
 
-const KEY_A: &str = "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c";
-const KEY_B: &str = "197f6b23e16c8532c6abc838facd5ea789be0c76b2920334039bfa8b3d368d61";
+pub const KEY_A: &str = "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c";
+pub const KEY_B: &str = "197f6b23e16c8532c6abc838facd5ea789be0c76b2920334039bfa8b3d368d61";
 
 fn environment(variables: &[(&str, &str)]) -> Environment {
     variables.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
@@ -25,7 +25,7 @@ pub fn load(text: &str) -> Config {
 }
 
 /// The problems of a configuration, from the file's name on.
-fn problems_with(text: &str, variables: &[(&str, &str)]) -> Vec<String> {
+pub fn problems_with(text: &str, variables: &[(&str, &str)]) -> Vec<String> {
     let error = load_with(text, variables).expect_err("an error");
     error
         .problems()
@@ -46,7 +46,7 @@ fn problem(text: &str) -> String {
 }
 
 #[track_caller]
-fn assert_problem(text: &str, start: &str, also: &[&str]) {
+pub fn assert_problem(text: &str, start: &str, also: &[&str]) {
     let problem = problem(text);
     assert!(problem.starts_with(start), "expected {start}\n     got {problem}");
     for part in also {
@@ -66,7 +66,10 @@ fn nothing_at_all_gives_the_defaults() {
     assert_eq!(config.access, Access::Known);
     let folder = tempfile::tempdir().unwrap();
     let loaded = config::load_from(&Overrides::default(), &Environment::new(), folder.path()).unwrap();
-    assert_eq!(loaded, Loaded { config: Config::default(), file: None, digest: None, secret_files: vec![], warnings: vec![] });
+    assert_eq!(
+        loaded,
+        Loaded { config: Config::default(), file: None, digest: None, secret_files: vec![], warnings: vec![] }
+    );
 }
 
 #[test]
@@ -522,7 +525,7 @@ fn secrets_are_never_shown() {
     let shown = format!("{loaded:?} {}", Secret::new("geheim1"));
     let broken = [
         "nats: {credentials: {nkey: geheim1}}",
-        "nats: {credentials: {password: [geheim1]}}",
+        "nats: {credentials: {username: u, password: [geheim1]}}",
         "nats: {endpoint: 'nats://u:geheim1@h:port'}",
         "nats: {endpoint: 'http://u:geheim1@h'}",
         "nats: {credentials: geheim1}",
