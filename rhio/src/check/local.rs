@@ -38,7 +38,8 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
             let published = config.publish.nats_subjects.len() + config.publish.s3_buckets.len();
             let subscribed = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len();
             let (published, subscribed) = (number(published, "publication"), number(subscribed, "subscription"));
-            CheckResult::ok(format!("{shown}: {published}, {subscribed}, {}", number(config.nodes.len(), "node")))
+            let name = config.name.as_ref().map(|name| format!("node '{name}' with ")).unwrap_or_default();
+            CheckResult::ok(format!("{shown}: {name}{published}, {subscribed}, {}", number(config.nodes.len(), "node")))
         }
     };
     let warn = |warning| CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning");

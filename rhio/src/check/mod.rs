@@ -68,8 +68,17 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
 
     let column = finding::column(plan.0.iter().map(|(item, _)| item));
     let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, tokio::spawn(probe))).collect();
+    let shared = Arc::clone(&world);
+    let joined = tokio::spawn(async move { peers::joined(&shared).await });
     let mut findings = Vec::new();
     let mut read = true;
+    let mut report = |item, seen| {
+        let finding = Finding::new(item, seen);
+        if !json && read {
+            read = print(&finding.line(column, show::colour())).is_ok();
+        }
+        findings.push(finding);
+    };
     for (item, task) in running {
         let seen = match tokio::time::timeout_at(end, task).await {
             Ok(Ok(seen)) => seen,
@@ -78,11 +87,10 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
             }
             Err(_) => CheckResult::fail(format!("timed out after {} s", ALL.as_secs()), "try again"),
         };
-        let finding = Finding::new(item, seen);
-        if !json && read {
-            read = print(&finding.line(column, show::colour())).is_ok();
-        }
-        findings.push(finding);
+        report(item, seen);
+    }
+    for (item, seen) in tokio::time::timeout_at(end, joined).await.ok().and_then(Result::ok).unwrap_or_default() {
+        report(item, seen);
     }
     if read {
         // A closed standard output does not change the result.
@@ -94,7 +102,9 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
 
 /// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not look at the key.
 pub fn run_offline(loaded: Loaded, json: bool) -> ExitCode {
-    print_all(local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings), json);
+    let mut results = local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings);
+    results.extend(peers::offline(&loaded.config));
+    print_all(results, json);
     ExitCode::SUCCESS
 }
 

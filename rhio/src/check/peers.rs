@@ -9,8 +9,8 @@ use rhio_core::wire::CloseCode;
 use rhio_net::connection::{Connection, Ended};
 use tokio::time::{Instant, timeout};
 
-use crate::config::NodeEndpoint;
-use crate::control::model::{Check, CheckState, NodeStatus, Side};
+use crate::config::{Config, NodeEndpoint, PeerRef};
+use crate::control::model::{Check, CheckState, NodeStatus, Peer, Side};
 use crate::control::render::numbers::round_trip;
 use rhio_net::endpoint::NetworkError;
 use rhio_net::stream::close;
@@ -37,20 +37,67 @@ struct Known {
 }
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
-    for known in known(world) {
+    let config = &world.config;
+    for known in known(config) {
         let shared = Arc::clone(world);
-        let label = format!("node {}", known.key.short());
-        let item = Item { check: "node", name: known.key.to_string(), label };
+        let item = item(&known.key.to_string(), &title(config, &PeerRef::Key(known.key)));
         plan.add(item, async move { look(&shared, &known).await });
+    }
+    for name in unlisted_names(config) {
+        let shared = Arc::clone(world);
+        plan.add(item(&name, &name), async move { look_for(&shared, &name).await });
     }
 }
 
-/// Everybody that is listed, and authors that are not.
-fn known(world: &World) -> Vec<Known> {
-    let config = &world.config;
-    let subjects = config.subscribe.nats_subjects.iter().filter_map(|entry| entry.author.resolve(&config.nodes));
-    let buckets = config.subscribe.s3_buckets.iter().filter_map(|entry| entry.author.resolve(&config.nodes));
-    let authors: BTreeSet<_> = subjects.chain(buckets).collect();
+/// Joined peers that the configuration does not mention. Only a running daemon knows them.
+pub(super) async fn joined(world: &World) -> Vec<(Item, CheckResult)> {
+    let Some(status) = world.daemon().await else { return Vec::new() };
+    let keys: BTreeSet<_> = known(&world.config).iter().map(|known| known.key.to_string()).collect();
+    let names = unlisted_names(&world.config);
+    let is_covered =
+        |peer: &Peer| keys.contains(&peer.public_key) || peer.name.as_ref().is_some_and(|name| names.contains(name));
+    let result = |peer: &Peer| {
+        let title = peer.name.as_ref().unwrap_or(&peer.public_key);
+        (item(&peer.public_key, title), reported(world, status, peer, peer.wanted))
+    };
+    status.peers.iter().filter(|peer| peer.joined && !is_covered(peer)).map(result).collect()
+}
+
+/// What `rhio check --offline` can say about the names that `nodes` lacks.
+pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResult)> {
+    unlisted_names(config).into_iter().map(|name| {
+        let seen = CheckResult::warn("not in 'nodes'; it must be a joined peer, which is not checked", link(&name));
+        (item(&name, &name), seen)
+    })
+}
+
+/// A peer's name, or else the start of its key.
+pub(super) fn title(config: &Config, peer: &PeerRef) -> String {
+    match peer {
+        PeerRef::Name(name) => name.clone(),
+        PeerRef::Key(key) => {
+            let name = config.nodes.iter().find(|node| node.public_key == *key).and_then(|node| node.name.clone());
+            name.unwrap_or_else(|| key.short().to_string())
+        }
+    }
+}
+
+fn item(name: &str, title: &str) -> Item {
+    Item { check: "node", name: name.to_owned(), label: format!("node {title}") }
+}
+
+fn link(name: &str) -> String {
+    format!("to link it, add it to 'nodes', or run `rhio invite --name {name}` or `rhio join TOKEN --name {name}`")
+}
+
+fn authors(config: &Config) -> impl Iterator<Item = &PeerRef> {
+    let subjects = config.subscribe.nats_subjects.iter().map(|entry| &entry.author);
+    subjects.chain(config.subscribe.s3_buckets.iter().map(|entry| &entry.author))
+}
+
+/// Everybody that is listed, and authors with a key that are not.
+fn known(config: &Config) -> Vec<Known> {
+    let authors: BTreeSet<_> = authors(config).filter_map(|author| author.resolve(&config.nodes)).collect();
     let listed = config.nodes.iter().map(|node| Known {
         key: node.public_key,
         endpoints: node.endpoints.clone(),
@@ -59,6 +106,32 @@ fn known(world: &World) -> Vec<Known> {
     let missing = authors.iter().filter(|author| !config.nodes.iter().any(|node| node.public_key == **author));
     let missing = missing.map(|author| Known { key: *author, endpoints: Vec::new(), author: true });
     listed.chain(missing).collect()
+}
+
+/// The names in `node` and `allow` that `nodes` lacks.
+fn unlisted_names(config: &Config) -> BTreeSet<String> {
+    let subjects = config.publish.nats_subjects.iter().map(|entry| &entry.allow);
+    let allowed = subjects.chain(config.publish.s3_buckets.iter().map(|entry| &entry.allow)).flatten().flatten();
+    let unlisted = authors(config).chain(allowed).filter(|peer| peer.resolve(&config.nodes).is_none());
+    unlisted.map(ToString::to_string).collect()
+}
+
+/// A name that only a joined peer can have.
+async fn look_for(world: &World, name: &str) -> CheckResult {
+    let Some(status) = world.daemon().await else {
+        return CheckResult::warn("not in 'nodes', and no daemon is running to tell whether it has joined", link(name));
+    };
+    if let Some(reason) = not_begun(status) {
+        return CheckResult::skipped(reason);
+    }
+    let author = authors(&world.config).any(|author| matches!(author, PeerRef::Name(other) if other == name));
+    match status.peers.iter().find(|peer| peer.name.as_deref() == Some(name)) {
+        Some(peer) => reported(world, status, peer, author),
+        None => {
+            let effect = if author { "its subscriptions wait" } else { "it can read nothing" };
+            CheckResult::warn(format!("not in 'nodes' and has not joined, so {effect}"), link(name))
+        }
+    }
 }
 
 async fn look(world: &World, known: &Known) -> CheckResult {
@@ -70,7 +143,7 @@ async fn look(world: &World, known: &Known) -> CheckResult {
     }
     let has_relays = !world.config.network.relays.is_empty();
     if known.endpoints.is_empty() && !(known.author && has_relays) {
-        return without_address(world, known);
+        return not_dialled(world, known.author, known.endpoints.is_empty());
     }
     let (mut addresses, unresolved) = resolve(&known.endpoints).await;
     if has_relays {
@@ -131,6 +204,19 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
             "the daemon reloads its file within seconds; check its log for config_reload_failed, or restart it",
         );
     };
+    reported(world, status, peer, known.author)
+}
+
+/// A peer as the running daemon reports it.
+fn reported(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
+    let mut seen = connection(world, status, peer, author);
+    if peer.joined {
+        seen.detail.insert_str(0, "joined; ");
+    }
+    seen
+}
+
+fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
     if peer.connected {
         let way = match peer.direction {
             Some(Side::In) => "inbound",
@@ -141,7 +227,7 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
         return CheckResult::ok(format!("the daemon is connected to {address} ({way}){trip}"));
     }
     let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
-    if peer.wanted && !known.endpoints.is_empty() {
+    if peer.wanted && !peer.addresses.is_empty() {
         let remedy = match peer.code.as_deref().and_then(ErrorCode::find) {
             Some(cause @ ErrorCode::RefusesUs) => format!("{}: {}", cause.remedy(), status.public_key),
             _ => format!(
@@ -151,13 +237,13 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
         };
         return CheckResult::fail(format!("the daemon is not connected: {reason}"), remedy);
     }
-    without_address(world, known)
+    not_dialled(world, author, peer.addresses.is_empty())
 }
 
 /// A node that has to dial us, or to be found.
-fn without_address(world: &World, known: &Known) -> CheckResult {
+fn not_dialled(world: &World, author: bool, lacks_address: bool) -> CheckResult {
     let network = &world.config.network;
-    match (known.author, known.endpoints.is_empty()) {
+    match (author, lacks_address) {
         (true, true) if network.discovery || network.mdns => {
             CheckResult::ok("publisher without 'endpoints'; its address must come from discovery or mDNS")
         }

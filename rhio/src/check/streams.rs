@@ -13,13 +13,12 @@ use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::survey::{Retention, StreamFacts};
 use rhio_policy::stream::Contention;
-use rhio_router::settings::PeerRef;
 use rhio_router::{Diagnostic, ErrorCode};
 
 use super::finding::quoted;
 use super::nats::NO_NATS;
 use super::world::World;
-use super::{CheckResult, Item, Plan};
+use super::{CheckResult, Item, Plan, peers};
 
 /// How long opening a stream may take, with a connection of its own.
 const OPEN: Duration = Duration::from_secs(6);
@@ -62,7 +61,7 @@ fn overlaps(plan: &mut Plan, publish: &Publish) {
 
 async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let about = format!("publishes '{}'", entry.subject);
+    let about = format!("{}publishes '{}'", named(entry.name.as_deref()), entry.subject);
     match timeout(OPEN, SourceStream::open(client, &entry.stream, &entry.subject)).await {
         Ok(Ok(source)) => source_remarks(&about, &source.info()),
         Ok(Err(SourceError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
@@ -72,6 +71,11 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
         Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
     }
+}
+
+/// The start of a sentence about an entry.
+fn named(name: Option<&str>) -> String {
+    name.map(|name| format!("entry '{name}' ")).unwrap_or_default()
 }
 
 fn missing(about: &str, stream: &str, filter: &Filter) -> CheckResult {
@@ -129,11 +133,9 @@ fn limits(config: &StreamFacts) -> String {
 
 async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let author = match &entry.author {
-        PeerRef::Key(key) => key.short().to_string(),
-        PeerRef::Name(name) => name.clone(),
-    };
-    let about = format!("receives '{}' from {}", entry.subject, author);
+    let (name, author) = (named(entry.name.as_deref()), peers::title(&world.config, &entry.author));
+    let mapped = if entry.subjects.is_identity() { String::new() } else { format!(" as '{}'", entry.local_subject()) };
+    let about = format!("{name}receives '{}' from {author}{mapped}", entry.subject);
     // Nothing is written, so the author's key does not matter.
     let (any_key, entry) = (
         SigningKey::from_bytes(&[0; 32]).verifying_key().into(),
@@ -240,7 +242,7 @@ fn sink_remarks(
 mod tests {
     use super::super::{Finding, Outcome};
     use super::*;
-    use crate::config::Missing;
+    use crate::config::{Missing, PeerRef};
 
     fn stream() -> StreamFacts {
         StreamFacts { name: "S".into(), subjects: vec!["s.>".into()], replicas: 1, messages: 3, ..Default::default() }

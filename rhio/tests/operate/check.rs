@@ -360,3 +360,88 @@ async fn a_relay_that_answers_and_one_that_does_not() {
         expect(&found, "relay", result, &[words]);
     }
 }
+
+#[tokio::test]
+async fn names_and_local_subjects_are_checked() {
+    let (mut a, mut b) = pair().await;
+    a.publish("s.>", "S");
+    a.start().await;
+    b.create_stream("EDGES", &["edge.>"]).await;
+    let entry = |node: &str, local: &str| {
+        format!(
+            "name: hub\nnodes: [{{name: hamburg, public_key: '{}', endpoints: ['{}']}}]\nsubscribe: {{nats_subjects: \
+             [{{name: meters, node: {node}, subject: 's.>', stream: EDGES, local_subject: '{local}'}}]}}",
+            a.rhio.public_key(),
+            a.rhio.endpoint()
+        )
+    };
+    b.rhio.config.nodes.clear();
+    b.rhio.rewrite_config(|config| config.extra = entry("hamburg", "edge.s.>"));
+    let (found, code) = findings(&b).await;
+    expect_only(&found, &[]);
+    assert_eq!(code, Some(0));
+    expect(&found, "configuration", "ok", &["node 'hub'"]);
+    expect(&found, "subscribe_stream", "ok", &["entry 'meters' receives 's.>' from hamburg as 'edge.s.>'"]);
+    let text = String::from_utf8(check(&b, &[]).await.stdout).expect("UTF-8");
+    assert!(text.contains("\nok   node hamburg "), "{text}");
+
+    b.rhio.rewrite_config(|config| config.extra = entry("munich", "other.s.>"));
+    let (found, _) = findings(&b).await;
+    expect(&found, "subscribe_stream", "fail", &["does not capture", "'edge.>,other.s.>'"]);
+    expect(&named(found, "munich"), "node", "warn", &["no daemon is running", "rhio invite --name munich"]);
+}
+
+fn named(found: Vec<Value>, name: &str) -> Vec<Value> {
+    found.into_iter().filter(|finding| finding["name"] == name).collect()
+}
+
+#[tokio::test]
+async fn joined_peers_are_checked_through_the_daemon() {
+    let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
+    tokio::join!(a.create_stream("S", &["s.>"]), b.create_stream("S", &["s.>"]));
+    a.publish("s.>", "S");
+    b.rhio.config.extra = "subscribe: {nats_subjects: [{node: hamburg, subject: 's.>', stream: S}]}".into();
+    b.rhio.allow_event("peer-not-joined");
+    tokio::join!(a.start(), b.start());
+    let node = async |cluster: &Cluster, name: &str, words: &str| {
+        let found = named(findings(cluster).await.0, name);
+        found.first().is_some_and(|node| node["detail"].as_str().is_some_and(|detail| detail.contains(words)))
+    };
+    eventually!(SOON, "the finding", node(&b, "hamburg", "has not joined, so its subscriptions wait").await);
+    let token = a.rhio.cli_ok(&["invite", "--name", "berlin"]).await;
+    b.rhio.cli_ok(&["join", &token, "--name", "hamburg"]).await;
+    eventually!(SOON, "the finding", node(&b, "hamburg", "joined; the daemon is connected").await);
+    eventually!(SOON, "the finding", node(&a, &b.rhio.public_key(), "joined; the daemon is connected").await);
+}
+
+#[test]
+fn offline_needs_no_server_and_no_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    let address = server.local_addr().unwrap();
+    let run = |extra: &str, arguments: &[&str]| {
+        let text = format!(
+            "http_bind_port: {}\nnats: {{endpoint: '{address}'}}\ns3: {{endpoint: 'http://{address}'}}\n\
+             subscribe: {{s3_buckets: [{{node: hamburg, remote_bucket: a, local_bucket: b}}]}}\n{extra}",
+            address.port()
+        );
+        std::fs::write(folder.path().join("config.yaml"), text).unwrap();
+        crate::cli::rhio(folder.path(), &[&["check", "--offline"], arguments].concat())
+    };
+    let json = |output: &Output| serde_json::from_slice::<Vec<Value>>(&output.stdout).expect("JSON");
+    let valid = run("", &["--json"]);
+    assert_eq!(valid.status.code(), Some(0), "{valid:?}");
+    expect(&json(&valid), "configuration", "ok", &["1 subscription"]);
+    expect(&json(&valid), "node", "warn", &["not in 'nodes'"]);
+    assert!(crate::cli::out(&run("", &[])).ends_with("2 checks, none failed"));
+
+    let invalid = run("bind_prot: 1", &[]);
+    assert!(invalid.status.code() == Some(2) && crate::cli::err(&invalid).contains("config.yaml:5: bind_prot"));
+    let invalid = run("bind_prot: 1", &["--json"]);
+    assert_eq!(invalid.status.code(), Some(2));
+    expect(&json(&invalid), "configuration", "fail", &["config.yaml:5: bind_prot"]);
+
+    assert_eq!(server.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "nothing has connected");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "only the configuration");
+}
