@@ -53,7 +53,7 @@ test-one: servers $(if $(MINIO),minio) ## Runs the tests whose names contain T=n
 		-E 'test($(or $(T),$(error which one? make test-one T=name)))'
 
 .PHONY: sim-replay
-sim-replay: ## Prints one simulation run: SCENARIO=messages|buckets|holders|held-buckets|restores SEED=7
+sim-replay: ## Prints one simulation run: SCENARIO=messages|buckets|holders|held-buckets|restores|queues|destinations SEED=7
 	$(CARGO) run --bin sim-replay -- $(or $(SCENARIO),messages) $(or $(SEED),$(error which seed? make sim-replay SCENARIO=messages SEED=7))
 
 # RHIO_CRASH_SEED=… makes the same choices again.

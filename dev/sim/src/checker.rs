@@ -7,7 +7,7 @@ use rhio_core::id::LogId;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
-use crate::history::{id_of, is_replica, operations_of};
+use crate::model::history::{id_of, is_replica, operations_of};
 use crate::world::World;
 
 /// What is not as it must be. Empty when the run is good.
@@ -16,7 +16,22 @@ pub fn problems(world: &World) -> Vec<String> {
     for (reader, author, filter) in world.history.subscriptions() {
         check(world, reader, author, filter, &mut problems);
     }
+    if world.config.queue.is_some() {
+        check_drained(world, &mut problems);
+    }
     problems
+}
+
+/// The queue must not keep what a subscriber has stored.
+fn check_drained(world: &World, problems: &mut Vec<String>) {
+    // A subscriber that has finished a closed log reports that only with its first commit of the next one.
+    let live = world.history.logs.iter().max_by_key(|(_, (_, log))| log.epoch).map(|(id, _)| *id);
+    if !world.sites[0].state.from(0).flat_map(operations_of).any(|operation| Some(operation.log()) == live) {
+        return;
+    }
+    let stored: BTreeSet<_> = world.sites[1..].iter().flat_map(|site| site.data.from(0)).map(id_of).collect();
+    let kept = world.sites[0].data.from(0).map(id_of).filter(|id| stored.contains(id));
+    problems.extend(kept.map(|id| format!("message {id} is replicated and stays in the queue")));
 }
 
 fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problems: &mut Vec<String>) {
@@ -56,7 +71,7 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
     let mut gone = Vec::new();
     let covered = covered(world, reader, author, |_| true);
     for (id, published) in history.published.iter().enumerate() {
-        let wanted = published.site == author && filter.matches(&published.subject);
+        let wanted = published.site == author && filter.matches(&published.subject) && !published.is_optional;
         if !wanted || published.returned || seen.contains(&id) || history.removed.contains(&(reader, id)) {
             continue;
         }

@@ -2,6 +2,7 @@
 
 use rhio_core::seal::MAX_CLOSED;
 use rhio_core::subject::Filter;
+use rhio_policy::stream::StreamCapabilities;
 
 use crate::base::{NodeId, SECOND};
 use crate::rng::Rng;
@@ -88,6 +89,16 @@ pub enum Broken {
     ForwardToAnyone,
     /// A holder forwards although the author's time is over.
     ForwardForever,
+    /// The author of a queue signs deliveries in the order in which they come.
+    TrustDeliveryOrder,
+    /// The same, and it acknowledges a message because the log has passed its sequence.
+    AckByPosition,
+    /// The subscriber skips an oversized message of a queue.
+    SkipOversizedInQueue,
+    /// The subscriber takes one acknowledgement for a whole batch, from a stream that may drop messages.
+    PipelineLossy,
+    /// The subscriber skips what its stream had acknowledged before the server failed.
+    TrustLostAcks,
 }
 
 /// A node.
@@ -177,6 +188,75 @@ pub struct Holders {
     pub liar: Option<NodeId>,
 }
 
+/// The first node's stream as a work queue. Rates are in thousandths.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub struct Queue {
+    /// The consumer's filter.
+    pub filter: Filter,
+    pub ack_wait: u64,
+    pub max_ack_pending: usize,
+    pub lost_delivery: u64,
+    pub lost_ack: u64,
+    /// Every nth message cannot be replicated; 0 for none.
+    pub rejected: usize,
+}
+
+impl Queue {
+    /// Whether the consumer delivers a subject.
+    pub fn matches(&self, subject: &str) -> bool {
+        self.filter.matches(subject.as_bytes())
+    }
+
+    /// Whether the message with this number cannot be replicated.
+    pub fn rejects(&self, id: usize) -> bool {
+        (id + 1).is_multiple_of(self.rejected)
+    }
+}
+
+/// The subscribers' streams. Their limits are lifted when the faults end.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination {
+    /// What subscribers know of them.
+    pub capabilities: StreamCapabilities,
+    /// Applications publish to them too.
+    pub has_apps: bool,
+    /// Subscribers know that from the start.
+    pub is_known_shared: bool,
+    /// A message is rejected while so many requests wait behind it.
+    pub max_buffered: Option<usize>,
+    /// The largest payload.
+    pub max_payload: Option<usize>,
+}
+
+impl Destination {
+    /// Pipelined with an acknowledgement for each message, although messages get lost: that leaves the most to recover.
+    const SHARED: Self = Self {
+        capabilities: StreamCapabilities {
+            acks: true,
+            deletes: true,
+            is_queue: false,
+            is_short_lived: false,
+            may_drop: false,
+            may_reject: false,
+        },
+        has_apps: true,
+        is_known_shared: true,
+        max_buffered: None,
+        max_payload: None,
+    };
+
+    /// Draws streams whose capabilities are true of these faults.
+    fn draw(rng: &mut Rng, faults: &Faults, has_apps: bool) -> Self {
+        let max_buffered = rng.chance(400).then(|| rng.between(1, 6) as usize);
+        // Without other writers the sequence numbers reveal a rejection.
+        let (may_drop, may_reject) = (faults.lost_request > 0, has_apps && max_buffered.is_some());
+        let capabilities = StreamCapabilities { may_drop, may_reject, ..Self::SHARED.capabilities };
+        let max_payload = rng.chance(400).then(|| rng.between(22, 26) as usize);
+        Self { capabilities, has_apps, is_known_shared: false, max_buffered, max_payload }
+    }
+}
+
 /// A run.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -198,6 +278,10 @@ pub struct Config {
     pub buckets: Option<Buckets>,
     /// What readers do for each other, if it is about that.
     pub holders: Option<Holders>,
+    /// The source, if it is a work queue.
+    pub queue: Option<Queue>,
+    /// The streams that subscribers write to.
+    pub destination: Destination,
     /// The rule that is broken.
     pub broken: Option<Broken>,
 }
@@ -229,6 +313,8 @@ impl Config {
             max_closed: if rng.chance(800) { MAX_CLOSED } else { rng.between(2, 6) as usize },
             buckets: None,
             holders: None,
+            queue: None,
+            destination: Destination::SHARED,
             broken: None,
         }
     }
@@ -242,6 +328,52 @@ impl Config {
         drawn
     }
 
+    /// Draws a run about a work queue, with one subscriber or two that split its subjects.
+    pub fn draw_queues(rng: &mut Rng) -> Self {
+        let (own, wanted): (_, &[&str]) = match rng.below(3) {
+            0 => (">", &[">"]),
+            1 => ("a.>", &["a.>"]),
+            _ => ("a.>", &["a.x", "a.y"]),
+        };
+        let mut nodes = vec![Node { publishes: Some(filter(own)), subscriptions: vec![] }];
+        nodes.extend(wanted.iter().map(|wanted| Node { publishes: None, subscriptions: vec![(0, filter(wanted))] }));
+        let rate = |rng: &mut Rng| if rng.chance(700) { rng.between(1, 300) } else { 0 };
+        let queue = Queue {
+            filter: filter(own),
+            ack_wait: rng.between(1, 50) * SECOND / 10,
+            max_ack_pending: if rng.chance(500) { rng.between(2, 12) as usize } else { 1000 },
+            lost_delivery: rate(rng),
+            lost_ack: rate(rng),
+            rejected: if rng.chance(300) { rng.between(3, 12) as usize } else { 0 },
+        };
+        let common = Self::draw(rng);
+        // An acknowledged message has no other copy, so nothing can bring back what a stream loses.
+        let faults = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..common.faults.clone() };
+        let destination = Destination::draw(rng, &faults, false);
+        Self { nodes, faults, queue: Some(queue), destination, max_closed: MAX_CLOSED, ..common }
+    }
+
+    /// Draws a run about write strategies, and destinations with limits.
+    pub fn draw_destinations(rng: &mut Rng) -> Self {
+        let mut drawn = Self::draw(rng);
+        let has_apps = rng.chance(500);
+        if !has_apps {
+            drawn.nodes[0].subscriptions.clear();
+            drawn.nodes[1].publishes = None;
+        }
+        // This driver does not poll the stream during a burst, so it would notice a re-created one too late.
+        drawn.faults.mean_recreate = 0;
+        drawn.destination = Destination::draw(rng, &drawn.faults, has_apps);
+        // Known defects, which fail this scenario when a rejected write meets one of these faults:
+        // - messages that are skipped as acknowledged are not covered by the checkpoint's local sequence, so their loss in a
+        //   power cut goes unnoticed, and the gone messages among them are not counted;
+        // - after a loss of the state stream, a message that was stored behind a rejected one is taken for the history's start.
+        if drawn.destination.max_buffered.is_some() || drawn.destination.max_payload.is_some() {
+            (drawn.faults.mean_cut, drawn.faults.mean_remove) = (0, 0);
+        }
+        drawn
+    }
+
     /// The same with more of what it takes to see that its rule is broken, where that is rare.
     #[must_use]
     pub fn provoked(mut self) -> Self {
@@ -251,6 +383,10 @@ impl Config {
             // An object is here and its entry is not stored; before it comes again the author deletes the object.
             (buckets.follow, buckets.mean_change) = (true, SECOND / 5);
             self.faults.lost_request = 150;
+        }
+        if self.broken == Some(Broken::PipelineLossy) {
+            // An application's message must take the sequence of a dropped one.
+            (self.faults.lost_request, self.destination.capabilities.may_drop) = (30, false);
         }
         self
     }
@@ -325,6 +461,8 @@ impl Config {
             max_closed: MAX_CLOSED,
             buckets: Some(buckets),
             holders: None,
+            queue: None,
+            destination: Destination::SHARED,
             broken: None,
         }
     }

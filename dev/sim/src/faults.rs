@@ -3,8 +3,8 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::base::{MS, NodeId, SECOND, name};
-use crate::history::is_replica;
-use crate::jetstream::{Forgotten, Message, Stream};
+use crate::model::history::is_replica;
+use crate::model::stream::{Forgotten, Message, Stream};
 use crate::nats::Which;
 use crate::world::World;
 
@@ -81,7 +81,7 @@ impl World {
         let mean = self.config.active / (self.config.messages + 1);
         let delay = if self.rng.chance(500) { self.rng.below(MS) } else { self.rng.below(4 * mean) };
         self.after(delay, |w| {
-            let site = if w.rng.chance(700) { 0 } else { w.random_site() };
+            let site = if !w.config.destination.has_apps || w.rng.chance(700) { 0 } else { w.random_site() };
             if w.sites[site].up {
                 w.publish(site);
             }
@@ -101,7 +101,11 @@ impl World {
         if let Ok(message) = stream.append(now, subject, vec![], payload.freeze(), None) {
             let created = stream.life;
             self.note(|| format!("an app publishes message {id} at {}, as {} on {subject}", name(site), message.seq));
-            self.history.publish(site, created, &message);
+            let is_optional = match &self.config.queue {
+                Some(queue) => queue.rejects(id),
+                None => self.config.destination.max_payload.is_some_and(|max| message.payload.len() > max),
+            };
+            self.history.publish(site, created, &message, is_optional);
             self.stored(site, Which::Data, &message);
         }
     }

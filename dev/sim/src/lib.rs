@@ -6,14 +6,14 @@
 //!
 //! | module | models |
 //! | --- | --- |
-//! | [`base`], [`site`] | times and names; what a cluster has |
+//! | [`base`], [`model`] | times and names; streams, consumers, buckets, and the record of what happened |
 //! | [`world`], [`exec`] | the clock, the queue of events; processes as futures that a crash drops |
-//! | [`jetstream`], [`nats`] | streams that forget; connections that lose requests and answers |
+//! | [`nats`] | connections that lose requests and answers |
 //! | [`bucket`] | buckets, the apps that change them, and what must hold of them |
 //! | [`network`] | connections and streams between nodes, with real frames as bytes |
-//! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core's machines |
+//! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core and rhio-policy |
 //! | [`config`], [`faults`] | what a run is made of, and what goes wrong in it |
-//! | [`history`], [`checker`] | what happened, and whether that is all right |
+//! | [`checker`] | the invariants at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |
 //!
 //! A process does nothing between two `await`s but compute, and a fault may strike at any event, so a crash comes between
@@ -26,12 +26,10 @@ pub mod checker;
 pub mod config;
 pub mod exec;
 pub mod faults;
-pub mod history;
-pub mod jetstream;
+pub mod model;
 pub mod nats;
 pub mod network;
 pub mod node;
 pub mod rng;
 pub mod run;
-pub mod site;
 pub mod world;

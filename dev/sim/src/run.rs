@@ -31,11 +31,23 @@ pub enum About {
     HeldBuckets,
     /// Messages of streams that are restored and edited.
     Restores,
+    /// Messages of a work queue.
+    Queues,
+    /// Messages for streams that drop, reject or limit them.
+    Destinations,
 }
 
 impl About {
     /// Every scenario.
-    pub const ALL: [Self; 5] = [Self::Messages, Self::Buckets, Self::Holders, Self::HeldBuckets, Self::Restores];
+    pub const ALL: [Self; 7] = [
+        Self::Messages,
+        Self::Buckets,
+        Self::Holders,
+        Self::HeldBuckets,
+        Self::Restores,
+        Self::Queues,
+        Self::Destinations,
+    ];
 
     /// The scenario's name on the command line.
     pub fn name(self) -> &'static str {
@@ -45,6 +57,8 @@ impl About {
             Self::Holders => "holders",
             Self::HeldBuckets => "held-buckets",
             Self::Restores => "restores",
+            Self::Queues => "queues",
+            Self::Destinations => "destinations",
         }
     }
 }
@@ -69,6 +83,8 @@ pub fn run(about: About, seed: u64, broken: Option<Broken>, traced: bool) -> Ver
     let (drawn, patience) = match about {
         About::Messages => (Config::draw(&mut rng), PATIENCE),
         About::Restores => (Config::draw_restores(&mut rng), PATIENCE),
+        About::Queues => (Config::draw_queues(&mut rng), PATIENCE),
+        About::Destinations => (Config::draw_destinations(&mut rng), PATIENCE),
         About::Buckets => (Config::draw_buckets(&mut rng), PATIENCE_FOR_BUCKETS),
         About::HeldBuckets => (Config::draw_held_buckets(&mut rng), PATIENCE_FOR_BUCKETS),
         About::Holders => (Config::draw_holders(&mut rng), PATIENCE_FOR_HOLDERS),

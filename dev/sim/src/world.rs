@@ -8,15 +8,16 @@ use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
 
 use crate::base::{NodeId, ProcId, SECOND, US, name};
-use crate::bucket::Bucket;
-use crate::bucket::history::Goods;
 use crate::config::Config;
-use crate::history::History;
-use crate::jetstream::Stream;
-use crate::nats::clients::Clients;
-use crate::network::links::Network;
+use crate::model::bucket::Bucket;
+use crate::model::clients::Clients;
+use crate::model::consumer::Consumer;
+use crate::model::history::History;
+use crate::model::links::Network;
+use crate::model::objects::Goods;
+use crate::model::site::Site;
+use crate::model::stream::Stream;
 use crate::rng::Rng;
-use crate::site::Site;
 
 /// When every run begins: the clock never shows zero, as real ones don't.
 const EPOCH: u64 = 1_700_000_000 * SECOND;
@@ -72,6 +73,7 @@ impl World {
             identity: 1000 * (id as u64 + 1),
             unnoticed: 0,
             data: Stream::new(EPOCH + id as u64),
+            consumer: Consumer::default(),
             state: Stream::new(EPOCH),
             bucket: Bucket::default(),
         };

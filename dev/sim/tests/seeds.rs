@@ -68,6 +68,49 @@ fn restored_and_edited_streams_deliver_each_message_once_whatever_goes_wrong() {
 }
 
 #[test]
+fn a_queue_is_acknowledged_only_after_a_subscriber_has_stored_it_whatever_goes_wrong() {
+    all_is_well(About::Queues, 600);
+}
+
+#[test]
+fn every_write_strategy_delivers_each_message_once_whatever_goes_wrong() {
+    all_is_well(About::Destinations, 500);
+}
+
+#[test]
+fn a_queue_that_is_signed_in_delivery_order_is_noticed() {
+    noticed_in(About::Queues, Broken::TrustDeliveryOrder, "lacks message", 0);
+}
+
+#[test]
+fn a_skipped_message_is_never_acknowledged() {
+    for seed in 0..20 {
+        let problems = run(About::Queues, seed, Some(Broken::TrustDeliveryOrder), false).problems;
+        assert!(problems.iter().all(|problem| !problem.contains("acknowledges")), "seed {seed}: {problems:?}");
+    }
+}
+
+#[test]
+fn an_acknowledgement_by_position_is_noticed() {
+    noticed_in(About::Queues, Broken::AckByPosition, "which no subscriber has stored", 1);
+}
+
+#[test]
+fn an_oversized_message_of_a_queue_that_is_skipped_is_noticed() {
+    noticed_in(About::Queues, Broken::SkipOversizedInQueue, "", 1);
+}
+
+#[test]
+fn one_ack_for_a_batch_from_a_lossy_stream_is_noticed() {
+    noticed_in(About::Destinations, Broken::PipelineLossy, "does not hold message", 174);
+}
+
+#[test]
+fn trust_in_the_acks_of_a_failed_server_is_noticed() {
+    noticed_in(About::Destinations, Broken::TrustLostAcks, "does not hold message", 30);
+}
+
+#[test]
 fn an_author_that_takes_a_restored_stream_for_a_new_one_is_noticed() {
     noticed_in(About::Restores, Broken::SkipIdentity, "twice", 0);
 }
@@ -82,7 +125,10 @@ fn seeds_beyond_the_usual_ones_that_once_failed_are_well() {
 
 #[test]
 fn a_seed_always_gives_the_same_run() {
-    for (about, seed) in [3, 14, 159].into_iter().flat_map(|seed| [(About::Messages, seed), (About::Buckets, seed)]) {
+    for (about, seed) in [3, 14, 159]
+        .into_iter()
+        .flat_map(|seed| [About::Messages, About::Buckets, About::Queues].map(|about| (about, seed)))
+    {
         let traces = [run(about, seed, None, true).trace, run(about, seed, None, true).trace];
         assert!(traces[0].len() > 20, "nothing happens in seed {seed}");
         assert!(traces[0] == traces[1], "seed {seed} gave two runs");

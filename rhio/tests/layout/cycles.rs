@@ -24,7 +24,7 @@ const CRATES: [&str; 16] = [
 ];
 
 /// Crates in which only files are checked. The module paths of rhio-core are released API.
-const FILES_ONLY: [&str; 2] = ["rhio-core", "dev/sim"];
+const FILES_ONLY: [&str; 1] = ["rhio-core"];
 
 /// A module's path in its crate; the crate's own is empty.
 type Module = Vec<String>;

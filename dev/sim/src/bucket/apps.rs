@@ -2,10 +2,10 @@
 
 use rhio_core::object::ObjectKey;
 
-use super::Version;
 use crate::base::{MS, NodeId, SECOND, name};
 use crate::config::Buckets;
-use crate::jetstream::Stream;
+use crate::model::bucket::Version;
+use crate::model::stream::Stream;
 use crate::world::World;
 
 /// Always in an author's bucket, so that it is never really empty: nothing would be concluded from that.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use rhio_core::object::ObjectKey;
 
-use super::Object;
 use crate::base::{NodeId, name};
+use crate::model::bucket::Object;
 use crate::world::World;
 
 /// What is not as it must be.

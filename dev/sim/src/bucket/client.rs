@@ -7,9 +7,9 @@ use rhio_core::catalog::Put;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
 
-use super::{Condition, Conflict, Object, Version};
 use crate::base::{MS, NodeId, SECOND, US, name};
 use crate::exec::Cx;
+use crate::model::bucket::{Condition, Conflict, Object, Version};
 use crate::network::Connection;
 use crate::world::World;
 

@@ -13,15 +13,15 @@ use bytes::Bytes;
 
 use crate::base::{MS, NodeId, ProcId, SECOND, US, name};
 use crate::exec::Cx;
-use crate::history::operations_of;
-use crate::jetstream::{Message, Stream};
+use crate::model::history::operations_of;
+use crate::model::stream::{Message, Stream};
 use crate::world::World;
 
-pub mod clients;
+mod queue;
 
-pub use clients::{Info, Lost, Request, Response, Which};
+pub use crate::model::clients::{Info, Lost, QueueRequest, Request, Response, Which};
 
-use clients::{Client, ClientId, RequestId};
+use crate::model::clients::{Client, ClientId, RequestId};
 
 /// How long a request waits for its answer.
 const TIMEOUT: u64 = SECOND;
@@ -71,8 +71,14 @@ impl World {
                 return;
             }
             let Some((ticket, request)) = client.pending.pop_front() else { return };
-            let site = client.site;
-            let response = self.carry_out(site, request);
+            let (site, waiting) = (client.site, client.pending.len());
+            let is_overrun = self.faulty && self.config.destination.max_buffered.is_some_and(|max| waiting >= max);
+            let response = if is_overrun && matches!(request, Request::Append { which: Which::Data, .. }) {
+                self.note(|| format!("NATS {}: the ingest queue is full", name(site)));
+                Response::Refused
+            } else {
+                self.carry_out(site, request)
+            };
             let delay = self.rng.between(50 * US, 1500 * US);
             if self.faulty && self.rng.chance(self.config.faults.lost_answer) {
                 self.note(|| format!("NATS {}: an answer gets lost", name(site)));
@@ -95,6 +101,7 @@ impl World {
     fn carry_out(&mut self, site: NodeId, request: Request) -> Response {
         let info = |stream: &Stream| Info { created: stream.created, first: stream.first(), last: stream.last() };
         match request {
+            Request::Queue(request) => self.carry_out_on_queue(site, request),
             Request::Info(which) => Response::Info(info(self.stream(site, which))),
             Request::Get(which, seq) => {
                 let stream = self.stream(site, which);

@@ -12,11 +12,8 @@ use rhio_core::wire::{Frame, FrameHeader, HEADER_LEN, Slot};
 
 use crate::base::{MS, NodeId, ProcId, SECOND, US, name};
 use crate::exec::Cx;
+use crate::model::links::{Conn, Stream};
 use crate::world::World;
-
-pub mod links;
-
-use links::{Conn, Stream};
 
 /// Frames that may be under way or unread on one stream and direction.
 const WINDOW: usize = 6;

@@ -1,23 +1,31 @@
 //! The author's side: seals what its stream holds, and lets others read.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::rc::Rc;
 
+use rhio_core::id::SourceSeq;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::{Position, SourceRecord};
+use rhio_core::record::SourceRecord;
 use rhio_core::seal::{Sealed, Sealer, Tail, Writable};
+use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
+use rhio_policy::publisher::admission::Content;
+use rhio_policy::publisher::{Ingest, Source};
+use rhio_policy::queue::Ledger;
 
+use super::queue::QueueReader;
 use super::recover::recover;
 use super::shared::{End, Mind, OwnLog, Shared};
-use super::store::{logs_of, ops_subject, record_of, source};
+use super::store::{bounds, logs_of, ops_subject, position, record_of, source};
 use super::{charter, serve};
 use crate::base::{MS, SECOND};
 use crate::config::Broken;
 use crate::exec::Cx;
-use crate::jetstream::Message;
+use crate::model::history::id_of;
+use crate::model::stream::Message;
 use crate::nats::{Lost, Nats, Request, Response, Ticket, Which};
 
 /// How long a process waits that has seen another one at work.
@@ -70,15 +78,54 @@ fn open(nats: &Nats, shared: &Rc<RefCell<Shared>>, start: &Writable) {
 }
 
 async fn seal(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, mind: &mut Mind, start: Writable) -> End {
-    match try_seal(cx, nats, shared, mind, start).await {
-        Ok(end) | Err(end) => end,
+    let mut ingest = begin(cx, &start, mind);
+    let Err(end) = try_seal(cx, nats, shared, mind, start, &mut ingest).await;
+    mind.losses = ingest.finish();
+    end
+}
+
+/// Reads a stream that is no queue.
+struct OrderedReader {
+    next: u64,
+    has_more: bool,
+    /// The read in flight, and the end of the log when it was sent.
+    fetching: Option<(Ticket, Tail)>,
+}
+
+impl OrderedReader {
+    /// The next messages, if a read has completed.
+    fn step(&mut self, cx: &Cx, nats: &Nats, sealer: &Sealer, created: u64) -> Result<Option<Vec<Message>>, End> {
+        self.has_more |= nats.news();
+        if self.fetching.is_none() && self.has_more && sealer.has_room() {
+            let max = cx.between(1, cx.with(|w| w.config.fetch) as u64) as usize;
+            let read = Request::Read { which: Which::Data, from: self.next, max, subject: None };
+            (self.fetching, self.has_more) = (Some((nats.send(read), sealer.durable())), false);
+        }
+        let Some((ticket, tail)) = self.fetching else { return Ok(None) };
+        let Some(answer) = nats.poll(ticket) else { return Ok(None) };
+        self.fetching = None;
+        let Response::Messages(mut messages, info) = answer? else { return Err(End::Doubt) };
+        let is_trusted = cx.with(|w| w.config.broken == Some(Broken::SkipTailRecord));
+        bounds(info).check(created, if is_trusted { Tail::default() } else { tail })?;
+        if let Some(last) = messages.last() {
+            (self.next, self.has_more) = (last.seq + 1, true);
+        }
+        messages.retain(|message| source(sealer.descriptor()).filter.matches(message.subject.as_bytes()));
+        Ok(Some(messages))
     }
 }
 
-/// What is to be sealed of messages of the source.
-fn records_of(messages: &[Message], descriptor: &LogDescriptor, broken: Option<Broken>) -> Vec<SourceRecord> {
-    let wanted = messages.iter().filter(|m| source(descriptor).filter.matches(m.subject.as_bytes()));
-    wanted.filter_map(|message| record_of(message, broken == Some(Broken::Echo))).collect()
+/// Passes a message to the publisher's decisions.
+fn take(cx: &Cx, ingest: &mut Ingest<u64>, message: &Message, ack: Option<u64>) -> Result<(), End> {
+    let is_rejected = cx.with(|w| w.config.queue.as_ref().is_some_and(|queue| queue.rejects(id_of(message))));
+    let content = match record_of(message, cx.with(|w| w.config.broken == Some(Broken::Echo))) {
+        _ if is_rejected => Content::CopiedHeaders,
+        Some(SourceRecord { record, .. }) => Content::Record { record, is_signed: false },
+        None => Content::Foreign,
+    };
+    ingest.arrived(position(message))?;
+    ingest.admit(position(message), content, ack, Signatures::default(), cx.now() / MS);
+    Ok(())
 }
 
 /// The request that makes an operation durable.
@@ -95,14 +142,24 @@ fn release_early(cx: &Cx, shared: &Rc<RefCell<Shared>>, delivered: &[SourceRecor
     cx.touch();
 }
 
-/// The machine, and the number of the first message that it is given.
-fn begin(cx: &Cx, log: &LogDescriptor, end: (Tail, Position), broken: Option<Broken>) -> (Sealer, u64) {
-    let (mut tail, mut after) = end;
-    if broken == Some(Broken::SealAgain) {
+fn begin(cx: &Cx, start: &Writable, mind: &Mind) -> Ingest<u64> {
+    let (mut tail, mut after) = (start.tail, start.after);
+    if cx.with(|w| w.config.broken == Some(Broken::SealAgain)) {
         (tail.through, after) = Default::default();
     }
-    let sealer = Sealer::new(cx.with(|w| w.key(cx.node)), log.clone(), tail, after);
-    (sealer, after.max(tail.through).seq.0 + 1)
+    let sealer = Sealer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
+    let capacity = cx.with(|w| w.config.queue.as_ref().map_or(usize::MAX, |queue| queue.max_ack_pending));
+    let source = Source {
+        created: mind.created,
+        first_ever: SourceSeq(1),
+        is_empty: false,
+        is_destination: cx.with(|w| !w.config.nodes[cx.node].subscriptions.is_empty()),
+        after: after.seq,
+        counts_gaps: false,
+        checkpoint: mind.losses.checkpoint(sealer.log()).unwrap_or_default(),
+        process_started: 0,
+    };
+    Ingest::new(sealer, Ledger::new(capacity, cx.now() / MS), &start.closed, source, mind.losses)
 }
 
 async fn try_seal(
@@ -111,20 +168,24 @@ async fn try_seal(
     shared: &Rc<RefCell<Shared>>,
     mind: &mut Mind,
     start: Writable,
-) -> Result<End, End> {
+    ingest: &mut Ingest<u64>,
+) -> Result<Infallible, End> {
     let Writable { descriptor, tail, after, state_seq: mut expected, .. } = start;
-    let (fetch, prune, broken) = cx.with(|w| (w.config.fetch, w.config.prune, w.config.broken));
+    let (queue, prune, broken) = cx.with(|w| (w.config.queue.clone(), w.config.prune, w.config.broken));
     let subject = ops_subject(descriptor.author, descriptor.id());
-    let (mut sealer, mut next) = begin(cx, &descriptor, (tail, after), broken);
-    let mut fetching: Option<Ticket> = None;
+    let next = if broken == Some(Broken::SealAgain) { 1 } else { after.max(tail.through).seq.0 + 1 };
+    let mut ordered = OrderedReader { next, has_more: true, fetching: None };
+    let mut queue = match queue {
+        Some(queue) => Some(QueueReader::open(cx, nats, &queue, next, mind.created).await?),
+        None => None,
+    };
     let mut appending: Option<Ticket> = None;
-    let mut more = true;
     let mut delivered: Vec<SourceRecord> = Vec::new();
     let mut pruned = cx.now();
     loop {
         nats.check()?;
         if shared.borrow().refused.is_some() {
-            return Ok(End::Doubt);
+            return Err(End::Doubt);
         }
         if let Some(ticket) = appending
             && let Some(answer) = nats.poll(ticket)
@@ -133,42 +194,29 @@ async fn try_seal(
             match answer? {
                 Response::Stored(seq) => expected = seq,
                 // Another process appended. Recovery finds out what is there.
-                _ => return Ok(End::Doubt),
+                _ => return Err(End::Doubt),
             }
-            if let Some(sealed) = sealer.appended()
+            if let Some(sealed) = ingest.stored()
                 && broken != Some(Broken::ReleaseEarly)
             {
                 shared.borrow_mut().release(sealed);
                 cx.touch();
             }
         }
-        more |= nats.news();
-        if fetching.is_none() && more && sealer.has_room() {
-            let (which, max) = (Which::Data, cx.between(1, fetch as u64) as usize);
-            fetching = Some(nats.send(Request::Read { which, from: next, max, subject: None }));
-            more = false;
-        }
-        if let Some(ticket) = fetching
-            && let Some(answer) = nats.poll(ticket)
-        {
-            fetching = None;
-            let Response::Messages(messages, info) = answer? else { return Ok(End::Doubt) };
-            // The stream has to be identified again.
-            if info.created != mind.created {
-                return Ok(End::Doubt);
+        if let Some(queue) = &mut queue {
+            while let Some((message, ack)) = queue.next(ingest)? {
+                take(cx, ingest, &message, ack)?;
             }
-            if let Some(last) = messages.last() {
-                (next, more) = (last.seq + 1, true);
-            }
-            let records = records_of(&messages, &descriptor, broken);
+            queue.maintain(ingest, &shared.borrow().committed)?;
+        } else if let Some(messages) = ordered.step(cx, nats, &ingest.sealer, mind.created)? {
             if broken == Some(Broken::ReleaseEarly) {
-                delivered.extend(records.iter().cloned());
+                delivered.extend(messages.iter().filter_map(|message| record_of(message, false)));
             }
-            records.into_iter().for_each(|record| sealer.deliver(record));
+            messages.iter().try_for_each(|message| take(cx, ingest, message, None))?;
             continue;
         }
         if appending.is_none()
-            && let Some(operation) = sealer.seal(cx.now() / 1000)
+            && let Some(operation) = ingest.sealer.seal(cx.now() / 1000)
         {
             mind.operations.insert(operation.hash());
             let expected = (broken != Some(Broken::NoCompareAndSet)).then_some(expected);
@@ -179,7 +227,14 @@ async fn try_seal(
         }
         if prune && cx.now() > pruned + PRUNE_EVERY {
             pruned = cx.now();
+            if let Some(queue) = &queue {
+                queue.store_drained(ingest.sealer.durable()).await?;
+            }
             prune_logs(nats, &descriptor, mind.created).await?;
+            if queue.is_some() {
+                // Replies and timers that came meanwhile wake nobody again.
+                continue;
+            }
         }
         cx.changed().await;
     }

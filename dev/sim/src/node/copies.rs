@@ -2,6 +2,7 @@
 //! on, this looks and writes for it.
 
 use rhio_core::apply::FoundRecords;
+use rhio_core::apply::burst::OutOfPlace;
 use rhio_core::apply::standing::{Committed, Copies, LocalStream};
 use rhio_core::id::{LocalSeq, LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -27,6 +28,14 @@ pub enum End {
     Network,
     Stalled,
     Refused,
+    /// The local stream has no capacity for a message.
+    Overrun,
+    /// A message exceeds the local stream's limit.
+    Oversized,
+    /// The local stream dropped a message.
+    Dropped,
+    /// Others write to the local stream, so its sequences prove nothing.
+    Shared,
     /// The local stream is another one.
     Recreated,
     /// Another process with this key commits too.
@@ -44,6 +53,12 @@ pub enum End {
 impl From<Lost> for End {
     fn from(_: Lost) -> Self {
         Self::Nats
+    }
+}
+
+impl From<OutOfPlace> for End {
+    fn from(_: OutOfPlace) -> Self {
+        Self::Dropped
     }
 }
 

@@ -20,7 +20,7 @@ use super::store::{Stored, charter_subject, copy_subject, position_of, source};
 use crate::base::{MS, NodeId};
 use crate::config::Broken;
 use crate::exec::Cx;
-use crate::jetstream::Message;
+use crate::model::stream::Message;
 use crate::nats::{Lost, Nats, Request, Which};
 use crate::network::{Connection, Wire};
 

@@ -10,10 +10,10 @@ use rhio_identity::source::{Listing, SourceEvidence, precedes};
 use super::store::{Stored, StoredLog, logs_of, source};
 use crate::config::Broken;
 use crate::exec::Cx;
-use crate::history::is_replica;
-use crate::jetstream::Message;
+use crate::model::history::is_replica;
+use crate::model::site::alias_subject;
+use crate::model::stream::Message;
 use crate::nats::{Info, Lost, Nats, Request, Response, Which};
-use crate::site::alias_subject;
 
 /// Other scenarios make no requests for this, so that their seeds keep their runs.
 fn has_restores(cx: &Cx) -> bool {

@@ -1,4 +1,4 @@
-//! What a process does: the daemon's driver logic around rhio-core's machines, as thin as it can be. The machines decide;
+//! What a process does: the daemon's driver logic around rhio-core and rhio-policy, as thin as it can be. The machines decide;
 //! the driver moves bytes, and keeps the few rules that lie between the machines and the outside. Those rules are what
 //! the daemon must keep as well; each stands where it is kept.
 
@@ -8,6 +8,7 @@ mod copies;
 mod goods;
 mod holding;
 mod identity;
+mod queue;
 mod recover;
 mod sending;
 mod serve;
@@ -15,6 +16,7 @@ mod shared;
 mod store;
 mod subscriber;
 mod take;
+mod writer;
 
 use std::rc::Rc;
 

@@ -14,7 +14,7 @@ use rhio_core::select::Selected;
 use rhio_core::wire::{Batch, CloseCode, Frame, Pull, Slot};
 
 use super::store::Stored;
-use crate::jetstream::Message;
+use crate::model::stream::Message;
 use crate::nats::{Lost, Nats};
 use crate::network::{Closed, Wire};
 

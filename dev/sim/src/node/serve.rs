@@ -12,6 +12,7 @@ use rhio_core::record::SourceRecord;
 use rhio_core::seal::shown;
 use rhio_core::select::Selection;
 use rhio_core::wire::{CloseCode, Frame, LogState, Pull, Want};
+use rhio_policy::queue::LogOffset;
 
 use super::holding;
 use super::sending::send;
@@ -85,7 +86,7 @@ async fn watch(cx: &Cx, conn: &Connection, wire: &Wire, shared: &Rc<RefCell<Shar
                 through: log.tail.through,
                 total: log.tail.total,
                 pending: None,
-                consumed: false,
+                consumed: cx.with(|w| w.config.queue.is_some()),
                 settled: None,
             };
             let logs: Vec<_> = shared.borrow().logs.values().map(state).collect();
@@ -149,6 +150,12 @@ async fn serve(
         while let Some(frame) = wire.receive().map_err(|Closed| CloseCode::Done)? {
             let Frame::Applied(head) = frame else { return Err(CloseCode::Protocol) };
             session.applied(head).map_err(|Unsent| CloseCode::Protocol)?;
+            let offset = LogOffset { epoch: own.descriptor.epoch, operation: head.seq };
+            if cx.with(|w| w.config.queue.is_some())
+                && shared.borrow_mut().committed.advance(selection.filter(), offset)
+            {
+                cx.touch();
+            }
         }
         let head = shared.borrow().logs.get(&id).and_then(|log| log.tail.head);
         let ring = shared.borrow().ring.iter().find(|b| b.operation.log() == id).map(|b| b.operation.seq());

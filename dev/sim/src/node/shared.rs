@@ -9,6 +9,9 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::session::Mismatch;
 use rhio_core::seal::{Sealed, Tail};
+use rhio_policy::publisher::losses::LossHistory;
+use rhio_policy::publisher::recovery::Recovery;
+use rhio_policy::queue::Committed;
 
 use crate::nats::{Lost, Nats};
 use crate::network::Connection;
@@ -27,6 +30,12 @@ pub enum End {
 
 impl From<Lost> for End {
     fn from(_: Lost) -> Self {
+        Self::Doubt
+    }
+}
+
+impl From<Recovery> for End {
+    fn from(_: Recovery) -> Self {
         Self::Doubt
     }
 }
@@ -54,6 +63,8 @@ pub struct Shared {
     pub charter: Option<Bytes>,
     /// A reader holds what this node does not have, or something else than it has.
     pub refused: Option<Mismatch>,
+    /// What readers of a queue have committed since the last recovery.
+    pub committed: Committed,
 }
 
 impl Shared {
@@ -63,6 +74,7 @@ impl Shared {
         self.nats = None;
         self.ring.clear();
         self.logs.clear();
+        self.committed = Committed::default();
     }
 
     /// Lets sessions have an operation and its records.
@@ -86,6 +98,7 @@ pub struct Mind {
     pub logs: BTreeSet<LogId>,
     /// The end of the log that another process wrote, as last seen.
     pub other: Option<(LogId, Option<Head>)>,
+    pub losses: LossHistory,
     /// What a reader said about the log.
     pub refused: Option<Mismatch>,
 }

@@ -7,6 +7,7 @@
 //! | `ops.<author>.<log>.copy` | a subscriber's copy of a catalog |
 //! | `landed.<log>` | which entries of a catalog are settled |
 //! | `log.<author>.<log>` | the log's descriptor |
+//! | `drained` | the sequence and time below which a queue's messages were acknowledged |
 //! | `charter.<author>` | what the author lets others do; the newest counts |
 //! | `server.<log>` | which run of the NATS server the author of the log knew when it last made sure of its end, and where |
 
@@ -21,9 +22,11 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::operation::Operation;
 use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_policy::publisher::recovery::Bounds;
 
-use crate::history::operations_of;
-use crate::jetstream::Message;
+use crate::model::clients::Info;
+use crate::model::history::operations_of;
+use crate::model::stream::Message;
 
 pub fn ops_subject(author: PublicKey, log: LogId) -> String {
     format!("ops.{author}.{log}")
@@ -172,12 +175,21 @@ pub fn position_of(descriptor: &LogDescriptor, message: &Message) -> Option<Posi
     Some(Position { seq: SourceSeq(parts.next()?.parse().ok()?), time: parts.next()?.parse().ok()? })
 }
 
+/// Where a stream holds a message.
+pub fn position(message: &Message) -> Position {
+    Position { seq: SourceSeq(message.seq), time: message.time }
+}
+
+/// The bounds of a stream that loses nothing but what the run removes.
+pub fn bounds(info: Info) -> Bounds {
+    Bounds { created: info.created, first: SourceSeq(info.first), last: SourceSeq(info.last), ..Bounds::default() }
+}
+
 /// The record of a message, unless it came through rhio.
 pub fn record_of(message: &Message, echo: bool) -> Option<SourceRecord> {
     if !echo && message.header(headers::PUBLIC_KEY).is_some() {
         return None;
     }
-    let position = Position { seq: SourceSeq(message.seq), time: message.time };
     let record = CanonicalRecord::encode(message.subject.as_bytes(), b"", &message.payload).expect("a plain message");
-    Some(SourceRecord { position, record })
+    Some(SourceRecord { position: position(message), record })
 }

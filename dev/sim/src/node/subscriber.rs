@@ -1,9 +1,9 @@
 //! The subscriber's side: pulls an author's logs, one after another, and applies them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_core::apply::standing::{Copies, Standing, end, is_done, load};
-use rhio_core::apply::{Applier, Conceded, Pieces, Violation, Write};
+use rhio_core::apply::{Applier, Conceded, Pieces, Violation};
 use rhio_core::charter::{SignedCharter, listed};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -11,10 +11,11 @@ use rhio_core::log::operation::Head;
 use rhio_core::log::start::startable;
 use rhio_core::providers::{Gap, Providers};
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Frame, Interest, LogState};
+use rhio_core::wire::{Floor, Frame, Interest, LogState};
 
 use super::copies::{End, Of};
-use super::store::{charter_subject, descriptor_subject, headers_of, source};
+use super::store::{charter_subject, descriptor_subject, source};
+use super::writer::{RetryState, Writer};
 use super::{holding, take};
 use crate::base::{MS, NodeId, SECOND};
 use crate::config::Broken;
@@ -39,11 +40,11 @@ type AllPieces = BTreeMap<LogId, Pieces>;
 
 pub async fn run(cx: Cx, author: NodeId, filter: Filter) {
     let mut providers = Providers::new(cx.with(|w| w.public_key(author)), cx.with(|w| w.public_key(cx.node)));
-    let mut pieces = AllPieces::new();
+    let (mut pieces, mut retry) = (AllPieces::new(), RetryState::new(&cx));
     loop {
         let nats = Nats::connect(&cx).await;
         let provider = choose(&cx, author, &mut providers);
-        let end = session(&cx, &nats, (author, &filter), &provider, &mut pieces).await.err();
+        let end = session(&cx, &nats, (author, &filter), &provider, &mut pieces, &mut retry).await.err();
         nats.close();
         remember(&cx, provider.peer, end.as_ref(), &mut providers);
         cx.note(|| format!("subscriber's session ends: {end:?}"));
@@ -85,6 +86,7 @@ async fn session(
     (author, filter): (NodeId, &Filter),
     provider: &Provider,
     pieces: &mut AllPieces,
+    retry: &mut RetryState,
 ) -> Result<(), End> {
     let (key, broken) = cx.with(|w| (w.public_key(author), w.config.broken));
     // The users' stream knows no compare-and-set, so two must never write to it, nor one that is dead to the other.
@@ -96,12 +98,23 @@ async fn session(
     let id = super::identity::destination_id(cx, nats, key, created).await?;
     let conn = Connection::dial(cx, provider.peer).await?;
     let of = Of { cx, nats, author: key, filter, created, id, broken };
-    let result = follow(&of, &conn, provider, pieces).await;
+    let mut active = None;
+    let result = follow(&of, &conn, provider, &mut active, pieces, retry).await;
+    if let (Err(end), Some(active)) = (&result, active) {
+        active.writer.failed(&of, retry, end, !active.applier.is_idle());
+    }
     conn.close();
     result
 }
 
-async fn follow(of: &Of<'_>, conn: &Connection, provider: &Provider, pieces: &mut AllPieces) -> Result<(), End> {
+async fn follow(
+    of: &Of<'_>,
+    conn: &Connection,
+    provider: &Provider,
+    active: &mut Option<Active>,
+    pieces: &mut AllPieces,
+    retry: &mut RetryState,
+) -> Result<(), End> {
     let Of { cx, nats, author, broken, .. } = *of;
     let watch = conn.open();
     let interest = Interest::Messages(of.filter.clone());
@@ -109,7 +122,6 @@ async fn follow(of: &Of<'_>, conn: &Connection, provider: &Provider, pieces: &mu
     let mut hearing = Hearing::begin(of, provider).await?;
     let mut listed: Vec<LogState> = Vec::new();
     let mut done: BTreeSet<LogId> = BTreeSet::new();
-    let mut active: Option<Active> = None;
     let mut progress = cx.now();
     let mut fed = cx.now();
     let mut tick = 0;
@@ -128,15 +140,15 @@ async fn follow(of: &Of<'_>, conn: &Connection, provider: &Provider, pieces: &mu
         if let Some(wire) = conn.accepted() {
             // Everything that is under way is either stored or dropped before the author is told what is stored.
             if let Some(active) = active.take() {
-                active.finish(cx, nats).await?;
+                active.finish(of).await?;
             }
             take::answer(cx, nats, author, &wire).await?;
             // What has come meanwhile tells nobody again that it is there.
             progress = cx.now();
             continue;
         }
-        if let Some(running) = &mut active {
-            let stepped = running.step(cx, nats).await;
+        if let Some(running) = active {
+            let stepped = running.step(of, retry).await;
             if let Err(End::Lacking(_)) = stepped {
                 pieces.insert(running.id, running.applier.take_pieces());
             }
@@ -148,12 +160,12 @@ async fn follow(of: &Of<'_>, conn: &Connection, provider: &Provider, pieces: &mu
             if running.applier.is_idle() && is_done(state, &running.applier.durable()) {
                 done.insert(running.id);
                 running.wire.finish();
-                active = None;
+                *active = None;
                 continue;
             }
         } else if let Some(state) = pick(&listed, &done, broken) {
             let kept = pieces.remove(&state.descriptor.id()).unwrap_or_default();
-            active = Active::start(of, conn, state, (&hearing, kept)).await?;
+            *active = Active::start(of, conn, state, (&hearing, kept), retry).await?;
             if active.is_none() {
                 done.insert(state.descriptor.id());
             }
@@ -257,25 +269,16 @@ impl<'a> Hearing<'a> {
     }
 }
 
-/// An operation whose records are under way.
-struct Writing {
-    tickets: VecDeque<Ticket>,
-    last: Option<LocalSeq>,
-}
-
 /// The log that is being applied.
 struct Active {
     id: LogId,
-    descriptor: LogDescriptor,
     applier: Applier,
     wire: Wire,
     subject: String,
     expected: u64,
-    writing: VecDeque<Writing>,
+    writer: Writer,
     committing: Option<Ticket>,
     last_staged: Option<Head>,
-    /// The last number that the local stream gave, as far as this is known.
-    written: LocalSeq,
     /// Whoever sends it may lie.
     from_liar: bool,
     /// What the provider does not have: the next one is asked when all that came before it is committed.
@@ -289,6 +292,7 @@ impl Active {
         conn: &Connection,
         state: &LogState,
         (hearing, kept): (&Hearing<'_>, Pieces),
+        retry: &RetryState,
     ) -> Result<Option<Self>, End> {
         let Of { cx, nats, broken, .. } = *of;
         let descriptor = &state.descriptor;
@@ -307,10 +311,12 @@ impl Active {
         if broken == Some(Broken::IgnoreFloors) {
             floors.clear();
         }
+        let filter = &source(descriptor).filter;
+        floors.extend(retry.acknowledged(of, id).map(|through| Floor { filter: filter.clone(), through }));
         // Refused when it is there: as good.
         nats.put(&descriptor_subject(descriptor.author, id), descriptor.encode(), Some(0)).await?;
         cx.note(|| format!("pulls {id:?} from {:?}, found {found:?}, floors {floors:?}", cursor.next()));
-        let log = (descriptor.author, id, source(descriptor).filter.clone());
+        let log = (descriptor.author, id, filter.clone());
         let mut applier = Applier::new(log, of.filter.clone(), floors, cursor, found).with_pieces(kept);
         if let Some(conceded) = hearing.conceded(descriptor) {
             if state.head.is_none_or(|head| head.seq < cursor.next()) {
@@ -322,35 +328,27 @@ impl Active {
         let from_liar = liar == Some(conn.peer);
         let wire = conn.open();
         wire.send(&Frame::Pull(applier.pull()));
-        let (subject, descriptor) = (of.subject(id), descriptor.clone());
-        let (writing, committing, last_staged, written) = (VecDeque::new(), None, None, cursor.local);
-        Ok(Some(Self {
-            id,
-            descriptor,
-            applier,
-            wire,
-            subject,
-            expected,
-            writing,
-            committing,
-            last_staged,
-            written,
-            from_liar,
-            lacking: None,
-        }))
+        // A queue's author may have missed the last acknowledgement.
+        if let Some(head) = cursor.head.filter(|_| state.consumed) {
+            wire.send(&Frame::Applied(head));
+        }
+        let (subject, writer) = (of.subject(id), Writer::new(state, cursor.local));
+        let (committing, last_staged, lacking) = (None, None, None);
+        Ok(Some(Self { id, applier, wire, subject, expected, writer, committing, last_staged, from_liar, lacking }))
     }
 
     /// Does what can be done now. Returns whether a commit was stored.
-    async fn step(&mut self, cx: &Cx, nats: &Nats) -> Result<bool, End> {
-        let broken = cx.with(|w| w.config.broken);
+    async fn step(&mut self, of: &Of<'_>, retry: &mut RetryState) -> Result<bool, End> {
+        let Of { cx, nats, broken, .. } = *of;
         while self.applier.has_room()
             && self.lacking.is_none()
             && let Some(frame) = self.wire.receive()?
         {
             let accepted = match frame {
-                Frame::Batch(batch) => match self.applier.receive(batch) {
+                Frame::Batch(batch) => match self.applier.accept(batch) {
                     Ok(write) => {
-                        self.write(nats, write).await?;
+                        self.last_staged = Some(write.operation.head());
+                        self.writer.write(of, retry, &mut self.applier, write).await?;
                         Ok(())
                     }
                     Err(violation) => Err(violation),
@@ -364,7 +362,7 @@ impl Active {
             }
             self.judge(cx, accepted)?;
         }
-        self.read_answers(nats, broken)?;
+        self.writer.read_acks(of, &mut self.applier)?;
         if self.commit(cx, nats, broken)? {
             return Ok(true);
         }
@@ -430,60 +428,12 @@ impl Active {
         self.wire.send(&Frame::Applied(head));
     }
 
-    /// Deletes first, and waits for it; then publishes without waiting.
-    async fn write(&mut self, nats: &Nats, write: Write) -> Result<(), End> {
-        for local in write.delete {
-            nats.call(Request::Delete(Which::Data, local.0)).await?;
-        }
-        let publish = |record: &rhio_core::apply::Outgoing| {
-            nats.send(Request::Append {
-                which: Which::Data,
-                subject: String::from_utf8_lossy(&record.parts.subject).into_owned(),
-                headers: headers_of(&self.descriptor, &write.operation, record),
-                payload: record.parts.payload.clone(),
-                expected: None,
-            })
-        };
-        let tickets = write.records.iter().map(publish).collect();
-        self.last_staged = Some(write.operation.head());
-        self.writing.push_back(Writing { tickets, last: None });
-        Ok(())
-    }
-
-    fn read_answers(&mut self, nats: &Nats, broken: Option<Broken>) -> Result<(), End> {
-        while let Some(writing) = self.writing.front_mut() {
-            while let Some(ticket) = writing.tickets.front() {
-                if broken == Some(Broken::CommitBeforeWritten) {
-                    break;
-                }
-                let Some(answer) = nats.poll(*ticket) else { return Ok(()) };
-                let Response::Stored(seq) = answer? else { return Err(End::Nats) };
-                // Numbers only grow, unless the stream is another one.
-                let seq = LocalSeq(seq);
-                if seq <= self.written && broken != Some(Broken::SkipCreated) {
-                    return Err(End::Recreated);
-                }
-                self.written = seq;
-                writing.last = Some(seq);
-                writing.tickets.pop_front();
-            }
-            let last = writing.last;
-            self.writing.pop_front();
-            self.applier.written(last);
-        }
-        Ok(())
-    }
-
     /// Takes nothing more, and waits until it is known what became of everything that is under way.
-    async fn finish(mut self, cx: &Cx, nats: &Nats) -> Result<(), End> {
+    async fn finish(self, of: &Of<'_>) -> Result<(), End> {
         self.wire.finish();
-        while let Some(writing) = self.writing.pop_front() {
-            for ticket in writing.tickets {
-                cx.until(|| nats.poll(ticket)).await?;
-            }
-        }
+        self.writer.finish(of).await?;
         if let Some(ticket) = self.committing {
-            cx.until(|| nats.poll(ticket)).await?;
+            of.cx.until(|| of.nats.poll(ticket)).await?;
         }
         Ok(())
     }

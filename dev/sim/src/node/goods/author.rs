@@ -12,10 +12,10 @@ use super::publishing::Publishing;
 use super::recover::recover;
 use super::serve::{self, Shared, View};
 use crate::base::{MS, SECOND};
-use crate::bucket::Object;
 use crate::bucket::client::{self, Failed};
 use crate::config::Broken;
 use crate::exec::{Cx, Job, ended, first_ended};
+use crate::model::bucket::Object;
 use crate::nats::{Lost, Nats};
 use crate::node::store::{descriptor_subject, ops_subject, server_subject};
 

@@ -2,14 +2,16 @@
 
 use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::{Before, Outcome, Task};
-use rhio_core::catalog::whose::{Occupant, Ruling, judge};
-use rhio_core::id::PublicKey;
+use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
+use rhio_policy::bucket::{
+    BucketCapabilities, Check, Evidence, Existing, Observations, Origin, PutAction, WriteAttempts,
+};
 
 use crate::bucket::client::{self, Failed};
-use crate::bucket::{Condition, Object, Version};
 use crate::config::Broken;
 use crate::exec::Cx;
+use crate::model::bucket::{Condition, Object, Version};
 use crate::network::Connection;
 
 /// What the tasks of a session share.
@@ -21,36 +23,21 @@ pub struct Fetcher {
     pub broken: Option<Broken>,
 }
 
-/// What follows from an object that has the key.
-enum There {
-    /// Nothing more is to be done.
-    Landed(Outcome),
-    /// It is to be replaced.
-    Older(Condition),
-}
-
-/// An object that has the key of one of the author's.
-struct AtKey<'a> {
-    landing: &'a Fetcher,
-    put: &'a Put,
-    object: &'a Object,
-}
-
-impl Occupant for AtKey<'_> {
-    type Error = Failed;
-
-    async fn is_brought(&self) -> Result<bool, Failed> {
-        Ok(self.object.origin.is_some() || self.landing.broken == Some(Broken::Overwrite))
-    }
-
-    async fn is_alike(&self) -> Result<bool, Failed> {
-        Ok(self.object.version.hash() == self.put.hash)
-    }
-
-    fn is_published(&self) -> bool {
-        let cx = &self.landing.cx;
-        let own = cx.with(|w| w.config.catalog_authors().contains(&cx.node));
-        own && self.landing.broken != Some(Broken::AdoptOwn)
+/// Runs a decision of [`rhio_policy::bucket`], and answers its checks from the object.
+fn decide<T>(object: &Object, source: Option<BlobHash>, decision: impl Fn(&Evidence) -> Result<T, Check>) -> T {
+    let (mut evidence, hash) = (Evidence::default(), object.version.hash());
+    loop {
+        let check = match decision(&evidence) {
+            Ok(decided) => return decided,
+            Err(check) => check,
+        };
+        let result = match check {
+            Check::IsListed => true,
+            Check::KeepsStaleMetadata | Check::HasUploadCheckpoint => false,
+            Check::MatchesOrigin => object.origin.is_some_and(|(origin, _)| origin == hash),
+            Check::MatchesSource => source == Some(hash),
+        };
+        evidence.record(check, result);
     }
 }
 
@@ -66,7 +53,7 @@ impl Fetcher {
             Task::Land { put, before, .. } => self.land(put, *before, here).await,
             Task::Remove { key, .. } => {
                 if let Some(object) = client::head(&self.cx, key).await?
-                    && object.origin.is_some_and(|(_, author)| author == self.author)
+                    && decide(&object, None, |evidence| self.existing(&object, None).on_delete(key, evidence))
                 {
                     client::delete(&self.cx, key, object.etag).await?;
                 }
@@ -76,47 +63,59 @@ impl Fetcher {
     }
 
     async fn land(&self, put: &Put, before: Before, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
-        // A write that takes place only where nothing is needs no look before.
-        let blind = before == Before::Nothing;
-        let mut there = if blind { None } else { client::head(&self.cx, &put.key).await? };
-        let tries = if blind { 2 } else { 1 };
-        for _ in 0..tries {
-            let condition = match &there {
-                None => Condition::Absent,
-                Some(object) => match self.compare(put, object).await? {
-                    There::Landed(outcome) => return Ok(outcome),
-                    There::Older(condition) => condition,
-                },
-            };
+        let capabilities = BucketCapabilities { conditional_put: Some(true), ..BucketCapabilities::default() };
+        let sends_head = capabilities.strategy(Observations::default()).needs_head(put.size, before);
+        let mut there = if sends_head { client::head(&self.cx, &put.key).await? } else { None };
+        let mut attempts = WriteAttempts::new(sends_head);
+        loop {
+            if let Some(object) = &there
+                && let Some(outcome) = self.compare(put, before, object).await?
+            {
+                return Ok(outcome);
+            }
+            if attempts.is_exhausted() {
+                return Err(Failed::Conflict);
+            }
+            let condition = there.map_or(Condition::Absent, |object| Condition::Is(object.etag));
             match self.write(put, here.clone(), condition).await {
                 // Somebody put an object there meanwhile, or it was there. Whose it is shows now.
                 Err(Failed::Conflict) => there = client::head(&self.cx, &put.key).await?,
                 written => return written,
             }
-        }
-        match &there {
-            Some(object) => match self.compare(put, object).await? {
-                There::Landed(outcome) => Ok(outcome),
-                There::Older(_) => Err(Failed::Conflict),
-            },
-            None => Err(Failed::Conflict),
+            // These servers reject no precondition without cause.
+            attempts.rejected(false);
         }
     }
 
-    /// Compares what is there with what should be.
-    async fn compare(&self, put: &Put, object: &Object) -> Result<There, Failed> {
-        if self.is_same(object, put) {
-            return Ok(There::Landed(Outcome::Done));
-        }
-        Ok(match judge(&AtKey { landing: self, put, object }).await? {
-            Ruling::Replaced => There::Older(Condition::Is(object.etag)),
-            Ruling::Spared => There::Landed(Outcome::Kept),
-            Ruling::Own => There::Landed(Outcome::Done),
-            Ruling::Adopted => {
-                let Some(version) = Version::of(put) else { return Err(Failed::Unverified) };
-                let origin = (put.hash, self.author);
-                client::put(&self.cx, &put.key, version, origin, Condition::Is(object.etag)).await?;
-                There::Landed(Outcome::Done)
+    /// What a HEAD shows of an object, compared with the source's.
+    fn existing(&self, object: &Object, put: Option<&Put>) -> Existing {
+        let origin = match object.origin {
+            None if put.is_some() && self.broken == Some(Broken::Overwrite) => {
+                Origin::ThisKey { same_author: true, same_hash: false, same_attributes: false }
+            }
+            None => Origin::None,
+            Some((hash, author)) => Origin::ThisKey {
+                same_author: author == self.author,
+                same_hash: put.is_some_and(|put| put.hash == hash),
+                same_attributes: put.and_then(Version::of).is_some_and(|source| source.kind == object.version.kind),
+            },
+        };
+        let is_own = self.cx.with(|w| w.config.catalog_authors().contains(&self.cx.node));
+        let is_published = is_own && self.broken != Some(Broken::AdoptOwn);
+        Existing { origin, size: object.version.size(), has_written_etag: Some(true), is_published }
+    }
+
+    /// Settles a put against the object at its key. `None` when that is to be overwritten.
+    async fn compare(&self, put: &Put, before: Before, object: &Object) -> Result<Option<Outcome>, Failed> {
+        let existing = self.existing(object, Some(put));
+        Ok(match decide(object, Some(put.hash), |evidence| existing.on_put(put.size, before, evidence)) {
+            PutAction::Overwrite | PutAction::Repair => None,
+            PutAction::Conflict => Some(Outcome::Kept),
+            PutAction::Keep | PutAction::Confirm => Some(Outcome::Done),
+            PutAction::Adopt | PutAction::UpdateMetadata => {
+                let version = Version::of(put).ok_or(Failed::Unverified)?;
+                client::put(&self.cx, &put.key, version, (put.hash, self.author), Condition::Is(object.etag)).await?;
+                Some(Outcome::Done)
             }
         })
     }
@@ -142,18 +141,12 @@ impl Fetcher {
     async fn content(&self, put: &Put, here: Option<ObjectKey>) -> Result<u64, Failed> {
         if let Some(here) = here.filter(|here| *here != put.key)
             && let Some(object) = client::head(&self.cx, &here).await?
-            && object.origin.is_some_and(|(hash, _)| hash == put.hash)
+            && decide(&object, None, |evidence| self.existing(&object, Some(put)).is_copy_source(put.size, evidence))
         {
             return Ok(object.version.content);
         }
         let content = client::fetch(&self.cx, &self.conn, put).await?;
         let genuine = Version { content, kind: 0 }.hash() == put.hash;
         if genuine || self.broken == Some(Broken::Unverified) { Ok(content) } else { Err(Failed::Unverified) }
-    }
-
-    /// Whether what is there is this very version.
-    fn is_same(&self, object: &Object, put: &Put) -> bool {
-        object.origin == Some((put.hash, self.author))
-            && Version::of(put).is_some_and(|v| v.kind == object.version.kind)
     }
 }

@@ -10,9 +10,10 @@ use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
 
 use crate::base::MS;
-use crate::bucket::{Object, client};
+use crate::bucket::client;
 use crate::config::Broken;
 use crate::exec::{Cx, Job};
+use crate::model::bucket::Object;
 
 /// Looks at objects that are under way at once.
 const MAX_RUNNING: usize = 3;

@@ -5,7 +5,7 @@
 //! as a power cut does, and the sequence numbers are given again.
 //!
 //! Not modelled: replicas (one server stands for the cluster; what a leader change does to requests under way is in
-//! [`crate::nats`]), the duplicate window (rhio sets no `Nats-Msg-Id`), work queues, limits by size or age (a run deletes
+//! [`crate::nats`]), the duplicate window (rhio sets no `Nats-Msg-Id`), limits by size or age (a run deletes
 //! and expires messages explicitly), and clocks that go back.
 
 use std::cell::OnceCell;

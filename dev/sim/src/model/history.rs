@@ -14,8 +14,8 @@ use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
 use crate::config::Config;
-use crate::jetstream::Message;
-use crate::site::Site;
+use crate::model::site::Site;
+use crate::model::stream::Message;
 
 /// A message that an app published.
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub struct Published {
     pub forgotten: bool,
     /// It was deleted, and its stream forgot the delete: readers that were told that it is gone need not get it.
     pub returned: bool,
+    /// Subscribers need not get it: it is rejected at the source, or too large for the destination.
+    pub is_optional: bool,
     /// Nodes that had it for certain when it went away, so that they must have it still.
     pub kept_by: BTreeSet<NodeId>,
 }
@@ -94,7 +96,7 @@ impl History {
     }
 
     /// An app's message was stored.
-    pub fn publish(&mut self, site: NodeId, created: u64, message: &Message) {
+    pub fn publish(&mut self, site: NodeId, created: u64, message: &Message, is_optional: bool) {
         let id = self.published.len();
         debug_assert_eq!(id, id_of(message));
         self.places.insert((site, message.seq, message.time), id);
@@ -106,6 +108,7 @@ impl History {
             gone: false,
             forgotten: false,
             returned: false,
+            is_optional,
             kept_by: BTreeSet::new(),
         });
     }
@@ -136,6 +139,15 @@ impl History {
         let published = &mut self.published[id];
         (published.gone, published.forgotten) = (true, published.forgotten || forgotten);
         published.kept_by = covered;
+    }
+
+    /// A queue deleted a message because it was acknowledged. A subscriber must have stored it.
+    pub fn consumed(&mut self, site: NodeId, message: &Message, sites: &[Site]) {
+        self.data_gone(site, message, false, sites);
+        let id = id_of(message);
+        if self.published[id].kept_by.is_empty() {
+            self.fail(format!("{} acknowledges message {id}, which no subscriber has stored", name(site)));
+        }
     }
 
     /// A reader took a message out because one that belongs before it was missing. It is written again in its turn,
@@ -220,7 +232,7 @@ impl History {
             let published = &self.published[id];
             let missing =
                 filter.matches(&published.subject) && !held.contains(&id) && !published.gone && !published.returned;
-            if missing && !self.removed.contains(&(site, id)) {
+            if missing && !published.is_optional && !self.removed.contains(&(site, id)) {
                 let (seq, site) = (operation.seq(), name(site));
                 self.failures.push(format!("{site} commits operation {seq}, and does not hold message {id}"));
             }

@@ -7,9 +7,9 @@ use rhio_core::catalog::CatalogEntry;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 
-use super::{Object, Version};
 use crate::base::{NodeId, name};
-use crate::jetstream::Message;
+use crate::model::bucket::{Object, Version};
+use crate::model::stream::Message;
 
 /// What became of a version in the bucket where an app put it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

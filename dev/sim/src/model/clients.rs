@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::base::{NodeId, ProcId};
-use crate::jetstream::Message;
+use crate::model::consumer::{Consumer, Delivery};
+use crate::model::stream::Message;
 
 /// No answer: whether the request was carried out is not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +47,27 @@ pub enum Request {
     Delete(Which, u64),
     /// Everything in the state stream under a subject, below a number.
     Purge(String, u64),
+    Queue(QueueRequest),
+}
+
+/// A request about the work queue.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub enum QueueRequest {
+    ConsumerInfo,
+    /// At most so many deliveries.
+    Pull(usize),
+    /// Messages under the consumer's filter, read from the stream.
+    Read {
+        from: u64,
+        max: usize,
+    },
+    /// Deletes the message with this sequence.
+    Ack(u64),
+    /// Stops redelivering these messages. They stay in the stream.
+    Forget(Vec<u64>),
+    /// Ends the ack wait of all unacknowledged messages.
+    Redeliver,
 }
 
 /// What is answered.
@@ -55,9 +77,11 @@ pub enum Response {
     Info(Info),
     Messages(Vec<Message>, Info),
     Stored(u64),
-    /// The compare-and-set failed.
+    /// The compare-and-set failed, or the message exceeds a limit.
     Refused,
     Deleted,
+    Consumer(Consumer),
+    Deliveries(Vec<Delivery>),
 }
 
 /// What a stream says of itself.
@@ -71,8 +95,8 @@ pub struct Info {
     pub last: u64,
 }
 
-pub(super) type ClientId = u64;
-pub(super) type RequestId = u64;
+pub(crate) type ClientId = u64;
+pub(crate) type RequestId = u64;
 
 /// A connection.
 #[derive(Debug)]
@@ -81,22 +105,22 @@ pub struct Client {
     pub proc: ProcId,
     /// Where to.
     pub site: NodeId,
-    pub(super) pending: VecDeque<(RequestId, Request)>,
-    pub(super) answers: BTreeMap<RequestId, Result<Response, Lost>>,
+    pub(crate) pending: VecDeque<(RequestId, Request)>,
+    pub(crate) answers: BTreeMap<RequestId, Result<Response, Lost>>,
     /// When the last request that was sent will be carried out.
-    pub(super) busy: u64,
-    pub(super) broken: bool,
+    pub(crate) busy: u64,
+    pub(crate) broken: bool,
     /// The process has noticed.
-    pub(super) lost: bool,
+    pub(crate) lost: bool,
     /// A message was stored in the users' stream since the process last looked.
-    pub(super) news: bool,
+    pub(crate) news: bool,
     /// What this connection alone may write.
-    pub(super) claim: Option<NodeId>,
+    pub(crate) claim: Option<NodeId>,
 }
 
 /// All connections.
 #[derive(Debug, Default)]
 pub struct Clients {
-    pub(super) all: BTreeMap<ClientId, Client>,
-    pub(super) next: u64,
+    pub(crate) all: BTreeMap<ClientId, Client>,
+    pub(crate) next: u64,
 }

@@ -13,36 +13,36 @@ pub struct Conn {
     pub procs: [ProcId; 2],
     /// Whose they are.
     pub nodes: [NodeId; 2],
-    pub(super) broken: bool,
-    pub(super) noticed: [bool; 2],
-    pub(super) opened: [VecDeque<u64>; 2],
+    pub(crate) broken: bool,
+    pub(crate) noticed: [bool; 2],
+    pub(crate) opened: [VecDeque<u64>; 2],
 }
 
 /// One direction of a stream.
 #[derive(Debug, Default)]
-pub(super) struct Pipe {
-    pub(super) flying: usize,
-    pub(super) arrived: VecDeque<Option<Bytes>>,
-    pub(super) busy: u64,
+pub(crate) struct Pipe {
+    pub(crate) flying: usize,
+    pub(crate) arrived: VecDeque<Option<Bytes>>,
+    pub(crate) busy: u64,
     /// How many frames still arrive after the connection broke.
-    pub(super) grace: usize,
+    pub(crate) grace: usize,
 }
 
 /// A stream.
 #[derive(Debug)]
-pub(super) struct Stream {
-    pub(super) conn: u64,
+pub(crate) struct Stream {
+    pub(crate) conn: u64,
     /// One per direction, named by who reads.
-    pub(super) pipes: [Pipe; 2],
+    pub(crate) pipes: [Pipe; 2],
 }
 
 /// All connections.
 #[derive(Debug, Default)]
 pub struct Network {
-    pub(super) conns: BTreeMap<u64, Conn>,
-    pub(super) streams: BTreeMap<u64, Stream>,
-    pub(super) incoming: BTreeMap<ProcId, VecDeque<u64>>,
+    pub(crate) conns: BTreeMap<u64, Conn>,
+    pub(crate) streams: BTreeMap<u64, Stream>,
+    pub(crate) incoming: BTreeMap<ProcId, VecDeque<u64>>,
     /// Pairs of nodes that can't reach each other.
     pub parted: Vec<(NodeId, NodeId)>,
-    pub(super) next: u64,
+    pub(crate) next: u64,
 }

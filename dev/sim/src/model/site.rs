@@ -1,7 +1,8 @@
 //! What a cluster has besides rhio.
 
-use crate::bucket::Bucket;
-use crate::jetstream::Stream;
+use crate::model::bucket::Bucket;
+use crate::model::consumer::Consumer;
+use crate::model::stream::Stream;
 
 /// A cluster's NATS server, and its bucket.
 #[derive(Debug)]
@@ -14,6 +15,8 @@ pub struct Site {
     pub unnoticed: u64,
     /// The users' stream.
     pub data: Stream,
+    /// The publisher's consumer, if that stream is a work queue.
+    pub consumer: Consumer,
     /// rhio's own stream.
     pub state: Stream,
     /// The bucket beside it.
