@@ -113,6 +113,39 @@ impl Page {
         self.call("Input.dispatchKeyEvent", event).await;
     }
 
+    /// Types into the element that has the focus.
+    pub async fn type_text(&self, text: &str) {
+        self.call("Input.insertText", json!({ "text": text })).await;
+    }
+
+    /// Clicks the middle of an element with the mouse.
+    pub async fn click(&self, selector: &str) {
+        self.click_slowly(selector, async {}).await;
+    }
+
+    /// The same, with the button held until `meanwhile` ends. The mouse does not follow an element that moves.
+    pub async fn click_slowly(&self, selector: &str, meanwhile: impl Future<Output = ()>) {
+        const MIDDLE: &str = "(node) => {
+            node.scrollIntoView({ block: 'nearest' });
+            const box = node.getBoundingClientRect();
+            if (!box.width) throw new Error('the element is not visible');
+            return { x: box.x + box.width / 2, y: box.y + box.height / 2, button: 'left', clickCount: 1 };
+        }";
+        let mut event = self.evaluate(&format!("({MIDDLE})(document.querySelector({}))", json!(selector))).await;
+        event["type"] = "mousePressed".into();
+        self.call("Input.dispatchMouseEvent", event.clone()).await;
+        meanwhile.await;
+        event["type"] = "mouseReleased".into();
+        self.call("Input.dispatchMouseEvent", event).await;
+    }
+
+    /// Reloads it and waits until it is loaded.
+    pub async fn reload(&self) {
+        let loads = self.told("Page.loadEventFired").len();
+        self.call("Page.reload", json!({})).await;
+        crate::eventually!(LOADED_WITHIN, "the page to reload", self.told("Page.loadEventFired").len() > loads);
+    }
+
     /// Writes a picture of the whole page, as PNG.
     pub async fn screenshot(&self, path: &Path) {
         let answer = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true })).await;

@@ -1,22 +1,44 @@
 //! The dashboard: one page, which asks the API for everything that it shows.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use data_encoding::BASE64;
 use sha2::{Digest, Sha256};
 
-const PAGE: &str = include_str!("dashboard.html");
+const STYLE: &str = include_str!("dashboard/style.css");
+/// One script, in this order: the files share their top-level names.
+const SCRIPT: &str = concat!(
+    include_str!("dashboard/settings.js"),
+    include_str!("dashboard/numbers.js"),
+    include_str!("dashboard/dom.js"),
+    include_str!("dashboard/plots.js"),
+    include_str!("dashboard/details.js"),
+    include_str!("dashboard/faults.js"),
+    include_str!("dashboard/commands.js"),
+    include_str!("dashboard/entries.js"),
+    include_str!("dashboard/peers.js"),
+    include_str!("dashboard/overview.js"),
+    include_str!("dashboard/poll.js"),
+);
+
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    include_str!("dashboard.html").replacen("<style></style>", &format!("<style>{STYLE}</style>"), 1).replacen(
+        "<script></script>",
+        &format!("<script>{SCRIPT}</script>"),
+        1,
+    )
+});
 
 /// Answers with the page.
 pub async fn page() -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
-        (header::CONTENT_SECURITY_POLICY, policy()),
+        (header::CONTENT_SECURITY_POLICY, POLICY.as_str()),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
-    (headers, PAGE).into_response()
+    (headers, PAGE.as_str()).into_response()
 }
 
 /// Browsers ask for it whatever the page says.
@@ -28,21 +50,13 @@ const ICON: &str = "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 16 1
                     11H5M8 8l-3 3 3 3\" fill=\"none\" stroke=\"#3b82c4\" stroke-width=\"1.6\"/></svg>";
 
 /// Nothing but the page's own style and script, and requests to this node.
-fn policy() -> &'static str {
-    static POLICY: OnceLock<String> = OnceLock::new();
-    POLICY.get_or_init(|| {
-        let hash = |tag: &str| {
-            let text = PAGE.split_once(&format!("<{tag}>")).and_then(|(_, rest)| rest.split_once(&format!("</{tag}>")));
-            BASE64.encode(&Sha256::digest(text.map_or("", |(text, _)| text)))
-        };
-        format!(
-            "default-src 'none'; style-src 'sha256-{}'; script-src 'sha256-{}'; connect-src 'self'; img-src 'self' data:; \
-             base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-            hash("style"),
-            hash("script")
-        )
-    })
-}
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let [style, script] = [STYLE, SCRIPT].map(|text| BASE64.encode(&Sha256::digest(text)));
+    format!(
+        "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}'; connect-src 'self'; \
+         img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    )
+});
 
 #[cfg(test)]
 mod tests {
@@ -57,6 +71,6 @@ mod tests {
                 - PAGE.matches("http://www.w3.org/").count() * usize::from(outside == "http://");
             assert_eq!(mentions, 0, "{outside}");
         }
-        assert!(policy().contains("sha256-"));
+        assert!(PAGE.contains(STYLE) && PAGE.contains(SCRIPT) && POLICY.contains("sha256-"));
     }
 }

@@ -20,7 +20,7 @@ const POISON: &str = r#"
         return own.includes(key) || /_at$|_since$|_progress$|_checked$|^started$|^peer$/.test(key) ? value : evil + value;
       }
       if (Array.isArray(value)) return value.map((item) => poison(item, key));
-      if (value === null) return /^(last_error|waits_for|remedy)$/.test(key) ? evil : value;
+      if (value === null) return /^(last_error|waits_for|remedy|name|label|local_subject|author_name|provider_name|peer_name)$/.test(key) ? evil : value;
       if (typeof value !== "object") return value;
       return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, poison(item, name)]));
     };
@@ -28,10 +28,11 @@ const POISON: &str = r#"
     Response.prototype.json = async function () {
       const answer = await json.call(this);
       if (!answer.health) return answer;
+      answer.commands_enabled = true;
       answer.health.status = "Degraded";
       answer.health.problems.push({ what: "", problem: "", remedy: "", blocks_readiness: true });
       answer.transfers.push({ direction: "receive", bucket: "", key: "", size: 10, done: 4, bytes_per_second: 1,
-        seconds_left: 6, peer: answer.public_key, begun: answer.time });
+        seconds_left: 6, peer: answer.public_key, peer_name: null, begun: answer.time });
       return poison(answer, "");
     };
 "#;
@@ -57,6 +58,8 @@ async fn every_text_is_shown_as_text() {
         dashboard.assert_fits().await;
         dashboard.picture(if look.width > 600 { "hostile" } else { "hostile-phone" }).await;
     }
+    dashboard.page().click("#subscriptions [data-slot=pause]").await;
+    dashboard.wait_for("#token-title", EVIL).await;
     assert_eq!(dashboard.page().evaluate("document.images.length + document.scripts.length").await, 1);
     assert_eq!(dashboard.page().evaluate("window.owned === undefined").await, true);
     dashboard.assert_clean();

@@ -2,7 +2,9 @@
 //!
 //! With `RHIO_TEST_PICTURES=<folder>` the tests leave pictures of what they saw there.
 
+mod commands;
 mod hostile;
+mod numbers;
 mod page;
 mod shows;
 mod trouble;

@@ -62,6 +62,23 @@ impl Dashboard {
         });
     }
 
+    /// Waits until an element exists and takes no space.
+    pub async fn wait_until_hidden(&self, selector: &str) {
+        let hidden = format!("document.querySelector('{selector}').getClientRects().length === 0");
+        self.wait_until(&format!("{selector} to be hidden"), &hidden).await;
+    }
+
+    /// How often the page has requested the status.
+    pub fn polls(&self) -> usize {
+        self.page.requests().iter().filter(|url| url.ends_with("/api/v1/status")).count()
+    }
+
+    /// Waits until the page has shown a status that it requested after this call.
+    pub async fn wait_for_refresh(&self) {
+        let before = self.polls();
+        eventually!(SOON, "a refresh", self.polls() >= before + 2);
+    }
+
     /// The number at the beginning of an element's text.
     pub async fn number(&self, selector: &str) -> u64 {
         let text = self.text(selector).await;
@@ -92,7 +109,12 @@ impl Dashboard {
 
     /// The same, of a page whose node was away: that its requests found nobody is all there is to say.
     pub fn assert_clean_but_for_silence(&self) {
-        let others = self.page.complaints().into_iter().filter(|complaint| !complaint.contains(UNREACHABLE));
+        self.assert_clean_but_for(UNREACHABLE);
+    }
+
+    /// The same, for any expected complaint.
+    pub fn assert_clean_but_for(&self, expected: &str) {
+        let others = self.page.complaints().into_iter().filter(|complaint| !complaint.contains(expected));
         assert_eq!(others.collect::<Vec<_>>(), Vec::<String>::new());
         self.assert_own_origin();
     }

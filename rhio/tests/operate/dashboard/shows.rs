@@ -42,8 +42,9 @@ async fn both_sides_of_a_link_are_shown_on_a_desk_and_on_a_phone_by_day_and_by_n
     of_b.wait_for("#subscriptions", "25 messages").await;
     of_b.wait_for("#subscriptions", "1 object").await;
     of_b.wait_for(&format!("{SUBSCRIPTION} [data-slot=lag]"), "up to date").await;
-    of_b.wait_for("#publications", "No publications are configured").await;
-    of_b.wait_for("#transfers", "No transfers in progress").await;
+    for empty in ["#publications", "#transfers", "[data-tile=out]"] {
+        of_b.wait_until_hidden(empty).await;
+    }
     of_b.wait_for("#peers", "Connected").await;
     of_b.wait_for("#peers", author).await;
     of_b.wait_until("a picture of both", "document.querySelectorAll('#mesh circle').length === 2").await;
@@ -110,7 +111,7 @@ async fn it_moves_while_messages_flow_and_keeps_its_nodes() {
         "the rate",
         (20..=400).contains(&dashboard.number(&format!("{SUBSCRIPTION} [data-slot=rate]")).await)
     );
-    dashboard.wait_for("[data-tile=in]", "messages a second").await;
+    dashboard.wait_for("[data-tile=in]", "messages/s").await;
     dashboard.picture("flowing").await;
     let sent = running.stop().await.sent();
     eventually!(SOON, "all of them", dashboard.number(&total).await == sent);
@@ -198,11 +199,12 @@ async fn large_objects_are_seen_on_their_way() {
     dashboard.picture("transfer").await;
     dashboard.wait_for("[data-tile=in]", "1 object in flight").await;
     let words = dashboard.page().evaluate("window.words[0]").await;
-    for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 419 MB", "left"] {
+    for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 400 MiB", "left"]
+    {
         assert!(words.as_str().expect("words").contains(expected), "{expected} in {words}");
     }
     dashboard.wait_for(&format!("{SUBSCRIPTION}:last-of-type"), "1 object").await;
-    dashboard.wait_for("#transfers", "No transfers in progress").await;
+    dashboard.wait_until_hidden("#transfers").await;
     dashboard.assert_clean();
     finish(a, b).await;
 }
@@ -221,9 +223,9 @@ async fn a_node_without_anything_to_do_says_so() {
     cluster.start().await;
     let dashboard = Dashboard::open(&cluster, Look::PHONE).await;
     dashboard.wait_for("#verdict", "nothing to replicate").await;
-    dashboard.wait_for("#subscriptions", "No subscriptions are configured").await;
-    dashboard.wait_for("#publications", "No publications are configured").await;
-    dashboard.wait_for("#peers", "No peers").await;
+    for empty in ["#subscriptions", "#publications", "#transfers", "#peers", "[data-tile=in]", "[data-tile=peers]"] {
+        dashboard.wait_until_hidden(empty).await;
+    }
     dashboard.assert_fits().await;
     dashboard.picture("idle").await;
     dashboard.assert_clean();

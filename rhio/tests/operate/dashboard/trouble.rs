@@ -2,10 +2,14 @@
 
 use testkit::Look;
 
+use super::commands::named_pair;
 use super::page::Dashboard;
 use common::{expect_departures, expect_outages, finish, replicating_pair, start};
 
 const SUBSCRIPTION: &str = "#subscriptions tbody";
+/// Whether no row has a warning of its own.
+const NO_NOTES: &str =
+    "![...document.querySelectorAll('.note[data-level=warn]')].some((note) => note.checkVisibility())";
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
@@ -23,6 +27,8 @@ async fn it_says_that_nats_is_away_and_recovers() {
     dashboard.wait_for("#problems", "What to do: rhio reconnects automatically").await;
     dashboard.wait_for("#problems", "The readiness check fails because of this").await;
     dashboard.wait_for("#needs", "Failing NATS server").await;
+    assert!(dashboard.text("#problems").await.contains(&b.nats.address()));
+    dashboard.wait_until("no other report of it", NO_NOTES).await;
     assert!(dashboard.page().evaluate("document.title").await.as_str().is_some_and(|title| title.starts_with("error")));
     // It is the node that says so: the page itself is live.
     assert_eq!(dashboard.text("#live").await, "live");
@@ -57,6 +63,36 @@ async fn an_unknown_lag_is_no_zero_and_a_missing_author_is_named() {
     assert!(label.as_str().is_some_and(|label| label.ends_with("unknown")), "{label}");
     dashboard.wait_for("[data-tile=behind]", "unknown").await;
     dashboard.picture("author-away").await;
+    dashboard.assert_clean();
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a browser: make test-all"]
+async fn an_unreachable_peer_is_one_fault_with_its_name_and_address() {
+    let (mut a, mut b) = named_pair("").await;
+    b.start().await;
+    let dashboard = Dashboard::open(&b, Look::DESK).await;
+    dashboard.wait_for("#problems", "Affects: meters, reports").await;
+    dashboard.wait_for("#verdict", "One problem needs attention").await;
+    let fault = dashboard.text("#problems").await;
+    assert!(fault.contains("hamburg") && fault.matches(&a.rhio.endpoint()).count() == 1, "{fault}");
+    assert_eq!(dashboard.page().evaluate(NO_NOTES).await, true);
+    let page = dashboard.text("body").await;
+    assert!(page.matches("What to do:").count() == 1 && !page.contains(&a.rhio.public_key()[..10]), "{page}");
+    for (name, look) in [("peer-away-phone", Look::PHONE), ("peer-away", Look::DESK)] {
+        dashboard.page().look(look).await;
+        dashboard.assert_fits().await;
+        dashboard.picture(name).await;
+    }
+    // Without a token in the configuration there is a hint instead of buttons.
+    dashboard.wait_until_hidden("#subscriptions .actions").await;
+    assert!(page.contains("set api.token_file or api.token"), "{page}");
+
+    a.start().await;
+    dashboard.wait_for("#verdict", "2 of 2 subscriptions active").await;
+    dashboard.wait_for("#verdict", "Everything works").await;
+    assert!(!dashboard.text("#subscriptions").await.contains("not connected"));
     dashboard.assert_clean();
     finish(a, b).await;
 }

@@ -1,0 +1,206 @@
+// ---- What the node needs.
+
+const needs = new List(slots(byId("needs")).list, "t-need");
+
+function showNeeds(health) {
+  const all = [["NATS server", health.nats], ["State stream", health.state], ["UDP port for peers", health.network],
+    ...health.streams.map((check) => ["Stream", check]), ...health.buckets.map((check) => ["Bucket", check])];
+  needs.show(all, ([kind, check]) => `${kind} ${check.name}`, ({ slots }, [kind, check]) => {
+    attribute(slots.state, "data-state", check.state);
+    text(slots.word, { ok: "OK", failing: "Failing", unknown: "Unknown" }[check.state] ?? check.state);
+    text(slots.kind, kind);
+    text(slots.name, check.name);
+    text(slots.looked, check.last_checked ? "checked " : "not checked yet");
+    when(slots.checked, check.last_checked);
+    // A current failure is listed under the verdict, as its own problem or as that of the NATS server.
+    const isCovered = check.state === "failing" && (isListed(check.last_error) || (health.nats.state === "failing" && /stream/i.test(kind)));
+    show(slots.error, check.last_error !== null && !isCovered);
+    attribute(slots.error, "data-level", check.state === "failing" ? "warn" : "past");
+    when(slots["error-at"], check.state === "failing" ? null : check.last_error_at);
+    text(slots["error-lead"], check.state === "failing" ? "Failing" : slots["error-at"].hasAttribute("datetime") ? "Last failure, " : "Last failure");
+    text(slots["error-after"], ":");
+    text(slots["error-text"], check.last_error ?? "");
+  });
+}
+
+// ---- The verdict and the whole node.
+
+let status = null, allProblems = false;
+const problems = new List(byId("problems"), "t-problem");
+
+function verdictWords(status, found) {
+  const { health } = status;
+  switch (health.status) {
+    case "Running":
+      return status.publications.length + status.subscriptions.length === 0
+        ? "Running, with nothing to replicate" : "Everything works";
+    case "Degraded":
+      return found > 1 ? `${count(found)} problems need attention` : "One problem needs attention";
+    case "Error":
+      return "This node cannot replicate";
+    default:
+      return String(health.status);
+  }
+}
+
+function verdictMore(status) {
+  const parts = [];
+  if (status.publications.length + status.subscriptions.length === 0) {
+    parts.push("Add entries to the publish or subscribe section of the configuration.");
+  } else {
+    const active = (entries) => entries.filter((entry) => entry.state === "active").length;
+    if (status.subscriptions.length) parts.push(`${active(status.subscriptions)} of ${many(status.subscriptions.length, "subscription", "subscriptions")} active`);
+    const paused = status.subscriptions.filter((entry) => entry.state === "paused").length;
+    if (paused) parts.push(`${count(paused)} paused`);
+    if (status.publications.length) parts.push(`${active(status.publications)} of ${many(status.publications.length, "publication", "publications")} active`);
+    if (!status.health.ready) parts.push("readiness check fails");
+  }
+  return parts.join(" · ");
+}
+
+function showVerdict(status) {
+  const { health } = status;
+  const box = byId("verdict"), found = faults();
+  attribute(box, "data-verdict", health.status);
+  text(byId("verdict-text"), verdictWords(status, found.length));
+  text(byId("verdict-more"), verdictMore(status));
+  show(byId("retry"), false);
+  const shown = allProblems ? found : found.slice(0, MOST_PROBLEMS);
+  problems.show(shown, (problem) => problem.key, ({ root, slots }, problem) => {
+    attribute(root, "data-blocks", problem.blocks_readiness ? "yes" : "no");
+    text(slots.what, problem.what);
+    text(slots.problem, withNames(problem.problem));
+    for (const line of ["affects", "remedy"]) {
+      text(slots[line], problem[line]);
+      show(slots[line].parentNode, problem[line] !== "");
+    }
+    show(slots.blocks, problem.blocks_readiness);
+  });
+  show(byId("problems"), found.length > 0);
+  show(byId("problems-more"), found.length > MOST_PROBLEMS);
+  text(byId("problems-more"), allProblems ? "Show fewer" : `Show all ${count(found.length)}`);
+  mark(health.status, { Running: "works", Degraded: "degraded", Error: "error" }[health.status] ?? health.status);
+}
+
+/** The tab shows the verdict too. */
+function mark(verdict, words) {
+  const name = status ? ` ${visible(peerName(status))}` : "";
+  const title = `${words} · rhio${name}`;
+  if (document.title !== title) document.title = title;
+  const colour = { Running: "1d8a54", Degraded: "c47a12" }[verdict] ?? "c5352c";
+  attribute(byId("icon"), "href", `data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Ccircle cx='8' cy='8' r='7' fill='%23${colour}'/%3E%3C/svg%3E`);
+}
+
+function about(status) {
+  const up = status.uptime_seconds + Math.max(0, now() - seconds(status.time));
+  return `network ${status.network_id} · version ${status.version} · up for ${duration(up)}`;
+}
+
+function showNode(status) {
+  showName(byId("node-name"), status.name, status.public_key);
+  show(byId("copy-key"), true);
+  text(byId("about"), about(status));
+  showFacts(byId("identity"), [
+    ["Public key", { code: status.public_key }],
+    ["Network", status.network_id],
+    ["Version", status.version],
+    ["Started", { time: status.started }],
+    ["Listens on UDP", status.listens.join(", ") || "nothing"],
+    ["Operations held", status.operations.count === null ? null : count(status.operations.count)],
+    ["Objects known", `${many(status.blobs.count, "object", "objects")}, ${bytes(status.blobs.bytes)}`],
+  ]);
+}
+
+class Tile {
+  constructor(name, what, unit) {
+    this.root = document.querySelector(`[data-tile="${name}"]`);
+    this.slots = slots(this.root);
+    if (this.slots.plot) this.plot = new Plot(this.slots.plot, what, unit);
+  }
+  set(value, under) {
+    text(this.slots.value, value);
+    text(this.slots.under, under);
+  }
+}
+
+const tiles = {
+  in: new Tile("in", "Replicated in", (value) => `${bytes(value)}/s`),
+  out: new Tile("out", "Published", (value) => `${bytes(value)}/s`),
+  behind: new Tile("behind", "Maximum lag", (value) => (value === 0 ? "up to date" : `${duration(value)} behind`)),
+  peers: new Tile("peers"),
+};
+
+const dots = new List(tiles.peers.slots.dots, "t-dot");
+
+/** Values of several entries as one; a point is known when one of them is. */
+function together(series, join) {
+  return Array.from({ length: SPAN / STEP }, (_, point) => series.reduce((sum, values) =>
+    (values[point] === null ? sum : sum === null ? values[point] : join(sum, values[point])), null));
+}
+
+function showTraffic(tile, entries, moved) {
+  show(tile.root, entries.length > 0);
+  const sum = (field) => entries.map((entry) => track(entry.id).rate(field)).filter((rate) => rate !== null)
+    .reduce((total, rate) => (total ?? 0) + rate, null);
+  const speed = sum("bytes"), rate = sum("messages");
+  const kinds = new Set(entries.map((entry) => entry.kind));
+  const unit = kinds.size > 1 ? "messages and objects" : kinds.has("bucket") ? "objects" : "messages";
+  // An object counts when it is whole; until then it is said that it is on its way.
+  const moving = moved.reduce((total, transfer) => total + transfer.bytes_per_second, 0);
+  tile.set(speed === null ? "unknown" : `${bytes(speed)}/s`,
+    moved.length ? `${many(moved.length, "object", "objects")} in flight, ${bytes(moving)}/s`
+      : rate === null ? "" : `${perSecond(rate)} ${unit}/s`);
+  const begin = plotBegin();
+  tile.plot.draw(together(entries.map((entry) => track(entry.id).rates("bytes", begin)), (a, b) => a + b), begin);
+}
+
+function showTiles(status) {
+  const { subscriptions, publications } = status;
+  const moved = (direction) => status.transfers.filter((transfer) => transfer.direction === direction);
+  showTraffic(tiles.in, subscriptions, moved("receive"));
+  showTraffic(tiles.out, publications, moved("send"));
+  const unknown = subscriptions.filter((entry) => lagCount(entry) === null).length;
+  const behind = subscriptions.filter((entry) => lagCount(entry) > 0);
+  const last = behind.reduce((worst, entry) => (worst === null || (entry.lag.seconds ?? 0) > (worst.lag.seconds ?? 0) ? entry : worst), null);
+  const doubt = unknown ? `unknown for ${count(unknown)} of ${count(subscriptions.length)}` : "";
+  show(tiles.behind.root, subscriptions.length > 0);
+  if (last) tiles.behind.set(last.lag.seconds === null ? `${count(lagCount(last))} missing` : duration(last.lag.seconds), doubt || last.label || `${last.kind} ${last.name}`);
+  else if (unknown) tiles.behind.set("unknown", doubt);
+  else tiles.behind.set("up to date", "all subscriptions");
+  const begin = plotBegin();
+  tiles.behind.plot.draw(together(subscriptions.map((entry) => track(entry.id).levels("lagSeconds", begin)), Math.max), begin);
+  const connected = status.peers.filter((peer) => peer.connected).length;
+  const missed = status.peers.filter((peer) => peerState(peer) === "apart").length;
+  const trips = status.peers.map((peer) => peer.round_trip_seconds).filter((trip) => trip !== null);
+  const [fastest, slowest] = [roundTrip(Math.min(...trips)), roundTrip(Math.max(...trips))];
+  show(tiles.peers.root, status.peers.length > 0);
+  tiles.peers.set(`${count(connected)} of ${count(status.peers.length)}`,
+    missed ? `${count(missed)} unreachable`
+      : !trips.length ? "no connection needed" : fastest === slowest ? `round trip ${slowest}` : `round trip ${fastest} to ${slowest}`);
+  dots.show(status.peers.slice(0, MOST_DOTS), (peer) => peer.public_key, ({ root }, peer) => {
+    attribute(root, "data-state", peerState(peer));
+    attribute(root, "title", `${peerName(peer)}: ${PEER_STATES[peerState(peer)].toLowerCase()}`);
+  });
+}
+
+const subscriptions = new Entries("subscriptions");
+const publications = new Entries("publications");
+const transfers = new Transfers();
+const peersSlots = slots(byId("peers"));
+
+function render() {
+  document.body.toggleAttribute("data-commands", status.commands_enabled);
+  show(byId("commands-hint"), !status.commands_enabled);
+  showVerdict(status);
+  showNode(status);
+  showTiles(status);
+  subscriptions.show(status.subscriptions);
+  publications.show(status.publications);
+  transfers.show(status.transfers);
+  const connected = status.peers.filter((peer) => peer.connected).length;
+  text(peersSlots.count, status.peers.length ? `${count(connected)} of ${count(status.peers.length)} connected` : "");
+  show(byId("peers"), status.peers.length > 0);
+  peers.show(status.peers, (peer) => peer.public_key, showPeer);
+  showMesh(status);
+  showNeeds(status.health);
+}

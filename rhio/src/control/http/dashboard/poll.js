@@ -1,0 +1,138 @@
+// ---- Asking the node.
+
+const contact = { failedSince: null, lastAnswer: null, reason: "", pause: POLL, timer: 0, busy: false };
+let historyLoads = 0, historyWanted = true;
+
+async function ask(path) {
+  let answer;
+  try {
+    answer = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(TIME_LIMIT) });
+  } catch (error) {
+    throw new Error(error.name === "TimeoutError" ? `request timed out after ${TIME_LIMIT / 1000} s` : "connection failed");
+  }
+  if (!answer.ok) throw new Error(`HTTP status ${answer.status}`);
+  try {
+    return await answer.json();
+  } catch {
+    throw new Error("invalid response");
+  }
+}
+
+function remember(answer) {
+  const t = seconds(answer.time);
+  for (const entry of [...answer.subscriptions, ...answer.publications]) {
+    track(entry.id).add({ t, messages: done(entry).messages, bytes: done(entry).bytes, lag: lagCount(entry), lagSeconds: entry.lag.seconds });
+  }
+  const ids = new Set([...answer.subscriptions, ...answer.publications].map((entry) => entry.id));
+  for (const id of tracks.keys()) if (!ids.has(id)) tracks.delete(id);
+}
+
+function loadHistory(history) {
+  interval = history.interval_seconds;
+  for (const { id, messages, bytes, lag, lag_seconds: lagSeconds } of history.series) {
+    track(id).load(messages.map((value, i) => ({
+      t: history.newest - (messages.length - 1 - i) * interval,
+      messages: value, bytes: bytes[i], lag: lag[i] ?? null, lagSeconds: lagSeconds[i] ?? null,
+    })));
+  }
+  historyLoads += 1;
+}
+
+/** Resolves once no pointer is pressed: a row that moves between press and release loses the click. */
+let released = Promise.resolve(), release = () => {};
+document.addEventListener("pointerdown", () => {
+  release();
+  released = new Promise((resolve) => {
+    release = resolve;
+    setTimeout(resolve, LONGEST_PRESS);
+  });
+});
+// The click event follows the release in the same task.
+for (const type of ["pointerup", "pointercancel"]) document.addEventListener(type, () => setTimeout(release));
+
+async function refresh() {
+  const [answer, history] = await Promise.all([ask("api/v1/status"), historyWanted ? ask("api/v1/history") : null])
+    .finally(() => released);
+  clock = { at: seconds(answer.time), read: performance.now() };
+  // A new process counts from 0 again, and what was seen of the old one is not its history.
+  if (status && status.started !== answer.started) tracks.clear();
+  const gap = status && seconds(answer.time) - seconds(status.time) > longestGap();
+  if (history) loadHistory(history);
+  historyWanted = !history && (gap || (status !== null && status.started !== answer.started));
+  status = answer;
+  remember(answer);
+  render();
+}
+
+async function poll() {
+  clearTimeout(contact.timer);
+  if (contact.busy) return;
+  contact.busy = true;
+  const begun = performance.now();
+  try {
+    await refresh();
+    Object.assign(contact, { failedSince: null, lastAnswer: status.time, pause: POLL });
+    document.body.removeAttribute("data-stale");
+    document.body.removeAttribute("data-bare");
+    attribute(byId("live"), "data-live", "yes");
+    text(byId("live-text"), "live");
+  } catch (error) {
+    contact.failedSince ??= performance.now();
+    contact.reason = error.message;
+    contact.pause = Math.min(contact.pause * 1.6, LONGEST_PAUSE);
+    historyWanted = true;
+    showSilence();
+  }
+  contact.busy = false;
+  schedule(Math.max(0, contact.pause - (performance.now() - begun)));
+}
+
+function schedule(pause) {
+  clearTimeout(contact.timer);
+  // Nobody looks: nothing is asked.
+  if (!document.hidden) contact.timer = setTimeout(poll, pause);
+}
+
+/** The node does not answer: what was known last stays, greyed out. */
+function showSilence() {
+  attribute(byId("verdict"), "data-verdict", "gone");
+  const last = contact.lastAnswer;
+  text(byId("verdict-text"), last ? `No response from this node since ${clockTime.format(new Date(last))}` : "No response from this node");
+  const old = last ? ` The data below is ${duration(Math.max(1, now() - seconds(last)))} old.` : "";
+  text(byId("verdict-more"), `The last request failed: ${contact.reason}.${old} Retrying.`);
+  show(byId("problems"), false);
+  show(byId("problems-more"), false);
+  show(byId("retry"), true);
+  if (status) document.body.setAttribute("data-stale", "");
+  attribute(byId("live"), "data-live", "no");
+  text(byId("live-text"), "not connected");
+  mark("gone", "no response");
+}
+
+async function copyKey() {
+  const button = byId("copy-key");
+  try {
+    await navigator.clipboard.writeText(status.public_key);
+    text(button, "Copied");
+  } catch {
+    // Browsers give no clipboard to pages over plain HTTP; the key is selected instead, to be copied by hand.
+    const field = document.querySelector("#identity dd");
+    field.scrollIntoView({ block: "center" });
+    getSelection().selectAllChildren(field);
+    text(button, document.execCommand("copy") ? "Copied" : "Selected");
+  }
+  setTimeout(() => text(button, "Copy key"), 2000);
+}
+
+byId("copy-key").addEventListener("click", copyKey);
+byId("retry").addEventListener("click", poll);
+byId("problems-more").addEventListener("click", () => {
+  allProblems = !allProblems;
+  showVerdict(status);
+});
+document.addEventListener("visibilitychange", () => {
+  if (document.hidden) clearTimeout(contact.timer);
+  else poll();
+});
+setInterval(() => { if (!document.hidden) tick(); }, 1000);
+poll();

@@ -1,0 +1,16 @@
+"use strict";
+
+const POLL = 1000, LONGEST_PAUSE = 10000, TIME_LIMIT = 8000, COMMAND_TIME_LIMIT = 60000;
+/** Milliseconds for which a pressed pointer delays a refresh. */
+const LONGEST_PRESS = 3000;
+/** Seconds that a plot covers, and seconds that one of its points stands for. */
+const SPAN = 300, STEP = 3;
+/** A list longer than this can be filtered. */
+const LONG_LIST = 8;
+const MOST_PROBLEMS = 5, MOST_TRANSFERS = 15, MOST_DOTS = 24, MOST_LISTED = 5;
+/** Seconds after which trouble is past. */
+const RECENT = 3600;
+/** A transfer stays visible for this many milliseconds after it went away. */
+const LINGER = 2500;
+
+const byId = (id) => document.getElementById(id);
