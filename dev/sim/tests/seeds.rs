@@ -107,7 +107,7 @@ fn one_ack_for_a_batch_from_a_lossy_stream_is_noticed() {
 
 #[test]
 fn trust_in_the_acks_of_a_failed_server_is_noticed() {
-    noticed_in(About::Destinations, Broken::TrustLostAcks, "does not hold message", 30);
+    noticed_in(About::Destinations, Broken::TrustLostAcks, "does not hold message", 29);
 }
 
 #[test]
