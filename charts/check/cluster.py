@@ -35,6 +35,7 @@ EXISTING = {
     "existing-secrets": {
         "rhio-identity": {"ed25519": KEY_A},
         "rhio-nats": {"user": "rhio", "pass": "it's a secret"},
+        "rhio-api": {"token": "api-t0ken\n"},
         "rhio-nats-tls": {},  # made for each run
         "rhio-s3": {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "AWS_SESSION_TOKEN": "c"},
         "rhio-s3-ca": {"ca.crt": ""},
@@ -276,7 +277,7 @@ def streams_of(config):
     streams = {}
     sections = [config.get(section) or {} for section in ("publish", "subscribe")]
     for entry in itertools.chain.from_iterable(section.get("nats_subjects") or [] for section in sections):
-        streams.setdefault(entry["stream"], []).append(entry["subject"])
+        streams.setdefault(entry["stream"], []).append(entry.get("local_subject", entry["subject"]))
     return streams
 
 

@@ -96,6 +96,11 @@ def within(objects, name):
                 not deployment["spec"]["selector"]["matchLabels"].items() <= item["metadata"]["labels"].items(),
                 f"{name}: the test pod is taken for rhio",
             )
+    # Kubernetes updates neither variables nor subPath mounts when a Secret changes.
+    container = pod["spec"]["containers"][0]
+    static = [v["name"] for v in container.get("env", []) if "secretKeyRef" in v.get("valueFrom", {})]
+    static += [mount["name"] for mount in container.get("volumeMounts", []) if "subPath" in mount]
+    check(not static, f"{name}: a rotated Secret would not reach {static}")
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         probe = pod["spec"]["containers"][0].get(probe)
         check(not probe or probe["httpGet"]["port"] in ports, f"{name}: a probe has no port in the pod")

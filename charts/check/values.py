@@ -105,7 +105,12 @@ def example_config(chart, binary, work):
     file = work / "example-config.yaml"
     file.write_text(only(objects, "ConfigMap")["data"]["config.yaml"])
     text = file.read_text()
-    check("secret" not in text, "a secret of config.example.yaml is in the ConfigMap")
+    check(not re.search(r": ['\"]?secret\b", text), "a secret of config.example.yaml is in the ConfigMap")
+    mounted = work / "example-secrets"
+    mounted.mkdir()
+    for name, content in only(objects, "Secret", "link-rhio-credentials")["data"].items():
+        (mounted / name).write_bytes(base64.b64decode(content))
+    file.write_text(text.replace("/etc/rhio-config-secrets", str(mounted)))
     key = work / "example-key"
     key.touch(mode=0o600)
     key.write_text(KEY_A)
@@ -183,9 +188,13 @@ def restarts(chart, work):
         "restart.onEveryChange does not restart rhio",
     )
     check(checksum({"log_level": "DEBUG"}) != before, "a change of log_level does not restart rhio")
-    token = [checksum({"nats": {"credentials": {"token": token}}}) for token in ("a", "b")]
-    check(token[0] != token[1], "a change of a token does not restart rhio")
-    say("nodes, publish and subscribe reload; everything else restarts the pod, secrets in config too")
+    tokens = [{"nats": {"credentials": {"token": token}}} for token in ("a", "b")]
+    check(checksum(tokens[0]) == checksum(tokens[1]), "a change of a token restarts rhio, which re-reads it")
+    check(
+        len({checksum(token, "--set", "restart.onEveryChange=true") for token in tokens}) == 2,
+        "restart.onEveryChange does not restart rhio for a new token",
+    )
+    say("nodes, publish, subscribe and secrets reload; everything else restarts the pod")
 
 
 def kept_key(chart):

@@ -3,10 +3,11 @@
 # ---- rhio's configuration ---------------------------------------------------------------------------------------------
 
 # The contents of config.yaml, rendered into a ConfigMap. See config.example.yaml in the rhio repository for the keys.
-# Changes to nodes, publish and subscribe are reloaded live; any other change restarts the pod.
+# Changes to nodes, publish, subscribe and the values of secrets are reloaded live;
+# any other change restarts the pod.
 #
-# The chart manages private_key_path and blobs_dir: see privateKey and blobs. Values in nats.credentials and
-# s3.credentials are stored in a Secret, never in the ConfigMap. Prefer an existing Secret: see nats.auth and s3.auth.
+# The chart manages private_key_path and blobs_dir: see privateKey and blobs. Values in nats.credentials, s3.credentials
+# and api are stored in a Secret, never in the ConfigMap. Prefer an existing Secret: see nats.auth, s3.auth and api.
 config:
   bind_port: 9102
   http_bind_port: 3000
@@ -14,14 +15,15 @@ config:
     # The Service of the official NATS chart, installed as release "nats" in the same namespace.
     endpoint: "nats:4222"
   # nodes:
-  #   - public_key: "<the other node's public key>"
+  #   - name: "hamburg"
+  #     public_key: "<the other node's public key>"
   #     endpoints: ["rhio.example.org:9102"]
   # publish:
   #   nats_subjects:
   #     - { subject: "energy.>", stream: "energy" }
   # subscribe:
   #   nats_subjects:
-  #     - { subject: "energy.>", stream: "energy", public_key: "<the other node's public key>" }
+  #     - { subject: "energy.>", stream: "energy", node: "hamburg" }
 
 restart:
   # Restart rhio on every config change, even if it could be reloaded.
@@ -35,6 +37,13 @@ privateKey:
   existingSecret: ""
   # The key in the Secret.
   key: private-key
+
+# The bearer token of the HTTP routes that change something. Without a token they are disabled.
+api:
+  # An existing Secret. Empty: use config.api.
+  existingSecret: ""
+  # The key in the Secret.
+  key: token
 
 nats:
   auth:

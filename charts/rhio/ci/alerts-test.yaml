@@ -284,6 +284,47 @@ tests:
       - alertname: RhioSubscriptionStalled
         eval_time: 50m
         exp_alerts: []
+  # A pause silences the lag and stall alerts. They return if nothing moves after the resume.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_subscription_paused{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="energy.>",local="energy",author="1925c049c2"}', values: '1x60 0x30' }
+      - { series: 'rhio_subscription_lag_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="energy.>",local="energy",author="1925c049c2"}', values: '600x90' }
+      - { series: 'rhio_subscription_lag_messages{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="energy.>",local="energy",author="1925c049c2"}', values: '5x90' }
+      - { series: 'rhio_applied_messages_total{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="energy.>",local="energy",author="1925c049c2"}', values: '9x90' }
+      - { series: 'rhio_subscription_paused{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="bucket",name="out",local="in",author="1925c049c2"}', values: '1x90' }
+      - { series: 'rhio_subscription_lag_objects{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="bucket",name="out",local="in",author="1925c049c2"}', values: '1x90' }
+      - { series: 'rhio_subscription_lag_known{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="bucket",name="out",local="in",author="1925c049c2"}', values: '0x90' }
+      - { series: 'rhio_applied_messages_total{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="bucket",name="out",local="in",author="1925c049c2"}', values: '9x90' }
+    alert_rule_test:
+      - alertname: RhioSubscriptionLagging
+        eval_time: 55m
+        exp_alerts: []
+      - alertname: RhioSubscriptionLagUnknown
+        eval_time: 55m
+        exp_alerts: []
+      - alertname: RhioSubscriptionStalled
+        eval_time: 55m
+        exp_alerts: []
+      - alertname: RhioSubscriptionPaused
+        eval_time: 55m
+        exp_alerts: []
+      - alertname: RhioSubscriptionLagging
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", kind: "subject", name: "energy.>", local: "energy", author: "1925c049c2", severity: "warning" }
+      - alertname: RhioSubscriptionStalled
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", kind: "subject", name: "energy.>", local: "energy", author: "1925c049c2", severity: "critical" }
+  # A forgotten pause.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_subscription_paused{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="energy.>",local="energy",author="1925c049c2"}', values: '1x400' }
+    alert_rule_test:
+      - alertname: RhioSubscriptionPaused
+        eval_time: 370m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", kind: "subject", name: "energy.>", local: "energy", author: "1925c049c2", severity: "warning" }
   # Every five minutes.
   - interval: 1m
     input_series:

@@ -3,6 +3,8 @@ fullnameOverride: replicator
 commonLabels:
   team: data
 config:
+  name: berlin
+  api: { token: "0123456789" }
   bind_port: 9200
   http_bind_port: 3100
   network_id: "12345"
@@ -40,13 +42,15 @@ config:
     compression: always
     max_rate: 10Mbit/s
   nodes:
-    - public_key: "d04ab232742bb4ab3a1368bd4615e4e6d0224ab71a016baf8520a332c9778737"
+    - name: hamburg
+      public_key: "d04ab232742bb4ab3a1368bd4615e4e6d0224ab71a016baf8520a332c9778737"
       endpoints: ["rhio.example.org", "192.0.2.7:9102", "[2001:db8::1]:9103"]
   publish:
     s3_buckets:
       - bucket-out-1
       - bucket: bucket-out-2
-        allow: ["d04ab232742bb4ab3a1368bd4615e4e6d0224ab71a016baf8520a332c9778737"]
+        name: reports
+        allow: [hamburg]
     nats_subjects:
       - { subject: "workload.*.energy", stream: workload }
       - subject: "data.berlin.>"
@@ -65,6 +69,9 @@ config:
         stream: incoming
         public_key: "d04ab232742bb4ab3a1368bd4615e4e6d0224ab71a016baf8520a332c9778737"
         missing: skip
+      - { name: meters, node: hamburg, subject: "m.>", stream: incoming, local_subject: "hamburg.m.>", start: new }
+      - { node: hamburg, subject: "n.>", stream: incoming, start: 12345678901 }
+      - { node: hamburg, subject: "o.>", stream: incoming, start: 2026-01-31T12:00:00Z }
 restart:
   onEveryChange: true
 image:

@@ -10,6 +10,8 @@ config:
 privateKey:
   existingSecret: rhio-identity
   key: ed25519
+api:
+  existingSecret: rhio-api
 nats:
   auth:
     existingSecret: rhio-nats

@@ -2,7 +2,8 @@
 # machines.
 config:
   nodes:
-    - public_key: "e734ea6c2b6257de72355e472aa05a4c487e6b463c029ed306df2f01b5636b58"
+    - name: a
+      public_key: "e734ea6c2b6257de72355e472aa05a4c487e6b463c029ed306df2f01b5636b58"
       endpoints: ["rhio-a.example.org:9102"]
   publish:
     nats_subjects:
@@ -11,7 +12,7 @@ config:
     nats_subjects:
       - subject: "energy.>"
         stream: energy
-        public_key: "e734ea6c2b6257de72355e472aa05a4c487e6b463c029ed306df2f01b5636b58"
+        node: a
 privateKey:
   existingSecret: rhio-key
 service:

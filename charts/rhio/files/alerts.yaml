@@ -141,7 +141,7 @@
       been waiting for 10 minutes. See the log or /api/v1/subscriptions for the cause.
 
 - alert: RhioSubscriptionLagging
-  expr: rhio_subscription_lag_seconds{SELECTOR} > LAG_SECONDS
+  expr: rhio_subscription_lag_seconds{SELECTOR} > LAG_SECONDS unless rhio_subscription_paused{SELECTOR} == 1
   for: 10m
   labels: { severity: warning }
   annotations:
@@ -151,7 +151,7 @@
       {{ $labels.author }}. It is either catching up after an outage or slower than the publisher.
 
 - alert: RhioSubscriptionLagUnknown
-  expr: rhio_subscription_lag_known{SELECTOR} == 0
+  expr: rhio_subscription_lag_known{SELECTOR} == 0 unless rhio_subscription_paused{SELECTOR} == 1
   for: 15m
   labels: { severity: warning }
   annotations:
@@ -165,11 +165,13 @@
     (
       min_over_time(rhio_subscription_lag_messages{SELECTOR}[10m]) > 0
       and increase(rhio_applied_messages_total{SELECTOR}[10m]) == 0
+      unless rhio_subscription_paused{SELECTOR} == 1
     )
     or
     (
       min_over_time(rhio_subscription_lag_objects{SELECTOR}[30m]) > 0
       and increase(rhio_applied_messages_total{SELECTOR}[30m]) == 0
+      unless rhio_subscription_paused{SELECTOR} == 1
       unless on (instance) increase(rhio_transfer_bytes_total{SELECTOR,direction="receive"}[30m]) > 0
     )
   for: 5m
@@ -179,6 +181,16 @@
     description: >-
       {{ $labels.local }} is missing {{ $value }} messages or objects of {{ $labels.kind }} {{ $labels.name }} from
       {{ $labels.author }}, and nothing has been stored for at least 10 minutes.
+
+- alert: RhioSubscriptionPaused
+  expr: rhio_subscription_paused{SELECTOR} == 1
+  for: 6h
+  labels: { severity: warning }
+  annotations:
+    summary: A rhio subscription has been paused for 6 hours
+    description: >-
+      The subscription to {{ $labels.kind }} {{ $labels.name }} from {{ $labels.author }} is paused, and messages that
+      the source discards meanwhile are lost. Continue it with: rhio resume {{ $labels.local }}
 
 - alert: RhioSubscriptionRestarts
   expr: increase(rhio_subscription_restarts_total{SELECTOR}[1h]) > 5

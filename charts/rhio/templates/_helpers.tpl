@@ -88,8 +88,8 @@ app.kubernetes.io/component: relay
 {{- end }}
 
 {{/*
-The secrets that stand in config, as a map from the name of the environment variable to the text. They go into a Secret
-and are taken out of the ConfigMap.
+The secrets that stand in config, as a map from their key in the chart's Secret to the text. They are taken out of the
+ConfigMap. Each key is named like the secret's environment variable.
 */}}
 {{- define "rhio.secretsInConfig" -}}
 {{- $found := dict }}
@@ -111,7 +111,51 @@ and are taken out of the ConfigMap.
 {{- $_ := set $found "RHIO_S3__CREDENTIALS__SESSION_TOKEN" (toString .) }}
 {{- end }}
 {{- end }}
+{{- with get (get .Values.config "api" | default dict) "token" }}
+{{- $_ := set $found "RHIO_API__TOKEN" (toString .) }}
+{{- end }}
 {{- toYaml $found }}
+{{- end }}
+
+{{/*
+The secrets that are mounted as files. For each volume: the Secret, and under "keys" the Secret's key for each section and
+key of config.yaml. Volume NAME is mounted at /etc/rhio-NAME.
+*/}}
+{{- define "rhio.secretFiles" -}}
+{{- $volumes := dict }}
+{{- $nats := .Values.nats.auth }}
+{{- if $nats.existingSecret }}
+{{- $keys := get (dict
+  "userPassword" (dict "username_file" $nats.keys.username "password_file" $nats.keys.password)
+  "token" (dict "token_file" $nats.keys.token)
+  "nkey" (dict "nkey_file" $nats.keys.nkey)
+  "credsFile" (dict "creds_file" $nats.keys.credsFile)) $nats.method }}
+{{- $_ := set $volumes "nats-auth" (dict "secret" $nats.existingSecret "keys" (dict "nats" $keys)) }}
+{{- end }}
+{{- $s3 := .Values.s3.auth }}
+{{- if $s3.existingSecret }}
+{{- $keys := dict "access_key_file" $s3.keys.accessKey "secret_key_file" $s3.keys.secretKey }}
+{{- with $s3.keys.sessionToken }}
+{{- $_ := set $keys "session_token_file" . }}
+{{- end }}
+{{- $_ := set $volumes "s3-auth" (dict "secret" $s3.existingSecret "keys" (dict "s3" $keys)) }}
+{{- end }}
+{{- /* `helm upgrade --reuse-values` from an older chart has no api section. */}}
+{{- $api := .Values.api | default dict }}
+{{- if $api.existingSecret }}
+{{- $keys := dict "token_file" ($api.key | default "token") }}
+{{- $_ := set $volumes "api-token" (dict "secret" $api.existingSecret "keys" (dict "api" $keys)) }}
+{{- end }}
+{{- $sections := dict }}
+{{- range $name, $_ := include "rhio.secretsInConfig" . | fromYaml }}
+{{- $path := $name | trimPrefix "RHIO_" | lower | splitList "__" }}
+{{- $keys := get $sections (first $path) | default dict }}
+{{- $_ := set $sections (first $path) (set $keys (printf "%s_file" (last $path)) $name) }}
+{{- end }}
+{{- if $sections }}
+{{- $_ := set $volumes "config-secrets" (dict "secret" (include "rhio.credentialsSecret" .) "keys" $sections) }}
+{{- end }}
+{{- toYaml $volumes }}
 {{- end }}
 
 {{/* config.yaml as rhio gets it: config without secrets, with the paths that the chart mounts. */}}
@@ -119,16 +163,21 @@ and are taken out of the ConfigMap.
 {{- $config := deepCopy .Values.config }}
 {{- $_ := set $config "private_key_path" "/etc/rhio-key/private-key" }}
 {{- $_ := set $config "blobs_dir" "/var/lib/rhio/blobs" }}
+{{- $files := dict "nats" dict "s3" dict "api" dict }}
+{{- range $volume, $source := include "rhio.secretFiles" . | fromYaml }}
+{{- range $section, $keys := $source.keys }}
+{{- range $name, $key := $keys }}
+{{- $_ := set (get $files $section) $name (printf "/etc/rhio-%s/%s" $volume $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $api := merge $files.api (omit (get $config "api" | default dict) "token") }}
+{{- $config = omit $config "api" }}
+{{- if $api }}
+{{- $_ := set $config "api" $api }}
+{{- end }}
 {{- $nats := get $config "nats" | default dict }}
-{{- $credentials := get $nats "credentials" | default dict }}
-{{- if .Values.nats.auth.existingSecret }}
-{{- if eq .Values.nats.auth.method "credsFile" }}
-{{- $credentials = dict "creds_file" (printf "/etc/rhio-nats-auth/%s" .Values.nats.auth.keys.credsFile) }}
-{{- else }}
-{{- $credentials = dict }}
-{{- end }}
-{{- end }}
-{{- $credentials = omit $credentials "username" "password" "token" "nkey" }}
+{{- $credentials := merge $files.nats (omit (get $nats "credentials" | default dict) "username" "password" "token" "nkey") }}
 {{- $nats = omit $nats "credentials" }}
 {{- if $credentials }}
 {{- $_ := set $nats "credentials" $credentials }}
@@ -147,7 +196,12 @@ and are taken out of the ConfigMap.
 {{- else }}
 {{- $config = omit $config "nats" }}
 {{- end }}
-{{- $s3 := omit (get $config "s3" | default dict) "credentials" }}
+{{- $s3 := get $config "s3" | default dict }}
+{{- $credentials = merge $files.s3 (pick (get $s3 "credentials" | default dict) "access_key_file" "secret_key_file" "session_token_file") }}
+{{- $s3 = omit $s3 "credentials" }}
+{{- if $credentials }}
+{{- $_ := set $s3 "credentials" $credentials }}
+{{- end }}
 {{- if .Values.s3.tls.existingSecret }}
 {{- $_ := set $s3 "ca" (printf "/etc/rhio-s3-tls/%s" .Values.s3.tls.keys.ca) }}
 {{- end }}
@@ -162,13 +216,15 @@ and are taken out of the ConfigMap.
 {{/* What, when it changes, needs a restart. */}}
 {{- define "rhio.restartChecksum" -}}
 {{- $config := include "rhio.config" . | fromYaml }}
+{{- $secrets := include "rhio.secretsInConfig" . }}
 {{- if not .Values.restart.onEveryChange }}
+{{- $secrets = "{}" }}
 {{- $config = omit $config "nodes" "publish" "subscribe" }}
 {{- with $config.network }}
 {{- $config = set $config "network" (omit . "max_rate") }}
 {{- end }}
 {{- end }}
-{{- printf "%s\n%s" (toYaml $config) (include "rhio.secretsInConfig" .) | sha256sum }}
+{{- printf "%s\n%s" (toYaml $config) $secrets | sha256sum }}
 {{- end }}
 
 {{/* Values that contradict each other, or that would put a secret where it can be read. */}}
@@ -178,7 +234,7 @@ and are taken out of the ConfigMap.
 {{- fail "config.private_key_path is managed by the chart. Store the key in a Secret and set privateKey.existingSecret." }}
 {{- end }}
 {{- if hasKey (get $config "tracing" | default dict) "headers" }}
-{{- fail "config.tracing.headers would expose credentials in the ConfigMap. Set RHIO_TRACING__HEADERS from a Secret with extraEnv." }}
+{{- fail "config.tracing.headers would expose credentials in the ConfigMap. Set RHIO_TRACING__HEADERS from a Secret with extraEnv, or mount a file for config.tracing.headers_file." }}
 {{- end }}
 {{- if hasKey $config "blobs_dir" }}
 {{- fail "config.blobs_dir is managed by the chart. Configure its volume with blobs.existingClaim or blobs.sizeLimit." }}
@@ -196,6 +252,17 @@ and are taken out of the ConfigMap.
 {{- end }}
 {{- if and .Values.nats.auth.existingSecret (get $nats "credentials") }}
 {{- fail "nats.auth.existingSecret and config.nats.credentials are both set: use one of them." }}
+{{- end }}
+{{- $api := get $config "api" | default dict }}
+{{- if and (.Values.api | default dict).existingSecret $api }}
+{{- fail "api.existingSecret and config.api are both set: use one of them." }}
+{{- end }}
+{{- range $path, $section := dict "api" $api "nats.credentials" (get $nats "credentials") "s3.credentials" (get $s3 "credentials") }}
+{{- range $key, $value := $section | default dict }}
+{{- if and $value (get $section (printf "%s_file" $key)) }}
+{{- fail (printf "config.%s has both %s and %s_file: use one of them." $path $key $key) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- if and .Values.nats.tls.existingSecret (get $nats "tls") }}
 {{- fail "nats.tls.existingSecret and config.nats.tls are both set: use one of them." }}

@@ -1,4 +1,5 @@
 {{- $http := include "rhio.http" . }}
+{{- $secretFiles := include "rhio.secretFiles" . | fromYaml }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -84,10 +85,9 @@ spec:
           workingDir: /etc/rhio
           securityContext:
             {{- toYaml .Values.securityContext | nindent 12 }}
-          {{- $env := include "rhio.env" . | trim }}
-          {{- if $env }}
+          {{- with .Values.extraEnv }}
           env:
-            {{- $env | nindent 12 }}
+            {{- toYaml . | nindent 12 }}
           {{- end }}
           {{- with .Values.extraEnvFrom }}
           envFrom:
@@ -132,9 +132,9 @@ spec:
               mountPath: /var/lib/rhio/blobs
             - name: tmp
               mountPath: /tmp
-            {{- if and .Values.nats.auth.existingSecret (eq .Values.nats.auth.method "credsFile") }}
-            - name: nats-auth
-              mountPath: /etc/rhio-nats-auth
+            {{- range $name, $_ := $secretFiles }}
+            - name: {{ $name }}
+              mountPath: /etc/rhio-{{ $name }}
               readOnly: true
             {{- end }}
             {{- if .Values.nats.tls.existingSecret }}
@@ -179,14 +179,20 @@ spec:
             {{- with .Values.tmp.sizeLimit }}
             sizeLimit: {{ . }}
             {{- end }}
-        {{- if and .Values.nats.auth.existingSecret (eq .Values.nats.auth.method "credsFile") }}
-        - name: nats-auth
+        {{- range $name, $source := $secretFiles }}
+        {{- $keys := list }}
+        {{- range $source.keys }}
+        {{- $keys = concat $keys (values .) }}
+        {{- end }}
+        - name: {{ $name }}
           secret:
-            secretName: {{ .Values.nats.auth.existingSecret }}
+            secretName: {{ $source.secret | quote }}
             defaultMode: 0440
             items:
-              - key: {{ .Values.nats.auth.keys.credsFile }}
-                path: {{ .Values.nats.auth.keys.credsFile }}
+              {{- range $keys | uniq | sortAlpha }}
+              - key: {{ quote . }}
+                path: {{ quote . }}
+              {{- end }}
         {{- end }}
         {{- if .Values.nats.tls.existingSecret }}
         - name: nats-tls

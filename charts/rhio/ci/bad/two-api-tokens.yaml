@@ -1,0 +1,5 @@
+# expected: api.existingSecret and config.api
+config:
+  api: { token: a }
+api:
+  existingSecret: rhio-api
