@@ -343,7 +343,8 @@ async fn a_wrong_configuration_is_exit_2() {
     let output = check(&cluster, &["--json"]).await;
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("bind_prt"), "{output:?}");
-    assert_eq!(output.stdout, b"");
+    let found: Vec<Value> = serde_json::from_slice(&output.stdout).expect("JSON");
+    expect(&found, "configuration", "fail", &["config.yaml:1: bind_prt"]);
 }
 
 #[tokio::test]
