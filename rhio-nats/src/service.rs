@@ -1,24 +1,92 @@
-//! A NATS service (micro API): requests that this node answers, and discovery under `$SRV`.
+//! A NATS service (micro API): requests that this node answers, discovery under `$SRV`, and calls to such a service.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rhio_core::headers;
 use rhio_core::subject::Filter;
 use rhio_core::text::visible;
 use serde_json::{Value, json};
+use thiserror::Error;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::client::{Client, ClientError};
+use super::client::{Client, ClientError, Reply};
 use super::inbound::{Inbound, Messages};
+use super::raw::connection::{Incoming, Operation};
 use super::raw::encode::Publish;
+use super::raw::exchange::AskError;
+use super::raw::js;
 use super::raw::parse::Message;
 
 /// The default queue group of the micro API.
 const GROUP: &str = "q";
+/// How long the server may take to report denied subjects.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first subscription id of a probe, above those that a pooled connection uses.
+const PROBE_SID: u64 = 1 << 40;
+
+/// Why a [`call`] has no reply. Only after `NoReply` may a service have received the request.
+#[derive(Debug, Error)]
+pub enum CallError {
+    /// Nobody serves the subject.
+    #[error("no responders")]
+    NoResponders,
+    /// The server does not let this user publish to it.
+    #[error("{0}")]
+    Denied(AskError),
+    /// There is no connection, or the request is too large.
+    #[error("{0}")]
+    NotSent(AskError),
+    /// The request timed out, or the connection was lost.
+    #[error("{0}")]
+    NoReply(AskError),
+}
+
+/// Sends a request to a service. Unlike [`Client::request`], it reports a missing permission at once.
+///
+/// # Errors
+/// When there is no reply.
+pub async fn call(client: &Client, subject: &str, payload: Bytes, within: Duration) -> Result<Reply, CallError> {
+    let mut lent = client.pool.lend().await.map_err(CallError::NotSent)?;
+    let exchange = lent.exchange().map_err(|lost| CallError::NotSent(lost.into()))?;
+    let reply = exchange.ask(subject, payload, within).await.map_err(|error| match &error {
+        AskError::Denied(denied) if denied.operation != Operation::Subscribe => CallError::Denied(error),
+        AskError::Write(_) | AskError::Connect(_) => CallError::NotSent(error),
+        _ => CallError::NoReply(error),
+    })?;
+    if js::is_nobody(&reply) {
+        return Err(CallError::NoResponders);
+    }
+    let header = |name| headers::get(reply.headers(), name).map(|value| String::from_utf8_lossy(value).into_owned());
+    let code = header("Nats-Service-Error-Code").and_then(|code| code.trim().parse().ok());
+    Ok(Reply { code, error: header("Nats-Service-Error"), payload: reply.shared_payload() })
+}
+
+/// The subjects among these that the user may not serve; none if the server does not answer. Subscribing to them would log a
+/// permissions violation after every reconnect.
+pub async fn denied_subjects(client: &Client, subjects: &[&str]) -> Vec<String> {
+    let probe = async {
+        let mut lent = client.pool.lend().await?;
+        let exchange = lent.exchange()?;
+        for (sid, subject) in (PROBE_SID..).zip(subjects) {
+            exchange.writer.join(subject.as_bytes(), GROUP.as_bytes(), sid).await?;
+            exchange.writer.unsubscribe(sid, None).await?;
+        }
+        // The errors precede the first PONG, but have certainly been handed to the reader only by the second.
+        exchange.writer.round_trip().await?;
+        exchange.writer.round_trip().await?;
+        let denied = std::iter::from_fn(|| exchange.reader.next_ready()).filter_map(|incoming| match incoming {
+            Incoming::Denied(denied) => subjects.iter().find(|subject| subject.as_bytes() == denied.subject),
+            _ => None,
+        });
+        Ok::<_, AskError>(denied.map(|subject| (*subject).to_owned()).collect())
+    };
+    tokio::time::timeout(PROBE_TIMEOUT, probe).await.ok().and_then(Result::ok).unwrap_or_default()
+}
 
 /// A service that is offered until it is dropped.
 #[derive(Debug)]
@@ -188,6 +256,16 @@ impl Request {
     /// What is asked.
     pub fn payload(&self) -> &Bytes {
         &self.payload
+    }
+
+    /// The subject that it was sent to.
+    pub fn subject(&self) -> &[u8] {
+        self.message.subject()
+    }
+
+    /// Whether rhio replicated it from another cluster.
+    pub fn is_replicated(&self) -> bool {
+        headers::get(self.message.headers(), headers::PUBLIC_KEY).is_some()
     }
 
     /// Answers.

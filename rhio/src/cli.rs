@@ -8,7 +8,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use rhio_key::redact;
 
-use crate::config::Overrides;
+use crate::config::{NodeEndpoint, Overrides};
+use crate::control::model::{InviteRequest, Ttl};
+use crate::control::output;
+use crate::control::remote::Target;
+use crate::control::request::{Request, Verb, parse_endpoint, parse_ttl};
 use crate::control::show::ShowOptions;
 
 const ABOUT: &str = "Replicate NATS JetStream subjects and S3 buckets between clusters, peer to peer and verified";
@@ -30,12 +34,15 @@ Configuration:
   config.example.yaml explains every key.
 
 Examples:
+  rhio init --name berlin                   write a config.yaml and a private key
   rhio keygen /etc/rhio/private-key.txt     generate a private key and print its public key
   rhio -k /etc/rhio/private-key.txt id      print the public key, for the peers' configuration
   rhio -c /etc/rhio/config.yaml check       check the configuration and its dependencies
   rhio -c /etc/rhio/config.yaml             run the daemon
   rhio -c /etc/rhio/config.yaml status      show daemon status; also --watch, --json
-  rhio -c /etc/rhio/config.yaml resync b    re-fetch objects missing from local bucket b
+  rhio invite --name hamburg                print a token for `rhio join` on another node
+  rhio pause meters                         pause the subscription named meters
+  rhio resync b                             re-fetch what local bucket or stream b lacks
   rhio status --url http://10.0.0.7:3000    show the status of a remote daemon
   rhio -l DEBUG                             enable debug logging
   rhio -l rhio=INFO,async_nats=DEBUG        enable debug logging for the NATS client only
@@ -48,6 +55,9 @@ Prints one line per check: ok, warn or FAIL, the item, the finding, and a remedy
 check that is skipped because another failed is a warning. Works with or without a running daemon,
 takes at most 20 seconds, and writes nothing to NATS, S3 or disk. If the daemon is not running, it
 briefly connects to each peer with this node's key.
+
+With --json it prints an array of objects with check, name, result (ok, warn or fail), detail and
+remedy (or null).
 
 Checks, by their name in --json:
   configuration          the file is valid; lists warnings
@@ -98,20 +108,76 @@ Examples:
 Exit status:
   0 clean shutdown; 1 failure; 2 invalid configuration";
 
-const RESYNC_HELP: &str = "\
-An object deleted from a destination bucket is not restored until the publisher uploads it again or
-you run this command. Existing objects are left unchanged. The command sends a NATS request to the
-running daemon, so any client that may publish to rhio.resync can do the same:
-  nats request rhio.resync bucket-in-1
+/// Appends what applies to every command that is sent to the daemon.
+macro_rules! command_help {
+    ($text:literal) => {
+        concat!(
+            $text,
+            "
+
+The command goes over NATS to the daemon with the configured key. If NATS does not deliver it and
+api.token is set, it goes to the local HTTP port. --url takes the token from api.token,
+RHIO_API__TOKEN or RHIO_API__TOKEN_FILE.
 
 Exit status:
-  0 the resync is complete or has started; 1 no daemon accepted the request; 2 invalid configuration";
+  0 success; 1 the daemon is unreachable or the command failed; 2 invalid command line or
+  configuration"
+        )
+    };
+}
+
+const PAUSE_HELP: &str = command_help!(
+    "\
+Returns once writes in flight have finished. The subscription stays paused across restarts and keeps
+reporting its lag. Messages that the source stream discards in the meantime are lost."
+);
+
+const RESUME_HELP: &str = command_help!("The subscription continues from its checkpoint.");
+
+const RESYNC_HELP: &str = command_help!(
+    "\
+Objects and messages that were deleted from a destination are not restored until you run this
+command. It deletes and overwrites nothing. Restored messages are appended to the stream. A long
+resync continues after the command returns."
+);
+
+const CONFIRM_DELETES_HELP: &str = command_help!(
+    "\
+With 'deletes: follow', rhio holds a mass delete until you confirm it. `rhio status` shows it."
+);
+
+const INVITE_HELP: &str = command_help!(
+    "\
+Prints the token alone on standard output. Whoever redeems it first becomes a known peer, so send
+it over a private channel.
+
+Example:
+  rhio invite --name hamburg --endpoint berlin.example.org:9102"
+);
+
+const JOIN_HELP: &str = command_help!(
+    "\
+Afterwards each node counts as listed in the other's 'nodes', without a restart.
+
+Example:
+  rhio join - --name berlin < token.txt"
+);
+
+const PEERS_HELP: &str = "\
+Joined peers are stored in the state stream. To keep them if that is lost, replace 'nodes' in the
+configuration with the output of `rhio peers export`.
+
+Exit status:
+  0 success; 1 the daemon is unreachable or the command failed; 2 invalid command line or
+  configuration";
 
 const STATUS_HELP: &str = "\
 Shows health, each problem with its remedy, subscriptions with their lag, publications, transfers
 and peers. Queries the daemon over HTTP, or over NATS with --nats or when http_bind_port is 0. If
 several nodes share a NATS account, it retries until the one with the configured key responds, or
 shows another with a note. Colour is used only on a terminal, and not when NO_COLOR is set.
+
+With --json it prints the daemon's JSON, one object per line with --watch.
 
 Examples:
   rhio -c /etc/rhio/config.yaml status
@@ -160,11 +226,21 @@ pub struct Options {
     /// ERROR, WARN, INFO, DEBUG or TRACE for rhio; =LEVEL to include libraries; or target=LEVEL,… [default: INFO]
     #[arg(short, long, value_name = "LEVEL", global = true)]
     pub log_level: Option<String>,
+
+    /// Print results and errors as JSON on standard output; the daemon and the relay log JSON
+    #[arg(long, global = true)]
+    pub json: bool,
 }
 
 /// What rhio can do besides running.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
+    /// Write a commented config.yaml and a private key
+    Init {
+        /// This node's name in its status and dashboard
+        #[arg(long, value_parser = name)]
+        name: Option<String>,
+    },
     /// Generate a private key and print its public key
     Keygen {
         /// Where to write the key; never overwrites a file [default: the configured private_key_path]
@@ -176,22 +252,129 @@ pub enum Command {
     /// Check the configuration, NATS, streams, buckets and peers, and suggest fixes
     #[command(after_help = CHECK_HELP)]
     Check {
-        /// Print a JSON array of objects with check, name, result (ok, warn or fail), detail and remedy (or null)
+        /// Validate the configuration alone, without any connection
         #[arg(long)]
-        json: bool,
+        offline: bool,
     },
     /// Run a relay for nodes that cannot connect directly
     #[command(after_help = RELAY_HELP)]
     Relay,
-    /// Re-fetch objects missing from a local bucket
-    #[command(after_help = RESYNC_HELP)]
-    Resync {
-        /// Local bucket of an entry in 'subscribe.s3_buckets'
-        bucket: String,
-    },
     /// Show the status of the running daemon
     #[command(after_help = STATUS_HELP)]
     Status(StatusArgs),
+    /// Pause a subscription
+    #[command(after_help = PAUSE_HELP)]
+    Pause(SubscriptionArgs),
+    /// Resume a paused subscription
+    #[command(after_help = RESUME_HELP)]
+    Resume(SubscriptionArgs),
+    /// Re-fetch what a subscription's destination lacks
+    #[command(after_help = RESYNC_HELP)]
+    Resync(SubscriptionArgs),
+    /// Apply the held deletes of a bucket subscription
+    #[command(after_help = CONFIRM_DELETES_HELP)]
+    ConfirmDeletes(SubscriptionArgs),
+    /// Print a single-use token with which another node joins this one
+    #[command(after_help = INVITE_HELP)]
+    Invite(InviteArgs),
+    /// Join the node that issued a token
+    #[command(after_help = JOIN_HELP, visible_alias = "connect")]
+    Join {
+        /// The output of `rhio invite`; - reads it from standard input
+        token: String,
+        /// This node's name for the inviter
+        #[arg(long, value_parser = name)]
+        name: String,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// List, remove or export peers
+    #[command(after_help = PEERS_HELP)]
+    Peers {
+        /// What to do instead of listing them.
+        #[command(subcommand)]
+        action: Option<PeersAction>,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+}
+
+/// The subcommands of `rhio peers`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum PeersAction {
+    /// Remove a joined peer, or revoke an open invite
+    Remove {
+        /// The peer's name or public key
+        name: String,
+    },
+    /// Print the configured and joined peers as a 'nodes' section for config.yaml
+    Export,
+}
+
+/// How a command reaches the daemon.
+#[derive(Clone, Debug, Args)]
+pub struct TargetArgs {
+    /// Use HTTP with the node at this address
+    #[arg(long, value_name = "URL", conflicts_with = "nats", global = true)]
+    url: Option<String>,
+
+    /// Use NATS only
+    #[arg(long, global = true)]
+    nats: bool,
+}
+
+impl From<TargetArgs> for Target {
+    fn from(TargetArgs { url, nats }: TargetArgs) -> Self {
+        Self { url, nats }
+    }
+}
+
+/// What the commands on a subscription take.
+#[derive(Clone, Debug, Args)]
+pub struct SubscriptionArgs {
+    /// A subscription's name or id, or a local stream or bucket for all subscriptions into it
+    name: String,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl SubscriptionArgs {
+    /// The request and where it goes.
+    pub fn request(self, verb: Verb) -> (Target, Request) {
+        (self.target.into(), Request::named(verb, &self.name))
+    }
+}
+
+/// What `rhio invite` takes.
+#[derive(Clone, Debug, Args)]
+pub struct InviteArgs {
+    /// This node's name for the node that will join
+    #[arg(long, value_parser = name)]
+    name: String,
+
+    /// How long the token is valid, such as 90s or 1h30m [default: 15m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+
+    /// Where the other node reaches this one; repeatable [default: network.addresses, else this host's addresses]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint)]
+    endpoint: Vec<NodeEndpoint>,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl InviteArgs {
+    /// The request and where it goes.
+    pub fn request(self) -> (Target, Request) {
+        let (ttl, endpoints) =
+            (self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs())), self.endpoint.iter().map(ToString::to_string));
+        let body = InviteRequest { name: self.name, ttl, endpoints: endpoints.collect() };
+        (self.target.into(), Request::json(Verb::Invite, &body))
+    }
 }
 
 /// What `rhio status` takes.
@@ -212,16 +395,12 @@ pub struct StatusArgs {
     /// Refresh interval in seconds, 0.1 to 86400
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds, requires = "watch")]
     interval: Duration,
-
-    /// Print the daemon's JSON; one object per line with --watch
-    #[arg(long)]
-    json: bool,
 }
 
 impl StatusArgs {
     /// The same for what shows it.
-    pub fn wish(self) -> ShowOptions {
-        let Self { url, nats, watch, interval, json } = self;
+    pub fn wish(self, json: bool) -> ShowOptions {
+        let Self { url, nats, watch, interval } = self;
         ShowOptions { url, nats, watch, interval, json }
     }
 }
@@ -242,6 +421,11 @@ pub fn parse() -> Cli {
             // Tips repeat the argument.
             error.remove(ContextKind::Suggested);
         }
+        if error.use_stderr() {
+            let text = error.to_string();
+            let summary = text.split("\n\n").next().unwrap_or_default().split_whitespace().skip(1).collect::<Vec<_>>();
+            output::print_error(&summary.join(" "), std::env::args_os().any(|argument| argument == "--json"));
+        }
         error.exit()
     })
 }
@@ -249,6 +433,10 @@ pub fn parse() -> Cli {
 /// A path, which may begin with `~/` and is not a key.
 fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(rhio_key::home::expand)
+}
+
+fn name(text: &str) -> Result<String, String> {
+    rhio_router::settings::check_name(text).map(|()| text.to_owned()).map_err(|problem| format!("the name {problem}"))
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
@@ -261,7 +449,7 @@ fn seconds(text: &str) -> Result<Duration, String> {
 impl Options {
     /// The same for the configuration.
     pub fn overrides(&self) -> Overrides {
-        let Self { config, bind_port, private_key_path, blobs_dir, http_bind_port, log_level } = self.clone();
+        let Self { config, bind_port, private_key_path, blobs_dir, http_bind_port, log_level, json: _ } = self.clone();
         Overrides { config, bind_port, http_bind_port, private_key_path, blobs_dir, log_level }
     }
 }
@@ -288,7 +476,7 @@ mod tests {
     #[test]
     fn what_status_takes() {
         let wish = |line: &[&str]| match Cli::try_parse_from(line) {
-            Ok(Cli { command: Some(Command::Status(args)), .. }) => Some(args.wish()),
+            Ok(Cli { command: Some(Command::Status(args)), options }) => Some(args.wish(options.json)),
             _ => None,
         };
         let plain = ShowOptions { url: None, nats: false, watch: false, interval: Duration::from_secs(1), json: false };

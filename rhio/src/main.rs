@@ -5,11 +5,13 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rhio::cli::{self, Command};
+use rhio::cli::{self, Command, PeersAction};
 use rhio::config::{self, Loaded};
-use rhio::control::{resync, show};
+use rhio::control::output::{self, failed};
+use rhio::control::request::{Request, Verb};
+use rhio::control::{operate, show};
 use rhio::logging::{self, LogFilter};
-use rhio::{app, check, relaying, terminal};
+use rhio::{app, check, init, relaying, terminal};
 use rhio_key::{Identity, IdentityError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -20,32 +22,57 @@ const MAX_WORKERS: usize = 8;
 
 fn main() -> ExitCode {
     let cli = cli::parse();
-    if let Some(Command::Keygen { path: Some(path) }) = &cli.command {
-        return show_key(rhio_key::generate(path));
+    let (overrides, json) = (cli.options.overrides(), cli.options.json);
+    match &cli.command {
+        Some(Command::Keygen { path: Some(path) }) => return show_key(rhio_key::generate(path), json),
+        Some(Command::Init { name }) => return init::run(&overrides, name.clone(), json),
+        _ => {}
     }
-    let loaded = match config::load(&cli.options.overrides(), &config::environment()) {
+    let loaded = match config::load(&overrides, &config::environment()) {
         Ok(loaded) => loaded,
         Err(error) => {
             error.problems().iter().for_each(|problem| terminal::report("error", problem));
+            match cli.command {
+                Some(Command::Check { .. }) if json => check::print_invalid(&error),
+                _ => output::print_error(&error, json),
+            }
             return ExitCode::from(WRONG_CONFIGURATION);
         }
     };
-    match cli.command {
-        Some(Command::Keygen { .. }) => show_key(rhio_key::generate(&loaded.config.private_key_path)),
-        Some(Command::Id) => show_key(rhio_key::load(&loaded.config.private_key_path)),
-        Some(Command::Check { json }) => wait_for(check::run(loaded, json)),
-        Some(Command::Resync { bucket }) => wait_for(resync::run(loaded.config, bucket)),
-        Some(Command::Status(args)) => wait_for(show::run(loaded.config, args.wish())),
-        Some(Command::Relay) => run_relay(loaded, cli.options.overrides()),
-        None => run(loaded, cli.options.overrides()),
-    }
+    let (target, request) = match cli.command {
+        None => return run(loaded, overrides, json),
+        Some(Command::Relay) => return run_relay(loaded, overrides, json),
+        Some(Command::Init { name }) => return init::run(&overrides, name, json),
+        Some(Command::Keygen { .. }) => return show_key(rhio_key::generate(&loaded.config.private_key_path), json),
+        Some(Command::Id) => return show_key(rhio_key::load(&loaded.config.private_key_path), json),
+        Some(Command::Check { offline: true }) => return check::run_offline(loaded, json),
+        Some(Command::Check { offline: false }) => return wait_for(check::run(loaded, json), json),
+        Some(Command::Status(args)) => return wait_for(show::run(loaded.config, args.wish(json)), json),
+        Some(Command::Pause(args)) => args.request(Verb::Pause),
+        Some(Command::Resume(args)) => args.request(Verb::Resume),
+        Some(Command::Resync(args)) => args.request(Verb::Resync),
+        Some(Command::ConfirmDeletes(args)) => args.request(Verb::ConfirmDeletes),
+        Some(Command::Invite(args)) => args.request(),
+        Some(Command::Join { token, name, target }) => match operate::join_request(token, name) {
+            Ok(request) => (target.into(), request),
+            Err(reason) => return failed(&reason, json),
+        },
+        Some(Command::Peers { action, target }) => match action {
+            None => return wait_for(operate::list_peers(loaded.config, target.into(), json), json),
+            Some(PeersAction::Export) => {
+                return wait_for(operate::export_peers(loaded.config, target.into(), json), json);
+            }
+            Some(PeersAction::Remove { name }) => (target.into(), Request::named(Verb::RemovePeer, &name)),
+        },
+    };
+    wait_for(operate::run(loaded.config, target, request, json), json)
 }
 
 /// Runs a command that asks others.
-fn wait_for(command: impl Future<Output = ExitCode>) -> ExitCode {
+fn wait_for(command: impl Future<Output = ExitCode>, json: bool) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error),
+        Err(error) => return failed(&error, json),
     };
     let code = runtime.block_on(command);
     // Tasks of libraries may still sit in a system call.
@@ -53,53 +80,54 @@ fn wait_for(command: impl Future<Output = ExitCode>) -> ExitCode {
     code
 }
 
-fn show_key(identity: Result<Identity, IdentityError>) -> ExitCode {
+fn show_key(identity: Result<Identity, IdentityError>, json: bool) -> ExitCode {
     match identity {
         Ok(identity) => {
             if let Some(warning) = &identity.warning {
                 terminal::report("warning", warning);
             }
-            println!("{}", identity.public_key());
+            let (key, path) = (identity.public_key().to_string(), identity.path.to_string_lossy());
+            if json {
+                output::print_json(&serde_json::json!({ "public_key": key, "private_key_path": path }));
+            } else {
+                output::print(&key);
+            }
             ExitCode::SUCCESS
         }
         Err(error) => match &error {
             IdentityError::Missing(path) => {
-                failed(&format!("{error}; generate one with `rhio keygen {}`", path.display()))
+                failed(&format!("{error}; generate one with `rhio keygen {}`", path.display()), json)
             }
-            _ => failed(&error),
+            _ => failed(&error, json),
         },
     }
 }
 
-fn failed(error: &dyn std::fmt::Display) -> ExitCode {
-    terminal::report("error", error);
-    ExitCode::FAILURE
-}
-
 /// From now on there are log lines, and a panic ends the process.
-fn begin_log(config: &config::Config) -> Result<(), ExitCode> {
-    let filter = LogFilter::parse(&config.log_level).map_err(|error| failed(&error))?;
-    logging::init(&filter, config.log_format).map_err(|error| failed(&error))?;
+fn begin_log(config: &config::Config, json: bool) -> Result<(), ExitCode> {
+    let filter = LogFilter::parse(&config.log_level).map_err(|error| failed(&error, json))?;
+    let format = if json { config::LogFormat::Json } else { config.log_format };
+    logging::init(&filter, format).map_err(|error| failed(&error, json))?;
     logging::exit_on_panic();
     Ok(())
 }
 
-fn run_relay(loaded: Loaded, overrides: config::Overrides) -> ExitCode {
-    if let Err(code) = begin_log(&loaded.config) {
+fn run_relay(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {
+    if let Err(code) = begin_log(&loaded.config, json) {
         return code;
     }
     loaded.warnings.iter().for_each(|warning| tracing::warn!(code = "config_warning", "{warning}"));
     tracing::info!(code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
-    block_on(relaying::run(loaded, overrides))
+    block_on(relaying::run(loaded, overrides), json)
 }
 
-fn run(loaded: Loaded, overrides: config::Overrides) -> ExitCode {
-    if let Err(code) = begin_log(&loaded.config) {
+fn run(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {
+    if let Err(code) = begin_log(&loaded.config, json) {
         return code;
     }
     let identity = match rhio_key::load_or_generate(&loaded.config.private_key_path) {
         Ok(identity) => identity,
-        Err(error) => return failed(&error),
+        Err(error) => return failed(&error, json),
     };
     loaded.warnings.iter().for_each(|warning| tracing::warn!(code = "config_warning", "{warning}"));
     if let Some(warning) = &identity.warning {
@@ -109,7 +137,7 @@ fn run(loaded: Loaded, overrides: config::Overrides) -> ExitCode {
         tracing::info!(code = "key_generated", path = %identity.path.display(), "generated a new private key");
     }
     tracing::info!(code = "starting", version = env!("CARGO_PKG_VERSION"), "starting rhio");
-    block_on(app::run(loaded, overrides, identity.signing_key().clone()))
+    block_on(app::run(loaded, overrides, identity.signing_key().clone()), json)
 }
 
 /// Many systems let a program have 1024 files and connections until it asks for more. Objects on their way into buckets alone
@@ -133,11 +161,11 @@ fn daemon_runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Runs what goes on until it is told to stop.
-fn block_on(daemon: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
+fn block_on(daemon: impl Future<Output = anyhow::Result<()>>, json: bool) -> ExitCode {
     allow_connections();
     let runtime = match daemon_runtime() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error),
+        Err(error) => return failed(&error, json),
     };
     let outcome = runtime.block_on(daemon);
     // Tasks of libraries may still sit in a system call.

@@ -1,17 +1,23 @@
-//! Asking a running node how it is, over HTTP or over NATS.
+//! Clients of a running node: its status over HTTP or NATS, and commands over HTTP.
 
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::Url;
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{Method, Response, Url};
 use rhio_core::id::PublicKey;
+use rhio_key::redact::{self, REDACTED};
 use rhio_nats::client::{Client, RequestError};
+use rhio_nats::service::call;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
-use super::model::NodeStatus;
+use super::model::{Failure, NodeStatus, Outcome};
+use super::request::{Request, encoded, node_subject};
+use crate::config::Secret;
 
 /// Where HTTP answers with the status.
 const PATH: &str = "api/v1/status";
@@ -21,11 +27,9 @@ const SUBJECT: &str = "rhio.status";
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long the answer to one request over NATS may take.
 const REQUEST: Duration = Duration::from_secs(2);
-/// How long a bucket may take to be compared, or to say that it takes longer.
-const RESYNC: Duration = Duration::from_secs(15);
 /// Requests over NATS until the wanted node has answered. Where several nodes share a NATS, any of them gets each
 /// request; that one of three is missed by all of these happens once in 17,000 times.
-const ATTEMPTS: usize = 24;
+pub const ATTEMPTS: usize = 24;
 /// Longest answer that is read.
 const MAX_ANSWER: usize = 64 << 20;
 
@@ -106,7 +110,7 @@ impl Http {
     /// # Errors
     /// When it is no such address.
     pub fn new(base: &str) -> Result<Self, AskError> {
-        let bad = || AskError::Address(base.to_owned());
+        let bad = || AskError::Address(redact::quotable(base).unwrap_or_else(|| REDACTED.into()));
         let full = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         let mut url = Url::parse(&full).map_err(|_| bad())?;
         if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
@@ -119,19 +123,8 @@ impl Http {
         // A password in the address is not shown.
         let name = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
         let name = url.port().map_or(name.clone(), |port| format!("{name}:{port}"));
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = reqwest::Client::builder()
-            .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
-            .timeout(DEADLINE)
-            .http1_only();
-        if url.scheme() == "http" {
-            // Without TLS the system's certificates need not exist.
-            builder = builder.tls_certs_only([]);
-        }
-        if is_local(&url) {
-            builder = builder.no_proxy();
-        }
-        let client = builder.build().map_err(|error| AskError::Silent { from: name.clone(), reason: cause(&error) })?;
+        let client = client(&url, Policy::default())
+            .map_err(|error| AskError::Silent { from: name.clone(), reason: cause(&error) })?;
         Ok(Self { client, url, name })
     }
 
@@ -163,7 +156,7 @@ impl Http {
         let silent = |error: reqwest::Error| AskError::Silent { from: self.name.clone(), reason: reason(&error) };
         let stranger = |reason: String| AskError::Stranger { from: self.name.clone(), reason };
         let sent = self.client.get(self.url.clone()).send().await;
-        let mut answer = sent.map_err(|error| {
+        let answer = sent.map_err(|error| {
             // A connection was made, so somebody listens.
             if error.is_request() && !error.is_connect() && !error.is_timeout() {
                 stranger(cause(&error))
@@ -174,15 +167,70 @@ impl Http {
         if !answer.status().is_success() {
             return Err(stranger(format!("{} for /{PATH}", answer.status())));
         }
+        Answer::read(&self.name, &self.body(answer).await?)
+    }
+
+    async fn body(&self, mut answer: Response) -> Result<Vec<u8>, AskError> {
+        let silent = |error: reqwest::Error| AskError::Silent { from: self.name.clone(), reason: reason(&error) };
         let mut bytes = Vec::new();
         while let Some(chunk) = answer.chunk().await.map_err(silent)? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > MAX_ANSWER {
-                return Err(stranger(format!("the body exceeds {MAX_ANSWER} bytes")));
+                let reason = format!("the body exceeds {MAX_ANSWER} bytes");
+                return Err(AskError::Stranger { from: self.name.clone(), reason });
             }
         }
-        Answer::read(&self.name, &bytes)
+        Ok(bytes)
     }
+
+    /// Sends a command. Redirects are not followed, so that tokens go nowhere else.
+    ///
+    /// # Errors
+    /// With the reason, when there is no response or the command fails.
+    pub async fn command(&self, request: &Request, token: &Secret, within: Duration) -> Result<Outcome, String> {
+        let (method, path) = request.verb.route();
+        let (path, body) = match request.verb.takes_name() {
+            true => (path.replace("{name}", &encoded(&String::from_utf8_lossy(&request.payload))), Bytes::new()),
+            false => (path.to_owned(), request.payload.clone()),
+        };
+        let mut url = self.url.clone();
+        url.set_path(&format!("{}{path}", self.url.path().trim_end_matches(PATH).trim_end_matches('/')));
+        let bearer = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
+        let mut bearer = bearer.map_err(|_| "the API token has a character that HTTP does not allow")?;
+        bearer.set_sensitive(true);
+        let headers = HeaderMap::from_iter([
+            (AUTHORIZATION, bearer),
+            (CONTENT_TYPE, HeaderValue::from_static("application/json")),
+        ]);
+        let method = if method == "DELETE" { Method::DELETE } else { Method::POST };
+        let silent = |error: reqwest::Error| format!("no response from {}: {}", self.name, cause(&error));
+        let sending = client(&url, Policy::none()).map_err(silent)?.request(method, url);
+        let answer = sending.headers(headers).body(body).timeout(within).send().await.map_err(silent)?;
+        let (status, body) = (answer.status(), self.body(answer).await.map_err(|error| error.to_string())?);
+        let unexpected = |_| format!("unexpected response from {}: {status}", self.name);
+        if status.is_success() {
+            return serde_json::from_slice(&body).map_err(unexpected);
+        }
+        Err(serde_json::from_slice::<Failure>(&body).map_or_else(unexpected, |failure| failure.error))
+    }
+}
+
+fn client(url: &Url, redirects: Policy) -> reqwest::Result<reqwest::Client> {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = reqwest::Client::builder()
+        .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
+        .timeout(DEADLINE)
+        .connect_timeout(DEADLINE)
+        .redirect(redirects)
+        .http1_only();
+    if url.scheme() == "http" {
+        // Without TLS the system's certificates need not exist.
+        builder = builder.tls_certs_only([]);
+    }
+    if is_local(url) {
+        builder = builder.no_proxy();
+    }
+    builder.build()
 }
 
 fn is_local(url: &Url) -> bool {
@@ -231,44 +279,17 @@ pub async fn over_nats(client: &Client, wanted: Option<PublicKey>) -> Result<Ans
             return Err(AskError::Stranger { from: from.to_owned(), reason: error });
         }
         let answer = Answer::read(from, &answer.payload)?;
-        if wanted.is_none_or(|wanted| answer.is_of(wanted)) {
-            return Ok(answer);
+        let Some(wanted) = wanted.filter(|wanted| !answer.is_of(*wanted)) else { return Ok(answer) };
+        // Older daemons and some NATS users lack the per-node subject, so the shared one comes first and is retried.
+        if found.is_none()
+            && let Ok(own) = call(client, &node_subject(&wanted.to_string(), "status"), Bytes::new(), REQUEST).await
+            && own.error.is_none()
+        {
+            return Answer::read(from, &own.payload);
         }
         found = Some(answer);
     }
     found.ok_or_else(|| silent("request timed out".to_owned()))
-}
-
-/// Has a node bring again what this local bucket lacks. Returns its words.
-///
-/// # Errors
-/// With the reason, in words, when no node does.
-pub async fn resync(client: &Client, bucket: &str) -> Result<String, String> {
-    let end = Instant::now() + RESYNC;
-    let mut refusal = None;
-    for _ in 0..ATTEMPTS {
-        let asking = client.request("rhio.resync", Bytes::from(bucket.to_owned()), RESYNC);
-        let answer = match timeout_at(end, asking).await {
-            Ok(Ok(answer)) => answer,
-            _ if refusal.is_some() => break,
-            Ok(Err(RequestError::NobodyServes)) => {
-                return Err(
-                    "no responders for rhio.resync; check that the daemon is running and uses this NATS account"
-                        .to_owned(),
-                );
-            }
-            Ok(Err(RequestError::Failed(reason))) => return Err(reason),
-            _ => return Err("request timed out; check that this NATS user may publish to rhio.resync".to_owned()),
-        };
-        let text = String::from_utf8_lossy(&answer.payload).into_owned();
-        match answer.code {
-            None if answer.error.is_none() => return Ok(text),
-            // Where several nodes share a NATS, another one may know the bucket.
-            Some(404) => refusal = Some(text),
-            _ => return Err(text),
-        }
-    }
-    Err(refusal.unwrap_or_else(|| "request timed out".to_owned()))
 }
 
 #[cfg(test)]

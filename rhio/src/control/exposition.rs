@@ -63,6 +63,7 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     subscribed(&page, &subscriptions)?;
     lost(&page, &publications, &subscriptions)?;
     peers(&page, &known)?;
+    names(&page, &publications, &subscriptions, &known)?;
     objects(&page, overview)?;
     let mut families = page.registry.gather();
     families.extend(overview.metrics.registry.gather());
@@ -73,6 +74,9 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
 fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus::Result<()> {
     let build = page.gauge("rhio_build_info", "Always 1, labelled with the rhio version", &["version"])?;
     build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
+    let info = page.gauge("rhio_node_info", "Always 1, labelled with the node's name", &["peer", "node_name"])?;
+    let key = overview.public_key().to_string();
+    info.with_label_values(&[model::title(None, &key), &overview.name().unwrap_or_default()]).set(1.0);
     page.single("rhio_ready", "1 if the node is ready", Some(flag(health.ready)))?;
     let verdict = page.gauge("rhio_health", "1 for the current health status, 0 for the others", &["status"])?;
     for status in [Verdict::Running, Verdict::Degraded, Verdict::Error] {
@@ -229,7 +233,8 @@ fn reasons(losses: model::Losses) -> impl Iterator<Item = (&'static str, u64)> {
 /// What names a subscription in metrics: its kind, name, local stream or bucket, and author.
 fn labels(subscription: &model::Subscription) -> [&str; 4] {
     let local = subscription.stream.as_ref().or(subscription.bucket.as_ref()).map_or("", String::as_str);
-    let author = subscription.author.get(..10).unwrap_or_default();
+    // An author that has not joined has no key yet, and its name keeps the series apart.
+    let author = subscription.author.get(..10).unwrap_or_else(|| subscription.author_title());
     [kind(subscription.kind), subscription.name.as_str(), local, author]
 }
 
@@ -244,6 +249,7 @@ fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::R
         "1 for the current state of a subscription, 0 for the others",
         &["kind", "name", "local", "author", "state"],
     )?;
+    let paused = page.gauge("rhio_subscription_paused", "1 while an operator has paused it", SUBSCRIPTION)?;
     let known = page.gauge("rhio_subscription_lag_known", "1 if the lag is known", SUBSCRIPTION)?;
     let messages = page.gauge("rhio_subscription_lag_messages", "Messages not yet replicated", SUBSCRIPTION)?;
     let objects = page.gauge("rhio_subscription_lag_objects", "Object changes not yet replicated", SUBSCRIPTION)?;
@@ -262,9 +268,10 @@ fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::R
     )?;
     for subscription in subscriptions {
         let labels = labels(subscription);
-        for (state, name) in STATES {
+        for (state, name) in STATES.into_iter().chain([(EntryState::Paused, "paused")]) {
             states.with_label_values(&with(labels, name)).set(flag(subscription.state == state));
         }
+        paused.with_label_values(&labels).set(flag(subscription.state == EntryState::Paused));
         let lag = &subscription.lag;
         known.with_label_values(&labels).set(flag(lag.messages.or(lag.objects).is_some()));
         let values = [
@@ -358,6 +365,37 @@ fn peers(page: &Page, peers: &[model::Peer]) -> prometheus::Result<()> {
         received.with_label_values(&label).inc_by(peer.received_bytes);
         sent.with_label_values(&label).inc_by(peer.sent_bytes);
         connects.with_label_values(&label).inc_by(peer.connects);
+    }
+    Ok(())
+}
+
+/// Info metrics, which add names to the other series by a join. A missing name is empty.
+fn names(
+    page: &Page,
+    publications: &[model::Publication],
+    subscriptions: &[model::Subscription],
+    peers: &[model::Peer],
+) -> prometheus::Result<()> {
+    let info = |name: &str, labels: &[&str], names: &[&str]| {
+        page.gauge(name, "Always 1, labelled with the configured names", &[labels, names].concat())
+    };
+    let gauge = info("rhio_publication_info", ENTRY, &["label"])?;
+    for entry in publications {
+        let local = entry.stream.as_ref().or(entry.bucket.as_ref()).map_or("", String::as_str);
+        gauge
+            .with_label_values(&[kind(entry.kind), &entry.name, local, entry.label.as_deref().unwrap_or_default()])
+            .set(1.0);
+    }
+    let gauge = info("rhio_subscription_info", SUBSCRIPTION, &["label", "author_name"])?;
+    for entry in subscriptions {
+        let names = [&entry.label, &entry.author_name].map(|name| name.as_deref().unwrap_or_default());
+        gauge.with_label_values(&[&labels(entry)[..], &names].concat()).set(1.0);
+    }
+    let gauge = info("rhio_peer_info", &["peer"], &["peer_name"])?;
+    for peer in peers.iter().filter(|peer| peer.configured) {
+        gauge
+            .with_label_values(&[model::title(None, &peer.public_key), peer.name.as_deref().unwrap_or_default()])
+            .set(1.0);
     }
     Ok(())
 }

@@ -7,12 +7,14 @@ use rhio_core::fork::{Contradiction, Fork};
 use super::checks::Subject;
 use super::conditions::Condition;
 use super::model::{
-    Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict,
+    Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
 };
 use rhio_router::ErrorCode;
 
 /// The code of what was not looked at yet.
 const NOT_KNOWN: &str = "not-known-yet";
+/// Addresses that are listed for an unreachable peer.
+const MAX_ADDRESSES: usize = 4;
 
 /// Everything that a verdict rests on.
 #[derive(Debug)]
@@ -53,7 +55,7 @@ pub fn judge(evidence: &Evidence) -> Health {
         }
     }
     problems.extend(failing("UDP port", &network));
-    problems.extend(evidence.forks.iter().map(|fork| forked(fork)));
+    problems.extend(evidence.forks.iter().map(|fork| forked(fork, evidence.peers)));
     for bucket in &buckets {
         problems.extend(failing("bucket", bucket));
     }
@@ -72,13 +74,15 @@ pub fn judge(evidence: &Evidence) -> Health {
             let told = is_away(&entry.author)
                 || broken(entry.stream.as_ref(), &streams)
                 || broken(entry.bucket.as_ref(), &buckets);
-            let what = format!("subscription to '{}' of {}", entry.name, short(&entry.author));
+            let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
+            let what = format!("subscription{label} to '{}' of {}", entry.name, entry.author_title());
             problems
                 .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
         }
         for entry in evidence.publications {
             let told = broken(entry.stream.as_ref(), &streams) || broken(entry.bucket.as_ref(), &buckets);
-            let what = format!("publication of '{}'", entry.name);
+            let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
+            let what = format!("publication{label} of '{}'", entry.name);
             problems
                 .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
         }
@@ -160,8 +164,11 @@ fn not_connected(peer: &Peer) -> Problem {
         (_, Some(error)) => format!("not connected: {error}"),
         (_, None) => "not connected".to_owned(),
     };
+    let tried: Vec<_> =
+        peer.dial_addresses().filter(|address| !problem.contains(address)).take(MAX_ADDRESSES).collect();
+    let problem = if tried.is_empty() { problem } else { format!("{problem} (dialled {})", tried.join(", ")) };
     Problem {
-        what: format!("node {}", short(&peer.public_key)),
+        what: about_node(peer.title()),
         problem,
         code: cause.code().to_owned(),
         remedy: cause.remedy().to_owned(),
@@ -169,7 +176,9 @@ fn not_connected(peer: &Peer) -> Problem {
     }
 }
 
-fn forked(fork: &Fork) -> Problem {
+fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
+    let key = fork.first().author().to_string();
+    let name = peers.iter().find(|peer| peer.public_key == key).and_then(|peer| peer.name.as_deref());
     let (first, second) = (fork.first(), fork.second());
     let problem = match fork.contradiction() {
         Contradiction::SameNumber => {
@@ -191,7 +200,7 @@ fn forked(fork: &Fork) -> Problem {
         ),
     };
     Problem {
-        what: format!("node {}", first.author().short()),
+        what: about_node(title(name, &key)),
         problem,
         code: ErrorCode::Forked.code().to_owned(),
         remedy: ErrorCode::Forked.remedy().to_owned(),
@@ -208,8 +217,9 @@ fn waiting(what: String, state: EntryState, (reason, code, remedy): Reason) -> O
     Some(Problem { what, problem, code: cause.code().to_owned(), remedy, blocks_readiness: false })
 }
 
-fn short(key: &str) -> &str {
-    key.get(..10).unwrap_or(key)
+/// The `what` of a problem with a peer.
+pub fn about_node(title: &str) -> String {
+    format!("node {title}")
 }
 
 #[cfg(test)]
@@ -293,6 +303,10 @@ mod tests {
         assert_eq!((health.status, health.ready, health.problems.len()), (Verdict::Degraded, true, 1));
         assert!(readiness(&health).reasons.is_empty());
         assert!(health.problems[0].remedy.contains("UDP"), "{:?}", health.problems);
+        let named =
+            judged(&checks(CheckState::Ok, CheckState::Ok), &[Peer { name: Some("hamburg".into()), ..peer(false) }]);
+        let Problem { what, problem, .. } = &named.problems[0];
+        assert_eq!((what.as_str(), problem.as_str()), ("node hamburg", "not connected (dialled b:9102)"));
     }
 
     #[test]

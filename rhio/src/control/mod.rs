@@ -2,10 +2,14 @@
 //!
 //! [`checks`] looks at what the node needs; [`overview`] puts that together with what the tasks say of themselves, as
 //! the types of [`model`]; [`http`] and [`service`] hand it out, [`exposition`] as metrics. [`ask`] gets it from a
-//! running node, [`render`] makes text of it, and [`show`] is `rhio status`. [`resync`] is `rhio resync`.
+//! running node, [`render`] makes text of it, and [`show`] is `rhio status`.
+//!
+//! A command is a [`request`] on every transport. The CLI ([`operate`]) sends it with [`remote`]; [`http`] and [`service`]
+//! pass it to [`command`], which runs it.
 
 pub mod ask;
 pub mod checks;
+pub mod command;
 pub mod conditions;
 pub mod describe;
 pub mod exposition;
@@ -13,10 +17,13 @@ pub mod health;
 pub mod history;
 pub mod http;
 pub mod model;
+pub mod operate;
+pub mod output;
 pub mod overview;
 pub mod progress;
+pub mod remote;
 pub mod render;
-pub mod resync;
+pub mod request;
 pub mod running;
 pub mod service;
 pub mod show;

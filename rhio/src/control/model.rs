@@ -6,15 +6,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+mod commands;
 mod content;
 mod entries;
 mod operations;
 mod peers;
 
+pub use commands::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer, Outcome, Ttl};
 pub use content::{Blob, BlobTotals, Direction, Transfer};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
-pub use peers::{HeldLog, LearntAddress, Origin, Peer, PeerCount, Side, Way};
+pub use peers::{HeldLog, LearntAddress, Origin, Peer, PeerCount, Side, Way, title};
 
 /// Overall health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -125,6 +127,9 @@ pub struct NodeStatus {
     /// Whether an API token is configured, which the HTTP routes for commands require.
     #[serde(default)]
     pub commands_enabled: bool,
+    /// Subjects for commands that this node's NATS user may not subscribe to, and that it therefore does not serve.
+    #[serde(default)]
+    pub denied_subjects: Vec<String>,
     /// Node health.
     pub health: Health,
     /// Known peers.

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use rhio_core::fork::Fork;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +27,8 @@ use crate::config::{Config, PeerRef, Secret, SubscribeSubject};
 const DEADLINE: Duration = Duration::from_secs(2);
 /// Operations are counted again after this long: it costs two requests for each log.
 const COUNT_AGAIN: Duration = Duration::from_secs(2);
+/// Commands that run at once; more are refused.
+pub const MAX_COMMANDS: usize = 16;
 
 /// Where everything about the node can be asked, from the process's first moment on.
 pub struct Overview {
@@ -42,6 +44,9 @@ pub struct Overview {
     pub recorder: Recorder,
     /// Counters.
     pub metrics: Arc<Metrics>,
+    /// A permit for each command that may run.
+    pub commands: Arc<Semaphore>,
+    denied_subjects: RwLock<Vec<String>>,
     running: RwLock<Option<Running>>,
     configured: RwLock<Arc<Configured>>,
     counted: Mutex<Option<(Instant, Option<u64>)>>,
@@ -89,6 +94,8 @@ impl Overview {
             reload: ReloadStatus::default(),
             recorder: Recorder::default(),
             metrics,
+            commands: Arc::new(Semaphore::new(MAX_COMMANDS)),
+            denied_subjects: RwLock::default(),
             running: RwLock::default(),
             configured: RwLock::default(),
             counted: Mutex::default(),
@@ -115,6 +122,11 @@ impl Overview {
     /// The bearer token of the HTTP routes for commands; without one they are disabled.
     pub fn api_token(&self) -> Option<Secret> {
         self.configured().api_token.clone()
+    }
+
+    /// Records the subjects for commands that the NATS user may not subscribe to.
+    pub fn set_denied_subjects(&self, subjects: Vec<String>) {
+        *self.denied_subjects.write().unwrap_or_else(PoisonError::into_inner) = subjects;
     }
 
     /// Sets the router that requests go to, replacing the previous one. `None` while it restarts.
@@ -241,6 +253,7 @@ impl Overview {
             uptime_seconds: now.duration_since(self.started).unwrap_or_default().as_secs_f64(),
             listens: self.listens.clone(),
             commands_enabled: configured.api_token.is_some(),
+            denied_subjects: self.denied_subjects.read().unwrap_or_else(PoisonError::into_inner).clone(),
             health: self.judge(&publications, &subscriptions, &peers),
             peers,
             publications,

@@ -1,29 +1,26 @@
-//! The NATS service `rhio` (micro API).
+//! The NATS service `rhio` (micro API). `docs/reference/nats-api.md` lists its subjects.
 //!
-//! | subject | request | reply |
-//! | --- | --- | --- |
-//! | `rhio.import` | a path, or JSON `{"path": …, "bucket": …, "key": …}` | the content's hash, 64 hex digits |
-//! | `rhio.status` | nothing | the JSON of `/api/v1/status` |
-//! | `rhio.deletes` | a local bucket whose held deletes are to be followed | a sentence |
-//! | `rhio.resync` | a local bucket: what its author has and it lacks is brought again | a sentence |
-//!
-//! An error has the headers `Nats-Service-Error` and `Nats-Service-Error-Code`, and a sentence as payload.
+//! Any node of the account may get a request to `rhio.<command>`, and replies with text. Only one gets a request to
+//! `rhio.node.<public key>.<command>`, and replies with the JSON of the HTTP API.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{SelectAll, unfold};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::control::model::NodeStatus;
+use crate::control::command;
 use crate::control::overview::Overview;
+use crate::control::request::{self, MAX_REQUEST_LEN, Verb, node_subject};
 use crate::control::running::Running;
 use rhio_nats::client::ClientError;
-use rhio_nats::service::{Request, Service};
+use rhio_nats::service::{Request, Requests, Service, denied_subjects};
 use rhio_router::{Command, CommandError, FileImport, Router};
 
 /// The service's name.
@@ -32,8 +29,6 @@ const NAME: &str = "rhio";
 const MAX_IMPORTS: usize = 4;
 /// Requests that are looked at at once; more are refused.
 const MAX_REQUESTS: usize = 64;
-/// Longest request.
-const MAX_REQUEST_LEN: usize = 64 * 1024;
 /// Waits before the service is registered again.
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -62,58 +57,98 @@ pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken
     }
 }
 
+/// What serves a subject.
+#[derive(Clone, Copy)]
+enum Endpoint {
+    Import,
+    Status,
+    Shared(Verb),
+    /// The status and all commands, by the subject's last token.
+    Node,
+}
+
 async fn serve(node: &Running, overview: &Arc<Overview>) -> Result<(), ClientError> {
     let description = "rhio: replicates subjects and buckets between clusters";
-    let version = env!("CARGO_PKG_VERSION");
-    let service = Service::offer(&node.client, NAME, version, description, overview.public_key().to_string()).await?;
-    let mut imports = service.endpoint("import", "rhio.import").await?;
-    let mut deletes = service.endpoint("deletes", "rhio.deletes").await?;
-    let mut status = service.endpoint("status", "rhio.status").await?;
-    let mut resyncs = service.endpoint("resync", "rhio.resync").await?;
+    let (version, key) = (env!("CARGO_PKG_VERSION"), overview.public_key().to_string());
+    let shared = |verb: Verb| (verb.name(), verb.shared_subject(), Endpoint::Shared(verb));
+    let (original, added): (Vec<_>, Vec<_>) = Verb::ALL.into_iter().partition(|verb| verb.is_original());
+    let mut optional: Vec<_> = added.into_iter().map(shared).collect();
+    optional.push(("node", node_subject(&key, "*"), Endpoint::Node));
+    let subjects: Vec<_> = optional.iter().map(|(_, subject, _)| subject.as_str()).collect();
+    let denied = denied_subjects(&node.client, &subjects).await;
+    optional.retain(|(_, subject, _)| !denied.contains(subject));
+    if !denied.is_empty() {
+        info!(
+            code = "nats_commands_denied",
+            subjects = denied.join(", "),
+            "the NATS user may not subscribe to these subjects, so their commands are unavailable over NATS; replication \
+             is not affected; grant the permission and restart rhio"
+        );
+    }
+    overview.set_denied_subjects(denied);
+
+    let service = Service::offer(&node.client, NAME, version, description, key).await?;
+    let others = [
+        ("import", "rhio.import".to_owned(), Endpoint::Import),
+        ("status", "rhio.status".to_owned(), Endpoint::Status),
+    ];
+    let endpoints: Vec<_> = others.into_iter().chain(original.into_iter().map(shared)).chain(optional).collect();
+    let mut requests = SelectAll::new();
+    for (name, subject, endpoint) in endpoints {
+        let source = service.endpoint(name, &subject).await?;
+        let next = move |mut source: Requests| async move { Some(((endpoint, source.next().await?), source)) };
+        requests.push(Box::pin(unfold(source, next)));
+    }
     debug!("registered the NATS service");
-    let permits = Arc::new(Semaphore::new(MAX_IMPORTS));
-    let mut running: JoinSet<()> = JoinSet::new();
-    loop {
-        tokio::select! {
-            Some(request) = imports.next() => {
-                if running.len() >= MAX_REQUESTS {
-                    let busy = CommandError::new(503, format!("{MAX_REQUESTS} requests are already pending; try again later"));
-                    answer(&request, Err(busy)).await;
-                    continue;
-                }
-                let (router, permits) = (Arc::clone(&node.router), Arc::clone(&permits));
-                running.spawn(async move {
-                    let _permit = permits.acquire_owned().await;
-                    let outcome = import_file(&router, request.payload()).await;
-                    answer(&request, outcome).await;
-                });
-            }
-            Some(request) = deletes.next() => {
-                let outcome = node.router.command(Command::ConfirmDeletes(name(&request))).await.map(|reply| reply.to_string());
-                answer(&request, outcome).await;
-            }
-            Some(request) = resyncs.next() => {
-                if running.len() >= MAX_REQUESTS {
-                    answer(&request, Err(CommandError::new(503, "too many pending requests; try again later"))).await;
-                    continue;
-                }
-                let router = Arc::clone(&node.router);
-                running.spawn(async move {
-                    let outcome = router.command(Command::Resync(name(&request))).await.map(|reply| reply.to_string());
-                    answer(&request, outcome).await;
-                });
-            }
-            Some(request) = status.next() => {
-                if running.len() >= MAX_REQUESTS {
-                    answer(&request, Err(CommandError::new(503, "too many pending requests; try again later"))).await;
-                    continue;
-                }
-                let overview = Arc::clone(overview);
-                running.spawn(async move { tell(&request, &overview).await });
-            }
-            Some(_) = running.join_next() => {}
-            else => return Ok(()),
+    let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
+    let mut pending: JoinSet<()> = JoinSet::new();
+    while let Some((endpoint, request)) = requests.next().await {
+        while pending.try_join_next().is_some() {}
+        // Imports can queue for hours, and must not lock operators out.
+        let limit = if matches!(endpoint, Endpoint::Import) { MAX_REQUESTS } else { 2 * MAX_REQUESTS };
+        if pending.len() >= limit {
+            let busy = CommandError::new(503, format!("{limit} requests are already pending; try again later"));
+            answer(&request, Err(busy)).await;
+            continue;
         }
+        let (router, overview, imports) = (Arc::clone(&node.router), Arc::clone(overview), Arc::clone(&imports));
+        pending.spawn(async move {
+            match endpoint {
+                Endpoint::Import => {
+                    let _permit = imports.acquire_owned().await;
+                    answer(&request, import_file(&router, request.payload()).await).await;
+                }
+                Endpoint::Status => tell(&request, &overview).await,
+                Endpoint::Shared(verb) => run_command(&request, &overview, verb, false).await,
+                Endpoint::Node => dispatch(&request, &overview).await,
+            }
+        });
+    }
+    Ok(())
+}
+
+/// Serves a request to this node's own subjects.
+async fn dispatch(request: &Request, overview: &Overview) {
+    let last = request.subject().rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+    match Verb::ALL.into_iter().find(|verb| verb.name().as_bytes() == last) {
+        Some(verb) => run_command(request, overview, verb, true).await,
+        None if last == b"status" => tell(request, overview).await,
+        None => {
+            let reason = format!("unknown command; expected status, {}", Verb::ALL.map(Verb::name).join(", "));
+            answer(request, Err(CommandError::new(404, reason))).await;
+        }
+    }
+}
+
+async fn run_command(request: &Request, overview: &Overview, verb: Verb, as_json: bool) {
+    // A peer must not control this node through a subscription that covers these subjects. There is no reply either, because
+    // its writer would take that for the stream's acknowledgement.
+    if request.is_replicated() {
+        return debug!(command = verb.name(), "ignored a command that was replicated from a peer");
+    }
+    match command::execute(overview, &request::Request { verb, payload: request.payload().clone() }, "nats").await {
+        Ok(outcome) if as_json => _ = send(request, &outcome).await,
+        outcome => answer(request, outcome.map(|outcome| outcome.text().to_owned())).await,
     }
 }
 
@@ -142,11 +177,11 @@ async fn tell(request: &Request, overview: &Overview) {
     }
 }
 
-async fn send(request: &Request, status: &NodeStatus) -> bool {
-    let json = match serde_json::to_vec(status) {
+async fn send(request: &Request, value: &(impl serde::Serialize + Sync)) -> bool {
+    let json = match serde_json::to_vec(value) {
         Ok(json) => json,
         Err(error) => {
-            debug!(%error, "failed to serialize the status");
+            debug!(%error, "failed to serialize a reply");
             return false;
         }
     };
@@ -187,11 +222,6 @@ fn read_wish(payload: &Bytes) -> Result<FileImport, CommandError> {
         return Ok(FileImport { path: request.path, bucket: request.bucket, key: request.key });
     }
     Ok(FileImport { path: text.to_owned(), bucket: None, key: None })
-}
-
-/// The name that a request's payload holds.
-fn name(request: &Request) -> String {
-    String::from_utf8_lossy(request.payload()).trim().to_owned()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
-use rhio_key::redact::{self, REDACTED};
 use rhio_nats::client::Client;
 use tokio::time::MissedTickBehavior;
 
@@ -15,6 +14,7 @@ use crate::terminal;
 use rhio_nats::connect::{ConnectSettings, connect};
 
 use super::ask::{Answer, AskError, Http, over_nats};
+use super::output::{failed, print_error};
 use super::render::text::plain;
 use super::render::{View, render};
 
@@ -55,10 +55,7 @@ pub async fn run(config: Config, wish: ShowOptions) -> ExitCode {
     };
     let mut source = match Source::new(&config, &wish) {
         Ok(source) => source,
-        Err(error) => {
-            terminal::report("error", format_args!("{error}; give --url as http://host:port"));
-            return ExitCode::FAILURE;
-        }
+        Err(error) => return failed(&format_args!("{error}; give --url as http://host:port"), wish.json),
     };
     if wish.watch {
         return watch(&mut source, wanted, &config, &wish).await;
@@ -71,6 +68,7 @@ pub async fn run(config: Config, wish: ShowOptions) -> ExitCode {
         }
         Err(problem) => {
             eprintln!("error: {}\n  → {}", plain(&problem), source.remedy(&config));
+            print_error(&format_args!("{problem}; {}", source.remedy(&config)), wish.json);
             ExitCode::FAILURE
         }
     }
@@ -79,10 +77,7 @@ pub async fn run(config: Config, wish: ShowOptions) -> ExitCode {
 impl Source {
     fn new(config: &Config, wish: &ShowOptions) -> Result<Self, AskError> {
         match &wish.url {
-            Some(url) => Http::new(url).map(Self::Http).map_err(|error| match error {
-                AskError::Address(url) => AskError::Address(redact::quotable(&url).unwrap_or_else(|| REDACTED.into())),
-                error => error,
-            }),
+            Some(url) => Http::new(url).map(Self::Http),
             None if wish.nats || config.http_bind_port == 0 => {
                 Ok(Self::Nats { config: Box::new(config.nats.clone()), client: None })
             }
@@ -144,7 +139,7 @@ fn show(answer: &Answer, wanted: Option<PublicKey>, wish: &ShowOptions) -> io::R
 }
 
 /// Columns and lines.
-fn size() -> (usize, Option<usize>) {
+pub fn size() -> (usize, Option<usize>) {
     let found = io::stdout().is_terminal().then(terminal_size::terminal_size).flatten();
     found.map_or((WIDTH, None), |(width, height)| {
         (usize::from(width.0).clamp(MIN_WIDTH, MAX_WIDTH), Some(usize::from(height.0)))
@@ -182,7 +177,10 @@ async fn watch(source: &mut Source, wanted: Option<PublicKey>, config: &Config, 
                 let note = stranger(answer, wanted).map(|note| format!("note: {note}\n\n")).unwrap_or_default();
                 screen.show(&format!("{note}{text}"))
             }
-            Err(problem) if wish.json => writeln!(io::stderr(), "error: {}", plain(problem)),
+            Err(problem) if wish.json => {
+                print_error(problem, true);
+                writeln!(io::stderr(), "error: {}", plain(problem))
+            }
             Err(problem) => screen.show(&format!("error: {}\n  → {}\n", plain(problem), source.remedy(config))),
         };
         // Nobody reads any more.

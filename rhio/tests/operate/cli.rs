@@ -112,6 +112,34 @@ fn a_wrong_configuration_ends_with_status_2_and_starts_nothing() {
 }
 
 #[test]
+fn results_and_errors_are_json_on_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| {
+        let output = rhio(folder.path(), &[arguments, &["--json"]].concat());
+        let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        (output.status.code(), json)
+    };
+    for (arguments, status) in [
+        (&["id"][..], 1),
+        (&["pause", "S", "--url", "ftp://x"], 1),
+        (&["peers", "export", "--url", "ftp://x"], 1),
+        (&["status", "--url", "ftp://x"], 1),
+        (&["join", " ", "--name", "b"], 1),
+        (&["-c", "missing.yaml", "pause", "S"], 2),
+        (&["invite", "--name", "b", "--ttl", "soon"], 2),
+        (&["invite"], 2),
+    ] {
+        let (code, json) = run(arguments);
+        assert!(
+            code == Some(status) && json["error"].as_str().is_some_and(|error| error.len() > 10),
+            "{arguments:?}: {json}"
+        );
+    }
+    let (made, shown) = (run(&["keygen"]), run(&["id"]));
+    assert!(made == shown && made.1["public_key"] == out(&rhio(folder.path(), &["id"])), "{made:?} {shown:?}");
+}
+
+#[test]
 fn a_named_file_must_exist() {
     let folder = tempfile::tempdir().unwrap();
     let output = rhio(folder.path(), &["-c", "missing.yaml"]);

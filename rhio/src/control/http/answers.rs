@@ -12,8 +12,10 @@ use axum::response::{IntoResponse, Response};
 use rhio_core::id::{LogId, OpSeq};
 use serde::{Deserialize, Serialize};
 
+use super::commands::BODY_TIMEOUT;
 use crate::control::overview::Overview;
-use crate::control::{exposition, health, model};
+use crate::control::request::encoded;
+use crate::control::{command, exposition, health, model};
 
 /// How long an answer may take.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -49,7 +51,8 @@ impl From<QueryRejection> for ErrorAnswer {
 
 /// Bounds an answer's time, and adds what every answer has.
 pub async fn guard(request: Request, next: Next) -> Response {
-    let answer = tokio::time::timeout(DEADLINE, next.run(request)).await;
+    let extra = if request.method().is_safe() { Duration::ZERO } else { BODY_TIMEOUT + command::TIMEOUT };
+    let answer = tokio::time::timeout(DEADLINE + extra, next.run(request)).await;
     let mut answer =
         answer.unwrap_or_else(|_| ErrorAnswer::unavailable("request timed out; try again").into_response());
     let headers = answer.headers_mut();
@@ -229,18 +232,14 @@ fn paged<T: Serialize>(page: Vec<T>, next: Option<String>) -> Response {
     answer
 }
 
-fn encoded(text: &str) -> String {
-    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~".contains(byte);
-    text.bytes().map(|byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
-}
-
 /// No such path.
 pub async fn not_found(request: Request) -> ErrorAnswer {
     let path = request.uri().path();
     ErrorAnswer(StatusCode::NOT_FOUND, format!("{path} not found; /api/v1/openapi.json lists the routes"))
 }
 
-/// Something else than reading.
+/// The path exists, but not with this method.
 pub async fn wrong_method(request: Request) -> ErrorAnswer {
-    ErrorAnswer(StatusCode::METHOD_NOT_ALLOWED, format!("method {} is not allowed; use GET", request.method()))
+    let reason = format!("method {} is not allowed; /api/v1/openapi.json lists the routes", request.method());
+    ErrorAnswer(StatusCode::METHOD_NOT_ALLOWED, reason)
 }

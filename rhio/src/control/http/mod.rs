@@ -1,9 +1,10 @@
-//! The HTTP server: health, metrics, the API, and the dashboard. Everything is read-only.
+//! The HTTP server: health, metrics, the API, and the dashboard. Only commands need a token.
 //!
 //! It runs from the process's first moment on, so that whoever asks is told what the node waits for. Whatever a client
 //! does, it costs a bounded amount: connections, the time for a request's header, and the time for an answer have limits.
 
 mod answers;
+mod commands;
 mod dashboard;
 pub mod openapi;
 
@@ -90,6 +91,7 @@ pub fn router(overview: Arc<Overview>) -> Router {
         .route("/api/v1/transfers", get(answers::transfers))
         .route("/api/v1/history", get(answers::history))
         .route("/api/v1/openapi.json", get(openapi::answer))
+        .merge(commands::routes())
         .fallback(answers::not_found)
         .method_not_allowed_fallback(answers::wrong_method)
         .layer(axum::middleware::from_fn(answers::guard))

@@ -6,6 +6,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use crate::control::model;
+use crate::control::request::Verb;
 
 /// Answers with it.
 pub async fn answer() -> Json<Value> {
@@ -27,7 +28,7 @@ pub fn document() -> Value {
         settings.meta_schema = None;
     });
     let mut generator = settings.into_generator();
-    let paths: serde_json::Map<String, Value> = paths(&mut generator)
+    let mut paths: serde_json::Map<String, Value> = paths(&mut generator)
         .into_iter()
         .map(|path| {
             let answers: serde_json::Map<String, Value> = path
@@ -48,21 +49,72 @@ pub fn document() -> Value {
             (path.path.to_owned(), json!({ "get": get }))
         })
         .collect();
+    for verb in Verb::ALL {
+        let (method, path) = verb.route();
+        if let Value::Object(methods) = paths.entry(path).or_insert_with(|| json!({})) {
+            methods.insert(method.to_lowercase(), command(verb, &mut generator));
+        }
+    }
+    let bearer =
+        json!({ "type": "http", "scheme": "bearer", "description": "The configured api.token or api.token_file." });
     json!({
         "openapi": "3.1.0",
         "info": {
             "title": "rhio",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Read-only status API of a rhio node. Unknown values are null."
+            "description": "Status and commands of a rhio node. Commands require a bearer token. Unknown values are null."
         },
         "paths": paths,
-        "components": { "schemas": generator.take_definitions(true) },
+        "components": { "schemas": generator.take_definitions(true), "securitySchemes": { "bearer": bearer } },
     })
 }
 
 fn of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
     let schema = generator.subschema_for::<T>();
     json!({ "application/json": { "schema": schema } })
+}
+
+/// The operation of a command.
+fn command(verb: Verb, generator: &mut SchemaGenerator) -> Value {
+    let done = of::<model::CommandResult>(generator);
+    let (summary, body, result) = match verb {
+        Verb::Pause => ("Pause a subscription", None, done),
+        Verb::Resume => ("Resume a paused subscription", None, done),
+        Verb::Resync => ("Re-fetch what a subscription's destination lacks", None, done),
+        Verb::ConfirmDeletes => ("Apply a bucket subscription's held deletes", None, done),
+        Verb::RemovePeer => ("Remove a joined peer or revoke an open invite", None, done),
+        Verb::Invite => {
+            ("Create a single-use invite", Some(of::<model::InviteRequest>(generator)), of::<model::Invite>(generator))
+        }
+        Verb::Join => {
+            ("Join an inviting node", Some(of::<model::JoinRequest>(generator)), of::<model::JoinedPeer>(generator))
+        }
+    };
+    let failure = of::<model::Failure>(generator);
+    let failures = [
+        ("400", "The request is invalid."),
+        ("401", "The token is missing or wrong, or none is configured. Nothing has changed."),
+        ("404", "Nothing has this name."),
+        ("409", "The command does not apply in the current state."),
+        ("503", "The node is starting or busy, or a dependency is unavailable."),
+        ("default", "Another error."),
+    ];
+    let responses = failures.map(|(status, words)| (status, json!({ "description": words, "content": failure })));
+    let responses = [("200", json!({ "description": "The result.", "content": result }))].into_iter().chain(responses);
+    let name = match verb {
+        Verb::RemovePeer => "The peer's name or public key.",
+        _ => "The subscription's name or percent-encoded id, or its destination stream or bucket.",
+    };
+    let name =
+        json!({ "name": "name", "in": "path", "required": true, "description": name, "schema": { "type": "string" } });
+    let input = match body {
+        Some(content) => ("requestBody", json!({ "required": true, "content": content })),
+        None => ("parameters", json!([name])),
+    };
+    let security = json!([{ "bearer": [] }]);
+    [("summary", json!(summary)), ("security", security), input, ("responses", responses.collect())]
+        .into_iter()
+        .collect()
 }
 
 fn text(media: &str) -> Value {

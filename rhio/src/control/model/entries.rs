@@ -221,6 +221,9 @@ pub struct Subscription {
     pub forwardable_until: Option<String>,
     /// Its state.
     pub state: EntryState,
+    /// Whether the state is `paused`.
+    #[serde(default)]
+    pub paused: bool,
     /// The blocking error; `null` unless the state is `waiting`.
     pub waits_for: Option<String>,
     /// Stable error code.
@@ -258,6 +261,9 @@ pub struct Subscription {
     pub restarts: u64,
     /// Whether a mass delete is held until an operator confirms it.
     pub held_deletes: bool,
+    /// How objects are written, and what the destination's server supports, as text for display; `null` for subjects.
+    #[serde(default)]
+    pub write_strategy: Option<String>,
     /// Time of the last write.
     pub last_progress: Option<String>,
     /// Message of the last error.
@@ -277,4 +283,11 @@ pub struct Subscription {
     /// The first 100 of them, by name; `/api/v1/obstacles` has all.
     #[serde(default)]
     pub obstacles: Vec<Obstacle>,
+}
+
+impl Subscription {
+    /// The author's name, or the start of its key.
+    pub fn author_title(&self) -> &str {
+        super::peers::title(self.author_name.as_deref(), &self.author)
+    }
 }

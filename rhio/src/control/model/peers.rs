@@ -123,3 +123,21 @@ pub struct PeerCount {
     /// Those of them that are connected.
     pub connected: u64,
 }
+
+impl Peer {
+    /// Its name, or the start of its key.
+    pub fn title(&self) -> &str {
+        title(self.name.as_deref(), &self.public_key)
+    }
+
+    /// The addresses that are dialled to reach it: configured, then discovered.
+    pub fn dial_addresses(&self) -> impl Iterator<Item = &str> {
+        let learnt = self.learnt_addresses.iter().map(|learnt| &learnt.address);
+        self.addresses.iter().chain(learnt.filter(|address| !self.addresses.contains(address))).map(String::as_str)
+    }
+}
+
+/// How text refers to a node: by its name, or by the first ten digits of its key, as the log does.
+pub fn title<'a>(name: Option<&'a str>, public_key: &'a str) -> &'a str {
+    name.unwrap_or_else(|| public_key.get(..10).unwrap_or(public_key))
+}

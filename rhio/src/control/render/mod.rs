@@ -33,7 +33,7 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
         sections::subscriptions(status, view),
         sections::publications(status, view),
         sections::transfers(status, view),
-        sections::peers(status, view),
+        sections::peers(status, view, false),
     ] {
         if !section.is_empty() {
             lines.push(String::new());
@@ -42,6 +42,14 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
     }
     lines.push(String::new());
     lines.join("\n")
+}
+
+/// The table of peers alone, with their full keys and connection errors.
+pub fn peers(status: &NodeStatus, view: &View<'_>) -> String {
+    if status.peers.is_empty() {
+        return "no peers; add one with `rhio invite` and `rhio join`, or list it under 'nodes'".to_owned();
+    }
+    sections::peers(status, view, true).join("\n")
 }
 
 fn verdict(health: &Health, view: &View<'_>) -> Vec<String> {
@@ -78,6 +86,7 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let listens = if status.listens.is_empty() { "nothing".to_owned() } else { status.listens.join(", ") };
     let operations = status.operations.count.map_or_else(|| "unknown".to_owned(), count);
     let facts = [
+        ("name", status.name.clone().unwrap_or_default()),
         ("node", status.public_key.clone()),
         ("network", format!("{}, listening on {listens} (UDP)", status.network_id)),
         ("rhio", format!("{}, up {}", status.version, duration(status.uptime_seconds))),
@@ -90,9 +99,10 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
                 bytes(status.blobs.bytes)
             ),
         ),
+        ("commands", denied(&status.denied_subjects)),
     ];
     let mut lines = Vec::new();
-    for (name, fact) in facts {
+    for (name, fact) in facts.into_iter().filter(|(_, fact)| !fact.is_empty()) {
         let name = format!("{name:<9}");
         // Painted only now: colours have no width.
         let mut wrapped = wrapped(&plain(&fact), view.width, &name, "         ").into_iter();
@@ -102,6 +112,13 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         lines.extend(wrapped);
     }
     lines
+}
+
+fn denied(subjects: &[String]) -> String {
+    if subjects.is_empty() {
+        return String::new();
+    }
+    format!("unavailable over NATS: the NATS user may not subscribe to {}", subjects.join(", "))
 }
 
 /// What the node looks at, in short; what fails is among the problems.

@@ -1,8 +1,9 @@
 //! The tables of a status.
 
+use super::super::health::about_node;
 use super::super::model::{
-    Direction, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, Peer, Publication, Side, Subscription, Totals,
-    Transfer, Way,
+    CheckState, Direction, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, Peer, Publication, Side, Subscription,
+    Totals, Transfer, Way, title,
 };
 use super::View;
 use super::numbers::{bytes, count, counted, duration, rate, round_trip, seconds_between};
@@ -16,19 +17,14 @@ const BAR: usize = 12;
 /// An error that is older is not shown under an entry that works.
 const OLD_ERROR: f64 = 600.0;
 
-fn section(title: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
+fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();
     }
-    let title = format!("{title} ({})", count(rows.len() as u64));
-    let mut lines = vec![paint(view.colour, Tone::Bold, &title)];
+    let heading = format!("{heading} ({})", count(rows.len() as u64));
+    let mut lines = vec![paint(view.colour, Tone::Bold, &heading)];
     lines.extend(table(columns, rows, view.width, view.colour));
     lines
-}
-
-/// The first ten digits, as in the log.
-fn short(public_key: &str) -> String {
-    public_key.chars().take(10).collect()
 }
 
 fn state(state: EntryState) -> Cell {
@@ -62,6 +58,24 @@ fn done(kind: Kind, totals: &Totals) -> String {
     format!("{}, {}", counted(totals.messages, noun(kind)), bytes(totals.bytes))
 }
 
+/// Whether the problems at the top list this peer.
+fn is_listed(status: &NodeStatus, peer: &Peer) -> bool {
+    let what = about_node(peer.title());
+    !peer.connected && status.health.problems.iter().any(|problem| problem.what == what)
+}
+
+/// Whether the problems at the top explain an entry's error: NATS, its stream or its bucket fails its check with that code,
+/// or its author is offline.
+fn is_explained(status: &NodeStatus, code: Option<&String>, local: Option<&String>, author: Option<&str>) -> bool {
+    let health = &status.health;
+    let Some(code) = code else { return false };
+    let own = health.streams.iter().chain(&health.buckets).filter(|check| Some(&check.name) == local);
+    let mut failing = own.chain([&health.nats, &health.state]).filter(|check| check.state == CheckState::Failing);
+    let is_offline = |peer: &Peer| Some(peer.public_key.as_str()) == author && is_listed(status, peer);
+    failing.any(|check| check.last_error_code.as_ref() == Some(code))
+        || code.starts_with("peer-") && status.peers.iter().any(is_offline)
+}
+
 /// Why an entry waits, unless the verdict has said so already; else its last trouble, if that was lately.
 fn trouble(
     status: &NodeStatus,
@@ -81,6 +95,7 @@ fn trouble(
     }
     let age = last_error_at.and_then(|at| seconds_between(at, &status.time)).filter(|age| *age < OLD_ERROR);
     let last = last_error.zip(age);
+    let last = last.filter(|(error, _)| !status.health.problems.iter().any(|problem| problem.problem == *error));
     last.map(|(error, age)| (Tone::Dim, format!("{} ago: {error}", duration(age)))).into_iter().collect()
 }
 
@@ -133,11 +148,26 @@ fn unclear(losses: Losses, whose: &str) -> Option<(Tone, String)> {
 /// Who feeds a subscription when that is not its author, and how long others may have it from here.
 fn handed_on(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String)> {
     let holder = entry.provider.as_ref().filter(|provider| **provider != entry.author);
-    let from = holder.map(|holder| format!("served by replica {}", short(holder)));
+    let from = holder.map(|holder| format!("served by replica {}", title(entry.provider_name.as_deref(), holder)));
     let to = time_left(status, entry.forwardable_until.as_deref());
     let to = to.map(|left| format!("forwarding grant expires in {left}"));
     let words: Vec<String> = from.into_iter().chain(to).collect();
     (!words.is_empty()).then(|| (Tone::Dim, words.join("; ")))
+}
+
+/// What a subscription replicates, where its row does not show that.
+fn source(entry: &Subscription) -> Option<(Tone, String)> {
+    let mapped = entry.local_subject.as_ref().map(|local| format!(" as {local}"));
+    (entry.label.is_some() || mapped.is_some())
+        .then(|| (Tone::Dim, format!("replicates {}{}", entry.name, mapped.unwrap_or_default())))
+}
+
+/// How far a subscription with a backlog has come.
+fn progress(entry: &Subscription) -> Option<(Tone, String)> {
+    // A subscription that keeps up is nearly always a few messages behind.
+    let percent = entry.percent_complete.filter(|percent| *percent < 99.9)?;
+    let remaining = entry.seconds_remaining.map(|seconds| format!(", {} remaining", duration(seconds)));
+    Some((Tone::Dim, format!("{percent:.1} % complete{}", remaining.unwrap_or_default())))
 }
 
 pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
@@ -160,10 +190,17 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             entry.last_error.as_deref(),
             entry.last_error_at.as_deref(),
         );
+        let (code, local) =
+            (entry.code.as_ref().or(entry.last_error_code.as_ref()), entry.stream.as_ref().or(entry.bucket.as_ref()));
+        if is_explained(status, code, local, Some(&entry.author)) {
+            notes.clear();
+        }
         without_told(&mut notes, &entry.obstacles);
+        notes.extend(source(entry));
+        notes.extend(progress(entry));
         if let (true, Some(bucket)) = (entry.held_deletes, &entry.bucket) {
             notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
-            notes.push((Tone::Plain, format!("→ nats request rhio.deletes {bucket}")));
+            notes.push((Tone::Plain, format!("→ rhio confirm-deletes {bucket}")));
         }
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
         let known = |count: Option<u64>| count.unwrap_or_default();
@@ -183,8 +220,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         let before = view.before.and_then(|before| before.subscriptions.iter().find(|other| other.id == entry.id));
         notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.applied), entry.applied));
         let cells = vec![
-            Cell::new(&entry.name),
-            Cell::new(short(&entry.author)),
+            Cell::new(entry.label.as_ref().unwrap_or(&entry.name)),
+            Cell::new(entry.author_title()),
             Cell::new(into),
             state(entry.state),
             lag(&entry.lag),
@@ -216,7 +253,15 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             entry.last_error.as_deref(),
             entry.last_error_at.as_deref(),
         );
+        let (code, local) =
+            (entry.code.as_ref().or(entry.last_error_code.as_ref()), entry.stream.as_ref().or(entry.bucket.as_ref()));
+        if is_explained(status, code, local, None) {
+            notes.clear();
+        }
         without_told(&mut notes, &entry.obstacles);
+        notes.extend(entry.label.as_ref().map(|_| (Tone::Dim, format!("publishes {}", entry.name))));
+        let readers: Vec<_> = entry.readers.iter().filter_map(|reader| reader.name.as_deref()).collect();
+        notes.extend((!readers.is_empty()).then(|| (Tone::Dim, format!("read by {}", readers.join(", ")))));
         if let Some(unreplicable) = entry.unreplicable.filter(|count| *count > 0) {
             let what = counted(unreplicable, noun(entry.kind));
             notes.push((Tone::Odd, format!("{what} cannot be replicated; see the log")));
@@ -232,7 +277,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         let before = view.before.and_then(|before| before.publications.iter().find(|other| other.id == entry.id));
         notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.sealed), entry.sealed));
         let cells = vec![
-            Cell::new(&entry.name),
+            Cell::new(entry.label.as_ref().unwrap_or(&entry.name)),
             Cell::new(from),
             state(entry.state),
             Cell::new(done(entry.kind, &entry.sealed)),
@@ -274,7 +319,8 @@ pub(super) fn transfers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
             Cell::new(format!("{}/s", bytes(volume))),
             Cell::new(transfer.seconds_left.map_or_else(|| "unknown".to_owned(), duration)),
         ];
-        Row { cells, notes: Vec::new() }
+        let side = if transfer.direction == Direction::Send { "to" } else { "from" };
+        Row { cells, notes: transfer.peer_name.iter().map(|name| (Tone::Dim, format!("{side} {name}"))).collect() }
     };
     let rows: Vec<_> = status.transfers.iter().take(MAX_TRANSFERS).map(row).collect();
     let mut lines = section("Transfers", &columns, &rows, view);
@@ -285,7 +331,8 @@ pub(super) fn transfers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     lines
 }
 
-pub(super) fn peers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+/// `alone` is for a table without the problems above it.
+pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<String> {
     let columns = [
         Column::text("NODE"),
         Column::text("STATE"),
@@ -310,17 +357,15 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
             (Some(address), Some(Side::In)) => format!("from {address}"),
             (Some(address), _) => address.clone(),
             (None, _) if peer.addresses.is_empty() && peer.learnt_addresses.is_empty() => "none known".to_owned(),
-            (None, _) => {
-                let learnt = peer.learnt_addresses.iter().map(|learnt| &learnt.address);
-                peer.addresses.iter().chain(learnt).take(2).cloned().collect::<Vec<_>>().join(", ")
-            }
+            (None, _) => peer.dial_addresses().take(2).collect::<Vec<_>>().join(", "),
         };
-        let error = peer.last_error.as_ref().filter(|_| !peer.connected && peer.wanted);
+        let error =
+            peer.last_error.as_ref().filter(|_| !peer.connected && peer.wanted && (alone || !is_listed(status, peer)));
         let loss = peer.loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
         let rate = peer.path_bytes_per_second.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
         let path: Vec<_> = loss.into_iter().chain(rate).collect();
         let cells = vec![
-            Cell::new(short(&peer.public_key)),
+            Cell::new(peer.title()),
             Cell::toned(tone, state),
             Cell::new(address),
             Cell::new(peer.round_trip_seconds.map_or_else(|| "-".to_owned(), round_trip)),
@@ -328,7 +373,9 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
             Cell::new(bytes(peer.sent_bytes)),
         ];
         let path = (!path.is_empty()).then(|| (Tone::Dim, path.join(", ")));
-        Row { cells, notes: error.map(|error| (Tone::Odd, error.clone())).into_iter().chain(path).collect() }
+        let key =
+            alone.then(|| (Tone::Dim, format!("{}{}", peer.public_key, if peer.joined { " (joined)" } else { "" })));
+        Row { cells, notes: key.into_iter().chain(error.map(|error| (Tone::Odd, error.clone()))).chain(path).collect() }
     };
     let rows: Vec<_> = status.peers.iter().map(row).collect();
     section("Peers", &columns, &rows, view)

@@ -42,7 +42,9 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
         refused: 0,
         refused_by_reason: Default::default(),
         restarts: 0,
+        paused: false,
         held_deletes: false,
+        write_strategy: None,
         last_progress: None,
         last_error: None,
         last_error_code: None,
@@ -122,6 +124,7 @@ fn idle() -> NodeStatus {
         name: None,
         public_key: ME.into(),
         commands_enabled: false,
+        denied_subjects: Vec::new(),
         network_id: "rhio-default-network-1".into(),
         time: "2026-01-01T03:12:00Z".into(),
         started: "2026-01-01T00:00:00Z".into(),
@@ -241,6 +244,39 @@ fn a_busy_node() {
     let text = shown(&busy(), 80);
     assert_eq!(text, include_str!("golden/busy.txt"));
     assert_fits(&text, 80);
+}
+
+#[test]
+fn names_replace_keys_and_an_offline_peer_is_one_fault() {
+    let mut status = idle();
+    status.name = Some("berlin".into());
+    status.peers = vec![Peer { name: Some("hamburg".into()), ..peer(false) }];
+    let named = Subscription { author_name: Some("hamburg".into()), ..subscription("a", Kind::Subject, "s.>", "S") };
+    status.subscriptions = vec![
+        Subscription {
+            state: EntryState::Waiting,
+            waits_for: Some("the author is not connected".into()),
+            code: Some("peer-not-connected".into()),
+            ..named.clone()
+        },
+        Subscription {
+            label: Some("meters".into()),
+            state: EntryState::Paused,
+            lag: Lag { messages: Some(7), ..Lag::default() },
+            percent_complete: Some(30.0),
+            ..named
+        },
+    ];
+    let (what, problem) = ("node hamburg".into(), "not connected: does not answer".into());
+    status.health.problems = vec![Problem { what, problem, ..busy().health.problems.remove(0) }];
+    let text = shown(&status, 80);
+    for words in ["name     berlin\n", "meters  hamburg  stream S  paused   7 messages\n", "30.0 % complete\n"] {
+        assert!(text.contains(words), "{words} in {text}");
+    }
+    assert!(!text.contains(&AUTHOR[..10]), "{text}");
+    assert_eq!((text.matches("not connected").count(), text.matches("does not answer").count()), (1, 1), "{text}");
+    let alone = peers(&status, &View { width: 80, colour: false, before: None });
+    assert!(alone.contains(AUTHOR) && alone.contains("does not answer"), "{alone}");
 }
 
 #[test]

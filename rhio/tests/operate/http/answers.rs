@@ -168,7 +168,9 @@ async fn the_nats_service_is_listed_and_tells_the_status() {
         .filter_map(|endpoint| endpoint["subject"].as_str())
         .collect();
     subjects.sort_unstable();
-    assert_eq!(subjects, ["rhio.deletes", "rhio.import", "rhio.resync", "rhio.status"]);
+    let own = format!("node.{}.*", a.rhio.public_key());
+    let expected = ["deletes", "import", "invite", "join", &own, "pause", "remove-peer", "resume", "resync", "status"];
+    assert_eq!(subjects, expected.map(|last| format!("rhio.{last}")));
     let answer = client.request("rhio.status", "".into()).await.expect("an answer");
     let told: serde_json::Value = serde_json::from_slice(&answer.payload).expect("JSON");
     let asked = a.rhio.get("/api/v1/status").await.json();

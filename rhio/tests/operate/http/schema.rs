@@ -64,8 +64,8 @@ async fn every_answer_is_as_described_in_good_times_and_bad() {
     assert_eq!(served, openapi::document());
     let everything = |s: &Value| s.as_array().is_some_and(|all| all.iter().all(|s| s["applied"]["messages"] == 1));
     wait_for(&b.rhio, "/api/v1/subscriptions", "both", everything).await;
-    let mut paths: Vec<String> =
-        served["paths"].as_object().into_iter().flatten().map(|(path, _)| path.clone()).collect();
+    let readable = served["paths"].as_object().into_iter().flatten().filter(|(_, methods)| methods["get"].is_object());
+    let mut paths: Vec<String> = readable.map(|(path, _)| path.clone()).collect();
     paths.extend(["/api/v1/operations?log=x".to_owned(), "/api/v1/blobs?limit=0".to_owned()]);
     check_all(&a, &served, &paths).await;
     check_all(&b, &served, &paths).await;

@@ -1,0 +1,86 @@
+//! Runs operators' commands, for the NATS service and HTTP alike.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_key::redact::REDACTED;
+use rhio_router::{Command, CommandError, Reply};
+use tracing::{debug, info};
+
+use super::model::{CommandResult, Invite, JoinedPeer, Outcome};
+use super::overview::{MAX_COMMANDS, Overview};
+use super::request::Request;
+use super::times::rfc3339;
+
+/// How long a command may run. The router's own timeouts are shorter.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs a command in a task of its own, so that it completes even if the requester disconnects. `via` names the transport.
+///
+/// # Errors
+/// When the request is invalid, the node is starting or busy, or the command fails.
+pub async fn execute(overview: &Overview, request: &Request, via: &'static str) -> Result<Outcome, CommandError> {
+    let command = match request.decode()? {
+        Command::ConfirmDeletes(name) => Command::ConfirmDeletes(destination_bucket(overview, name)),
+        command => command,
+    };
+    let starting =
+        || CommandError::new(503, "the node is starting or waiting for NATS; see `rhio status` and try again");
+    let router = overview.running().ok_or_else(starting)?.router;
+    let busy = |_| CommandError::new(503, format!("{MAX_COMMANDS} commands are already running; try again later"));
+    let permit = Arc::clone(&overview.commands).try_acquire_owned().map_err(busy)?;
+    let (verb, name) = (request.verb.name(), target(&command).to_owned());
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        let timed_out =
+            |_| Err(CommandError::new(504, "the command timed out; `rhio status` shows whether it took effect"));
+        match tokio::time::timeout(TIMEOUT, router.command(command)).await.unwrap_or_else(timed_out) {
+            Ok(reply) => {
+                info!(code = "command_completed", command = verb, name, via, "ran an operator's command");
+                Ok(outcome(reply, name))
+            }
+            Err(CommandError { code, reason }) => {
+                // An unknown name may be a token in the wrong place, so it is not logged, and not quoted if it looks like one.
+                debug!(command = verb, via, status = code, "command failed");
+                let is_token = name.len() > 64 && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
+                Err(CommandError::new(code, if is_token { reason.replace(&name, REDACTED) } else { reason }))
+            }
+        }
+    });
+    task.await.unwrap_or_else(|_| Err(CommandError::new(503, "the node is shutting down")))
+}
+
+/// The subscription or peer that a command is about.
+fn target(command: &Command) -> &str {
+    match command {
+        Command::Pause(name)
+        | Command::Resume(name)
+        | Command::Resync(name)
+        | Command::ConfirmDeletes(name)
+        | Command::RemovePeer(name)
+        | Command::Invite { name, .. }
+        | Command::Join { name, .. } => name,
+        _ => "",
+    }
+}
+
+/// The local bucket of the subscription with this name or id. A local bucket's own name wins.
+fn destination_bucket(overview: &Overview, name: String) -> String {
+    let entries = overview.subscriptions();
+    if entries.iter().any(|entry| entry.bucket.as_ref() == Some(&name)) {
+        return name;
+    }
+    let found = entries.into_iter().find(|entry| entry.id == name || entry.label.as_ref() == Some(&name));
+    found.and_then(|entry| entry.bucket).unwrap_or(name)
+}
+
+fn outcome(reply: Reply, name: String) -> Outcome {
+    let message = reply.to_string();
+    match reply {
+        Reply::Invite { token, expires } => Outcome::Invite(Invite { token, name, expires: rfc3339(expires) }),
+        Reply::Peer { name, public_key } => {
+            Outcome::Joined(JoinedPeer { name, public_key: public_key.to_string(), message })
+        }
+        Reply::Text(_) => Outcome::Done(CommandResult { message }),
+    }
+}

@@ -1,0 +1,90 @@
+//! Requests and results of commands, as JSON. Those that hold a token are not `Debug`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A duration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Ttl {
+    /// Seconds.
+    Seconds(u64),
+    /// Whole numbers with the units `s`, `m`, `h` and `d`, such as `1h30m`.
+    Text(String),
+}
+
+/// Request body of `POST /api/v1/invites`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InviteRequest {
+    /// This node's name for the node that will join.
+    pub name: String,
+    /// How long the token is valid. Default 15 minutes.
+    #[serde(default)]
+    pub ttl: Option<Ttl>,
+    /// Where the other node reaches this one, each as `host:port`. Default: `network.addresses`, else this host's addresses.
+    #[serde(default)]
+    pub endpoints: Vec<String>,
+}
+
+/// Request body of `POST /api/v1/peers`.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JoinRequest {
+    /// The inviter's token.
+    pub token: String,
+    /// This node's name for the inviter.
+    pub name: String,
+}
+
+/// An open invite.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Invite {
+    /// The single-use token. It is a secret until it is used or expires.
+    pub token: String,
+    /// This node's name for the node that will join.
+    pub name: String,
+    /// When the token expires.
+    pub expires: String,
+}
+
+/// The peer that this node has joined.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JoinedPeer {
+    /// This node's name for it.
+    pub name: String,
+    /// Its public key, 64 hex digits.
+    pub public_key: String,
+    /// The result as a sentence.
+    pub message: String,
+}
+
+/// The result of any other command.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CommandResult {
+    /// What was done, one line per affected subscription or peer.
+    pub message: String,
+}
+
+/// The result of a command.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Outcome {
+    /// Of `invite`.
+    Invite(Invite),
+    /// Of `join`.
+    Joined(JoinedPeer),
+    /// Of the others.
+    Done(CommandResult),
+}
+
+impl Outcome {
+    /// The plain-text form: an invite's token, or the message.
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Invite(Invite { token: text, .. })
+            | Self::Joined(JoinedPeer { message: text, .. })
+            | Self::Done(CommandResult { message: text }) => text,
+        }
+    }
+}
