@@ -17,6 +17,7 @@ use crate::complaints::Complaints;
 use crate::home::Home;
 use crate::inbound::{Inbound, Messages};
 use crate::raw::exchange::Pool;
+use crate::settings::Credentials;
 
 /// NATS did not do what it was asked for, in the words of the library.
 #[derive(Debug, Error)]
@@ -103,6 +104,7 @@ pub struct Client {
     pub(crate) home: Arc<Home>,
     /// What the server has said against us.
     pub(crate) complaints: Arc<Complaints>,
+    pub(crate) pins_server: bool,
 }
 
 impl Client {
@@ -112,6 +114,17 @@ impl Client {
             Some(domain) => jetstream::with_domain(self.sdk.clone(), domain),
             None => jetstream::new(self.sdk.clone()),
         }
+    }
+
+    /// Replaces the credentials of new connections and of reconnects. Established connections stay, so the credentials must
+    /// be for the same account.
+    pub fn set_credentials(&self, credentials: Option<Credentials>) {
+        self.pool.settings().set_credentials(credentials);
+    }
+
+    /// Whether the CA file held the server's own certificate when this client was made. That choice of verifier is final.
+    pub fn pins_server(&self) -> bool {
+        self.pins_server
     }
 
     /// The server that this connection leads to now, or led to last.

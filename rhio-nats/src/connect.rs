@@ -3,22 +3,23 @@
 use std::error::Error as StdError;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::client::Client;
 use super::complaints::Complaints;
 use super::fault::{is_crowded, is_refusal};
 use super::inbound::Inbound;
-use super::raw::auth::section;
 pub use super::raw::connect::ConnectError;
 use super::raw::connection::Denied;
 use super::raw::exchange::Pool;
 use super::raw::servers::Servers;
-use super::raw::{handshake, tls};
+use super::raw::{auth, handshake, tls};
 use super::settings::{Credentials, Endpoint, Nats, Tls, Transport};
 use async_nats::rustls;
 use async_nats::{Auth, AuthError, ClientError, ConnectErrorKind, ConnectOptions, Event, Server, ServerError};
+use data_encoding::BASE64URL_NOPAD;
+use rhio_core::secret::Secret;
 
 /// Longest wait between two attempts to reconnect.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -53,7 +54,13 @@ impl Default for ConnectSettings {
 /// # Errors
 /// When a file is of no use; and, unless the connection is to be made in the background, when no server takes us.
 pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) -> Result<Client, ConnectError> {
-    let watch = Arc::new(Watch::new(Servers::new(config.clone()), purpose));
+    if let Some(file @ Credentials::CredsFile(_)) = &config.credentials {
+        auth::login(Some(file), None).await?;
+    }
+    let known = Servers::new(config.clone());
+    let inbound = Inbound::new(Arc::clone(&known), settings.subscription_capacity);
+    let pins_server = config.tls.as_ref().is_some_and(|tls| tls::pins_server(tls, &config.endpoint));
+    let watch = Arc::new(Watch::new(Arc::clone(&known), purpose, &inbound, pins_server));
     // The library keeps to one order of handshake and `INFO`, for all servers and every reconnect.
     let sdk = if config.endpoint.iter().any(|endpoint| endpoint.transport == Transport::TlsFirst) {
         attempt(&watch, settings, true).await?
@@ -62,9 +69,8 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
     } else {
         handshake::either(attempt(&watch, settings, false), attempt(&watch, settings, true)).await?
     };
-    let (known, complaints) = (Arc::clone(&watch.known), Arc::clone(&watch.complaints));
-    let inbound = Inbound::new(Arc::clone(&known), settings.subscription_capacity);
-    Ok(Client { sdk, pool: Pool::new(known), inbound, home: Arc::default(), complaints })
+    let complaints = Arc::clone(&watch.complaints);
+    Ok(Client { sdk, pool: Pool::new(known), inbound, home: Arc::default(), complaints, pins_server })
 }
 
 /// Tries each server once, with the TLS handshake before or after its `INFO`.
@@ -77,7 +83,7 @@ async fn attempt(
     let mut options = options(config, &watch.purpose, settings, Arc::clone(watch))?;
     // The library's own verifier refuses a self-signed server certificate. Ours is not used otherwise, because with it the
     // library insists on reading the system's CAs.
-    if config.tls.as_ref().is_some_and(|tls| tls::pins_server(tls, &config.endpoint)) {
+    if watch.pins_server {
         options = options.tls_client_config(tls::config(config.tls.as_ref()).await?);
     }
     if tls_first {
@@ -109,22 +115,8 @@ fn options(
     // dependency brings another one. An error means that it is set already.
     let _ = rustls::crypto::ring::default_provider().install_default();
 
-    let mut options = match &config.credentials {
-        Some(Credentials::CredsFile(path)) => {
-            let path = path.clone();
-            read_creds(&path)?;
-            ConnectOptions::with_auth_callback(move |nonce| {
-                let auth = sign_with_creds(&path, &nonce);
-                async move { auth }
-            })
-        }
-        Some(Credentials::UserPassword { username, password }) => {
-            ConnectOptions::with_user_and_password(username.clone(), password.expose().to_owned())
-        }
-        Some(Credentials::Token(token)) => ConnectOptions::with_token(token.expose().to_owned()),
-        Some(Credentials::Nkey(seed)) => ConnectOptions::with_nkey(seed.expose().to_owned()),
-        None => ConnectOptions::new(),
-    };
+    let servers = Arc::clone(&watch.known);
+    let mut options = ConnectOptions::with_auth_callback(move |nonce| log_in(servers.credentials(), nonce));
     if let Some(tls) = &config.tls {
         options = with_tls(options, tls)?;
     }
@@ -146,8 +138,12 @@ fn options(
         })
         // Chooses no server; it is the only place where the library tells why the last attempt failed.
         .reconnect_to_server_callback(move |servers, _| {
-            attempts.attempt(&servers);
-            async { None }
+            // The library notices that its client was dropped only while it is connected, and would otherwise dial for ever.
+            let is_dropped = attempts.is_dropped();
+            if !is_dropped {
+                attempts.attempt(&servers);
+            }
+            async move { if is_dropped { std::future::pending().await } else { None } }
         })
         .reconnect_delay_callback(move |attempt| backoff(attempt, endpoints, delays.is_short_lived())))
 }
@@ -177,26 +173,16 @@ fn check_pem(key: &'static str, path: &Path, kind: &str) -> Result<(), ConnectEr
     }
 }
 
-/// A user's JWT and its nkey.
-struct Creds {
-    jwt: String,
-    key: nkeys::KeyPair,
-}
-
-fn read_creds(path: &Path) -> Result<Creds, ConnectError> {
-    let failed = |reason: String| ConnectError::File { key: "nats.credentials.creds_file", path: path.into(), reason };
-    let text = std::fs::read_to_string(path).map_err(|error| failed(format!("cannot be read: {error}")))?;
-    let jwt = section(&text, "NATS USER JWT").ok_or_else(|| failed("contains no user JWT".into()))?;
-    let seed = section(&text, "USER NKEY SEED").ok_or_else(|| failed("contains no user nkey seed".into()))?;
-    let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("contains an invalid nkey seed".into()))?;
-    Ok(Creds { jwt: jwt.to_owned(), key })
-}
-
-fn sign_with_creds(path: &Path, nonce: &[u8]) -> Result<Auth, AuthError> {
-    let creds = read_creds(path).map_err(AuthError::new)?;
+/// Called for every connection, so that it gets the current credentials.
+async fn log_in(credentials: Option<Credentials>, nonce: Vec<u8>) -> Result<Auth, AuthError> {
+    let nonce = String::from_utf8_lossy(&nonce);
+    let login = auth::login(credentials.as_ref(), Some(&nonce)).await.map_err(AuthError::new)?;
+    let exposed = |secret: Option<Secret>| secret.map(|secret| secret.expose().to_owned());
+    let signature = login.sig.map(|signature| BASE64URL_NOPAD.decode(signature.expose().as_bytes()));
     let mut auth = Auth::new();
-    auth.signature = Some(creds.key.sign(nonce).map_err(AuthError::new)?);
-    auth.jwt = Some(creds.jwt);
+    (auth.username, auth.password, auth.token) = (login.user, exposed(login.pass), exposed(login.auth_token));
+    (auth.jwt, auth.nkey) = (exposed(login.jwt), login.nkey);
+    auth.signature = signature.transpose().map_err(AuthError::new)?;
     Ok(auth)
 }
 
@@ -244,6 +230,9 @@ struct Watch {
     /// The same with their settings, and what they say to other connections.
     known: Arc<Servers>,
     complaints: Arc<Complaints>,
+    /// Lives as long as any clone of the client.
+    owner: Weak<Inbound>,
+    pins_server: bool,
     state: Mutex<WatchState>,
 }
 
@@ -257,9 +246,13 @@ struct WatchState {
 }
 
 impl Watch {
-    fn new(known: Arc<Servers>, purpose: &str) -> Self {
-        let (servers, purpose) = (addresses(&known), purpose.into());
-        Self { servers, purpose, known, complaints: Arc::default(), state: Mutex::default() }
+    fn new(known: Arc<Servers>, purpose: &str, owner: &Arc<Inbound>, pins_server: bool) -> Self {
+        let (servers, purpose, owner) = (addresses(&known), purpose.into(), Arc::downgrade(owner));
+        Self { servers, purpose, known, complaints: Arc::default(), owner, pins_server, state: Mutex::default() }
+    }
+
+    fn is_dropped(&self) -> bool {
+        self.owner.strong_count() == 0
     }
 
     fn state(&self) -> MutexGuard<'_, WatchState> {
@@ -274,6 +267,7 @@ impl Watch {
     fn event(&self, event: &Event) {
         let (servers, purpose) = (&self.servers, &self.purpose);
         match event {
+            Event::Disconnected if self.is_dropped() => {}
             Event::Connected => {
                 let mut state = self.state();
                 state.connected = Some(Instant::now());
@@ -417,15 +411,5 @@ mod tests {
             }
         }
         assert!(backoff(1, 1, true) > Duration::ZERO);
-    }
-
-    #[test]
-    fn a_creds_file_gives_its_two_lines() {
-        let text = "-----BEGIN NATS USER JWT-----\nabc.def\n------END NATS USER JWT------\n\n*** IMPORTANT ***\n\n\
-                    -----BEGIN USER NKEY SEED-----\r\n  SUXYZ\r\n------END USER NKEY SEED------\n";
-        assert_eq!(section(text, "NATS USER JWT"), Some("abc.def"));
-        assert_eq!(section(text, "USER NKEY SEED"), Some("SUXYZ"));
-        assert_eq!(section("-----BEGIN X-----\n------END X------\n", "X"), None);
-        assert_eq!(section("", "X"), None);
     }
 }

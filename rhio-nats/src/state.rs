@@ -34,6 +34,7 @@ use messages::Messages;
 use subject::{StatePattern, StateSubject};
 
 mod appending;
+mod creation_time;
 pub mod format1;
 mod holdings;
 mod identity;

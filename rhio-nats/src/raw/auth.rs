@@ -85,7 +85,7 @@ async fn read_creds(path: &Path) -> Result<Creds, AuthError> {
 }
 
 /// The line between `-----BEGIN name-----` and `------END name------`.
-pub(crate) fn section<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+fn section<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let is_fence = |line: &str, word: &str| line.trim_matches('-').strip_prefix(word).map(str::trim) == Some(name);
     let mut lines = text.lines().map(str::trim).skip_while(|line| !is_fence(line, "BEGIN")).skip(1);
     let content = lines.find(|line| !line.is_empty())?;

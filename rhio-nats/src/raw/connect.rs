@@ -130,7 +130,7 @@ pub async fn connect_with_room(
     room: u64,
 ) -> Result<(WriteHalf, ReadHalf), ConnectError> {
     // What is wrong with our own files is said at once, whatever is wrong with the servers.
-    auth::login(servers.credentials.as_ref(), None).await?;
+    auth::login(servers.credentials().as_ref(), None).await?;
     if servers.tls.is_some() {
         tls::config(servers.tls.as_ref()).await?;
     }
@@ -375,7 +375,7 @@ async fn greet(
     servers: &Arc<Servers>,
     purpose: &str,
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
-    let login = auth::login(servers.credentials.as_ref(), info.nonce.as_deref()).await?;
+    let login = auth::login(servers.credentials().as_ref(), info.nonce.as_deref()).await?;
     let mut out = Outbox::default();
     out.connect(&client_info(&format!("rhio {purpose}"), hello.is_secure, login));
     out.ping();

@@ -53,17 +53,17 @@ pub struct ClientInfo<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Login {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) user: Option<String>,
+    pub(crate) user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "exposed")]
-    pub(super) pass: Option<Secret>,
+    pub(crate) pass: Option<Secret>,
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "exposed")]
-    pub(super) auth_token: Option<Secret>,
+    pub(crate) auth_token: Option<Secret>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) nkey: Option<String>,
+    pub(crate) nkey: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "exposed")]
-    pub(super) jwt: Option<Secret>,
+    pub(crate) jwt: Option<Secret>,
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "exposed")]
-    pub(super) sig: Option<Secret>,
+    pub(crate) sig: Option<Secret>,
 }
 
 fn exposed<S: serde::Serializer>(secret: &Option<Secret>, serializer: S) -> Result<S::Ok, S::Error> {

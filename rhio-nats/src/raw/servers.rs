@@ -11,7 +11,7 @@ use rhio_core::text::without_digits;
 
 use super::info::ServerInfo;
 use crate::address;
-use crate::settings::{Endpoint, Nats, Transport};
+use crate::settings::{Credentials, Endpoint, Nats, Transport};
 
 /// Servers that are remembered beside those of the settings: one that is there is enough.
 const MAX_OTHERS: usize = 8;
@@ -23,7 +23,9 @@ const MAX_COMPLAINTS: usize = 100;
 /// The servers. What is set about them can be read here as in the settings.
 #[derive(Debug)]
 pub struct Servers {
+    /// Without the credentials, which can be replaced.
     settings: Nats,
+    credentials: Mutex<Option<Credentials>>,
     /// Those that servers have told of, the last ones first.
     others: Mutex<Vec<Endpoint>>,
     /// A server was found to want the TLS handshake first.
@@ -42,9 +44,19 @@ impl Deref for Servers {
 
 impl Servers {
     /// Those of the settings, which have said nothing yet.
-    pub fn new(settings: Nats) -> Arc<Self> {
+    pub fn new(mut settings: Nats) -> Arc<Self> {
         let (others, tls_first, complaints) = Default::default();
-        Arc::new(Self { settings, others, tls_first, complaints })
+        let credentials = Mutex::new(settings.credentials.take());
+        Arc::new(Self { settings, credentials, others, tls_first, complaints })
+    }
+
+    /// What the next connection logs in with.
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_credentials(&self, credentials: Option<Credentials>) {
+        *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials;
     }
 
     /// Whether the last server that was reached wanted the TLS handshake first.
