@@ -71,15 +71,47 @@ struct State {
 
 /// The credentials of one server.
 #[derive(Debug)]
-pub(super) struct Keyring {
+pub(super) struct Keyring(RwLock<Arc<Provider>>);
+
+impl Keyring {
+    pub(super) fn new(login: &S3Login) -> Self {
+        Self(RwLock::new(Arc::new(Provider::new(login))))
+    }
+
+    /// Replaces the login. A lookup in flight finishes with the old one, and cannot overwrite the new one.
+    pub(super) fn set(&self, login: &S3Login) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Provider::new(login));
+    }
+
+    /// What to sign with now, and where it is from; `None`: nothing.
+    ///
+    /// # Errors
+    /// Why there is nothing although there should be.
+    pub(super) async fn now(&self) -> Result<Option<(Arc<S3Credentials>, &'static str)>, String> {
+        self.provider().now().await
+    }
+
+    /// The server does not take them: there may be new ones.
+    pub(super) fn refused(&self) {
+        self.provider().refused();
+    }
+
+    fn provider(&self) -> Arc<Provider> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// The credentials of one login.
+#[derive(Debug)]
+struct Provider {
     /// `None`: what is held never changes.
     chain: Option<Chain>,
     state: RwLock<Option<State>>,
     search: Mutex<()>,
 }
 
-impl Keyring {
-    pub(super) fn new(login: &S3Login) -> Self {
+impl Provider {
+    fn new(login: &S3Login) -> Self {
         let (chain, held) = match login {
             S3Login::Keys(keys) => (None, Some(Brought::Keys(Arc::new(keys.clone()), "the configuration"))),
             S3Login::Surroundings(variables) => (Some(Chain::new(variables.clone())), None),
@@ -90,11 +122,7 @@ impl Keyring {
         Self { chain, state: RwLock::new(state), search: Mutex::new(()) }
     }
 
-    /// What to sign with now, and where it is from; `None`: nothing.
-    ///
-    /// # Errors
-    /// Why there is nothing although there should be.
-    pub(super) async fn now(&self) -> Result<Option<(Arc<S3Credentials>, &'static str)>, String> {
+    async fn now(&self) -> Result<Option<(Arc<S3Credentials>, &'static str)>, String> {
         let Some(chain) = &self.chain else { return self.held().map_or(Ok(None), |(held, _)| held.ready()) };
         let (held, _searching) = match self.held() {
             Some((held, false)) => return held.ready(),
@@ -154,8 +182,7 @@ impl Keyring {
         new.ready()
     }
 
-    /// The server does not take them: there may be new ones.
-    pub(super) fn refused(&self) {
+    fn refused(&self) {
         if let Some(state) = self.state.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
             state.again = state.again.min(state.since + FAILED);
         }

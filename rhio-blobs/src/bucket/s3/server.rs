@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use reqwest::{Client, Url};
@@ -115,6 +114,11 @@ impl S3Server {
         Ok(self.0.keyring.now().await?.map(|(_, place)| place))
     }
 
+    /// Signs further requests with this login, for all of its buckets. Requests in flight and multipart uploads continue.
+    pub fn set_login(&self, login: &S3Login) {
+        self.0.keyring.set(login);
+    }
+
     /// One of its buckets, which need not exist.
     ///
     /// # Errors
@@ -135,16 +139,6 @@ impl S3Server {
             base.set_host(Some(&host)).map_err(|_| bad())?;
         }
         let (server, name) = (Arc::clone(&self.0), name.to_owned());
-        Ok(S3Bucket {
-            server,
-            name,
-            base,
-            learned: Arc::default(),
-            labelled: Arc::default(),
-            nested: Arc::default(),
-            wants_parts: Arc::default(),
-            compares_crc: Arc::new(AtomicBool::new(true)),
-            told: Arc::default(),
-        })
+        Ok(S3Bucket { server, name, base, detected: Arc::default() })
     }
 }
