@@ -2,8 +2,11 @@
 
 use std::io;
 
-use crate::config_file::Watched;
+use crate::config_file::FileWatcher;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// The reason for a reload that no signal asked for.
+pub const FILE_CHANGED: &str = "the file changed";
 
 /// Listens for SIGTERM (Kubernetes), SIGINT (Ctrl-C) and SIGHUP (reload).
 pub struct Signals {
@@ -26,27 +29,27 @@ impl Signals {
     }
 
     /// Waits for a signal to end, or for one to reload. Cancel-safe.
-    pub async fn next(&mut self) -> Told {
+    pub async fn next(&mut self) -> ControlEvent {
         tokio::select! {
-            _ = self.terminate.recv() => Told::Stop("SIGTERM"),
-            _ = self.interrupt.recv() => Told::Stop("SIGINT"),
-            _ = self.hangup.recv() => Told::Reload("SIGHUP"),
+            _ = self.terminate.recv() => ControlEvent::Stop("SIGTERM"),
+            _ = self.interrupt.recv() => ControlEvent::Stop("SIGINT"),
+            _ = self.hangup.recv() => ControlEvent::Reload("SIGHUP"),
         }
     }
 
-    /// Like [`Signals::next`]; a change of the configuration file asks for a reload, too. Cancel-safe.
-    pub async fn next_or_changed(&mut self, file: &mut Watched) -> Told {
+    /// Like [`Signals::next`]; a change of a watched file asks for a reload, too. Cancel-safe.
+    pub async fn next_or_changed(&mut self, file: &mut FileWatcher) -> ControlEvent {
         tokio::select! {
             told = self.next() => told,
-            () = file.changed() => Told::Reload("the file changed"),
+            () = file.changed() => ControlEvent::Reload(FILE_CHANGED),
         }
     }
 }
 
-/// What a signal says.
+/// What the process is asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
-    /// End, because of this signal.
+pub enum ControlEvent {
+    /// Stop, because of this signal.
     Stop(&'static str),
     /// Read the configuration again, for this reason.
     Reload(&'static str),

@@ -1,14 +1,10 @@
 //! What the tasks about buckets share: the way to the buckets, the outboards, and bounds on what goes on at once.
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use rhio_blobs::bucket::Bucket;
-use rhio_blobs::bucket::folder::FolderRoot;
-use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server};
 use rhio_blobs::outboard::OutboardStore;
 use rhio_core::catalog::depth;
 use rhio_core::catalog::landing::{MAX_LARGE, SMALL};
@@ -21,12 +17,13 @@ use tracing::{debug, error};
 use super::publication::BucketPublication;
 use super::transfers::Transfers;
 use crate::runtime::quotas::{Pool, Quotas, Share, Taken};
-use crate::settings;
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
+use buckets::Buckets;
 use checksums::Checksums;
 use content_cache::ContentCache;
 
+pub mod buckets;
 pub mod checksums;
 pub mod content_cache;
 
@@ -51,17 +48,10 @@ const MAX_SMALL_KIB: u32 = 16 * 1024;
 /// Requests of one subscription that may take from the reserve at once: for large content, and for small.
 pub const RESERVED_LANDINGS: [usize; 2] = [1, 2];
 
-/// Where buckets are.
-#[derive(Debug)]
-enum Place {
-    Server(S3Server),
-    Folder(FolderRoot),
-}
-
 /// What the tasks share.
 #[derive(Debug)]
 pub struct ObjectStore {
-    place: Option<Place>,
+    buckets: Buckets,
     /// Hash trees of published objects.
     pub outboards: OutboardStore,
     /// What was just hashed.
@@ -88,16 +78,10 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
-    /// Prepares everything; nothing is asked of a server yet.
-    ///
-    /// # Errors
-    /// When the folder for outboards can't be used, or a file that the configuration names can't be read.
-    pub fn open(s3: Option<&settings::S3>, blobs_dir: &Path, metrics: Arc<Metrics>) -> Result<Self> {
-        let outboards = OutboardStore::open(blobs_dir)
-            .with_context(|| format!("cannot use 'blobs_dir' {}", blobs_dir.display()))?;
-        let place = s3.map(place).transpose()?;
-        Ok(Self {
-            place,
+    /// The store of one router. The buckets and the outboards can outlive it.
+    pub fn new(buckets: Buckets, outboards: OutboardStore, metrics: Arc<Metrics>) -> Self {
+        Self {
+            buckets,
             outboards,
             fresh: ContentCache::default(),
             sums: Checksums::default(),
@@ -111,7 +95,7 @@ impl ObjectStore {
             lent: Mutex::default(),
             destinations: RwLock::default(),
             tasks: TaskTracker::new(),
-        })
+        }
     }
 
     /// A bucket. `None` when there can't be one, which is logged.
@@ -129,18 +113,7 @@ impl ObjectStore {
     /// # Errors
     /// When there can't be one: the configuration has no `s3`, or the name does not fit the server.
     pub fn find_bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
-        let unfit = |words: String| Diagnostic::new(ErrorCode::BucketName, words);
-        match &self.place {
-            None => Err(Diagnostic::new(ErrorCode::NoS3, "the configuration has no 's3' section")),
-            Some(Place::Server(server)) => match server.bucket(name) {
-                Ok(bucket) => Ok(Arc::new(bucket)),
-                Err(error) => Err(unfit(error.to_string())),
-            },
-            Some(Place::Folder(root)) => match root.bucket(name) {
-                Ok(bucket) => Ok(Arc::new(bucket)),
-                Err(error) => Err(unfit(error.to_string())),
-            },
-        }
+        self.buckets.find(name)
     }
 
     /// Names the buckets that something is brought into.
@@ -209,37 +182,4 @@ impl ObjectStore {
     ) -> std::sync::MutexGuard<'_, HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>> {
         self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn place(s3: &settings::S3) -> Result<Place> {
-    match &s3.endpoint {
-        settings::S3Endpoint::Folder(path) => Ok(Place::Folder(FolderRoot::open(path))),
-        settings::S3Endpoint::Server(endpoint) => Ok(Place::Server(server(s3, endpoint)?)),
-    }
-}
-
-/// The S3 server at an endpoint, with everything else as configured. Nothing is asked of it yet.
-///
-/// # Errors
-/// When a file that the configuration names can't be read, or the endpoint makes no sense.
-pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
-    let ca_pem = s3
-        .ca
-        .as_ref()
-        .map(|path| std::fs::read(path).with_context(|| format!("failed to read 's3.ca' {}", path.display())));
-    let login = match &s3.credentials {
-        Some(keys) => S3Login::Keys(S3Credentials {
-            access_key: keys.access_key.clone(),
-            secret_key: keys.secret_key.expose().to_owned(),
-            session_token: keys.session_token.as_ref().map(|token| token.expose().to_owned()),
-        }),
-        None => S3Login::surroundings(),
-    };
-    let config = S3Config {
-        login,
-        path_style: s3.path_style,
-        ca_pem: ca_pem.transpose()?,
-        ..S3Config::new(endpoint, s3.region.clone())
-    };
-    S3Server::connect(config).context("failed to create the S3 client from the 's3' section")
 }

@@ -256,7 +256,7 @@ causes! {
         "create the bucket; rhio resumes automatically";
     S3Credentials: "s3-credentials" =>
         "The S3 server rejected the credentials as unknown, wrong or expired.",
-        "correct the access key and secret in 's3.credentials' and restart rhio, or renew them at their provider; \
+        "correct the access key and secret in 's3.credentials', or renew them at their provider; \
          check that no proxy alters signed requests";
     S3Permission: "s3-permission" =>
         "Access to the bucket or an object was denied.",
@@ -283,7 +283,7 @@ causes! {
         "free space in the bucket, or raise its quota; rhio resumes automatically";
     NoS3: "s3-not-configured" =>
         "A bucket is configured, but the configuration has no 's3' section.",
-        "add an 's3' section to the configuration and restart rhio";
+        "add an 's3' section to the configuration";
     BucketName: "bucket-name" =>
         "The bucket name is not valid for this endpoint.",
         "correct the bucket name in the configuration";
@@ -331,7 +331,7 @@ causes! {
 
     BlobNoBucket: "blob-no-bucket" =>
         "A message references a blob, but there is no bucket to store it in.",
-        "set 'import.bucket' (and 's3') and restart rhio; blobs referenced within the last day are then fetched";
+        "set 'import.bucket' (and 's3'); blobs referenced within the last day are then fetched";
     BlobRefused: "blob-refused" =>
         "A blob's key is taken, or a published import bucket drops rhio's metadata.",
         "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
@@ -347,9 +347,9 @@ causes! {
     // The node
 
     ReloadRefused: "config-reload-refused" =>
-        "The configuration file is invalid, so the previous configuration stays in effect.",
-        "correct the configuration file; rhio keeps the previous configuration until then, and would not start with \
-         this one";
+        "The configuration is invalid, or its new NATS or S3 settings do not work, so the previous ones stay in effect.",
+        "correct the configuration, or finish the change on the server; rhio keeps the previous settings until then, \
+         and would not work with these after a restart";
     RestartRequired: "config-restart-required" =>
         "Changed configuration keys take effect only after a restart.",
         "restart rhio, or revert these keys";

@@ -1,83 +1,126 @@
-//! Reaches NATS and the state stream. What keeps them away is said and shown, and it is tried on.
+//! Connects to NATS and opens the state stream: with retries at startup, and once to test new settings.
 
-use std::fmt::Display;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::state::StateStore;
+use rhio_nats::survey::Survey;
 use rhio_nats::version;
 use rhio_router::Diagnostic;
 use tracing::{debug, error, info, warn};
 
 use crate::config;
-use crate::control::checks::{self as check, Checks};
+use crate::control::checks::{Checks, Subject};
 
-/// How often the same is said.
+/// How often the same error is logged.
 const REPEAT: Duration = Duration::from_secs(60);
+/// Timeout of one request that tests new settings, and of the whole test.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What was said last of why it can't begin, and when.
-#[derive(Default)]
-struct Told(Option<(String, Instant)>);
-
-impl Told {
-    fn tell(&mut self, code: &str, why: &dyn Display) {
-        let words = why.to_string();
-        if self.0.as_ref().is_some_and(|(before, at)| *before == words && at.elapsed() < REPEAT) {
-            return debug!(code, "{words}; retrying");
-        }
-        error!(code = code, "{words}; retrying");
-        self.0 = Some((words, Instant::now()));
-    }
+/// A client and the state stream behind it.
+#[derive(Clone)]
+pub struct Connection {
+    pub client: Client,
+    pub state: Arc<StateStore>,
 }
 
-/// Tries until NATS takes us. A wrong password is said, and tried again: it may be put right on the other side.
-pub async fn reach(config: &config::Nats, checks: &Checks) -> Result<Client> {
-    let (mut waits, mut told) = (rhio_router::backoff(), Told::default());
-    loop {
-        let settings = ConnectSettings { subscription_capacity: 256 * 1024, ..ConnectSettings::default() };
-        match connect(config, "reads", settings).await {
-            Ok(client) => {
-                client.prepare_to_listen();
-                let server = client.server_info();
-                info!(
-                    code = "nats_server_info",
-                    server = server.server_name,
-                    version = server.version,
-                    "using NATS server"
-                );
-                if let Some(concern) = version::concern(&server.version) {
-                    let (version, problem, remedy) = (&server.version, concern.problem, concern.remedy);
-                    warn!(code = "nats_server_outdated", "nats-server {version} {problem}; {remedy}");
+impl Connection {
+    /// Retries until it succeeds. A wrong password is retried too: it may be corrected on the server.
+    ///
+    /// # Errors
+    /// With `fail_fast`, when the first attempt cannot use a file that the settings name.
+    pub async fn wait_for(
+        config: &config::Nats,
+        me: PublicKey,
+        checks: &Checks,
+        mut fail_fast: bool,
+    ) -> Result<Self, ConnectError> {
+        let mut retry = Retry::new(checks, Subject::Nats);
+        let client = loop {
+            match open_client(config).await {
+                Ok(client) => break client,
+                Err(error @ ConnectError::File { .. }) if fail_fast => return Err(error),
+                Err(failure) => retry.after(Diagnostic::from(&failure), failure.to_string()).await,
+            }
+            fail_fast = false;
+        };
+        adopt(&client);
+        checks.note(&Subject::Nats, Ok(()));
+        let mut retry = Retry::new(checks, Subject::State);
+        loop {
+            match StateStore::open(&client, &config.state, me).await {
+                Ok(state) => return Ok(Self { client, state: Arc::new(state) }),
+                Err(failure) => {
+                    let diagnostic = Diagnostic::from(&failure);
+                    let message = format!("{diagnostic}; {}", diagnostic.remedy());
+                    retry.after(diagnostic, message).await;
                 }
-                return Ok(client);
-            }
-            Err(error @ ConnectError::File { .. }) => return Err(error.into()),
-            Err(failure) => {
-                let trouble = Diagnostic::from(&failure);
-                told.tell(trouble.code(), &failure);
-                checks.note(&check::Subject::Nats, Err(trouble));
             }
         }
-        tokio::time::sleep(waits.next().unwrap_or(rhio_router::MAX_BACKOFF)).await;
+    }
+
+    /// Makes one attempt. Nothing is created on a server that lacks one of the `required` streams.
+    ///
+    /// # Errors
+    /// Why the settings do not work.
+    pub async fn test(config: &config::Nats, me: PublicKey, required: &BTreeSet<String>) -> Result<Self, String> {
+        let attempt = async {
+            let client = open_client(config).await.map_err(|error| error.to_string())?;
+            for name in required {
+                let found = Survey::new(&client, REQUEST_TIMEOUT).stream(name).await;
+                found.map_err(|error| format!("stream '{name}': {}", Diagnostic::from(&error)))?;
+            }
+            let state = StateStore::open(&client, &config.state, me).await;
+            Ok(Self { client, state: Arc::new(state.map_err(|error| Diagnostic::from(&error).to_string())?) })
+        };
+        let outcome = tokio::time::timeout(TEST_TIMEOUT, attempt).await;
+        outcome.unwrap_or_else(|_| Err(format!("timed out after {} s", TEST_TIMEOUT.as_secs())))
     }
 }
 
-/// Opens the state stream, however long that takes.
-pub async fn open_state(client: &Client, config: &config::State, me: PublicKey, checks: &Checks) -> StateStore {
-    checks.note(&check::Subject::Nats, Ok(()));
-    let (mut waits, mut told) = (rhio_router::backoff(), Told::default());
-    loop {
-        match StateStore::open(client, config, me).await {
-            Ok(state) => return state,
-            Err(failure) => {
-                let trouble = Diagnostic::from(&failure);
-                told.tell(trouble.code(), &format_args!("{trouble}; {}", trouble.remedy()));
-                checks.note(&check::Subject::State, Err(trouble));
-            }
+/// Prepares a client that the router is about to use, and logs its server.
+pub fn adopt(client: &Client) {
+    client.prepare_to_listen();
+    let server = client.server_info();
+    info!(code = "nats_server_info", server = server.server_name, version = server.version, "using NATS server");
+    if let Some(concern) = version::concern(&server.version) {
+        let (version, problem, remedy) = (&server.version, concern.problem, concern.remedy);
+        warn!(code = "nats_server_outdated", "nats-server {version} {problem}; {remedy}");
+    }
+}
+
+async fn open_client(config: &config::Nats) -> Result<Client, ConnectError> {
+    let settings = ConnectSettings { subscription_capacity: 256 * 1024, ..ConnectSettings::default() };
+    Box::pin(connect(config, "reads", settings)).await
+}
+
+/// Reports failed attempts, and waits between them.
+struct Retry<'a> {
+    checks: &'a Checks,
+    subject: Subject,
+    backoff: Box<dyn Iterator<Item = Duration> + Send>,
+    logged: Option<(String, Instant)>,
+}
+
+impl<'a> Retry<'a> {
+    fn new(checks: &'a Checks, subject: Subject) -> Self {
+        Self { checks, subject, backoff: Box::new(rhio_router::backoff()), logged: None }
+    }
+
+    async fn after(&mut self, diagnostic: Diagnostic, words: String) {
+        let code = diagnostic.code();
+        if self.logged.as_ref().is_some_and(|(before, at)| *before == words && at.elapsed() < REPEAT) {
+            debug!(code, "{words}; retrying");
+        } else {
+            error!(code = code, "{words}; retrying");
+            self.logged = Some((words, Instant::now()));
         }
-        tokio::time::sleep(waits.next().unwrap_or(rhio_router::MAX_BACKOFF)).await;
+        self.checks.note(&self.subject, Err(diagnostic));
+        tokio::time::sleep(self.backoff.next().unwrap_or(rhio_router::MAX_BACKOFF)).await;
     }
 }

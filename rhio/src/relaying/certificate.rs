@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::config::RelayTls;
-use crate::config_file::Watched;
+use crate::config_file::FileWatcher;
 
 /// How often the files are looked at. Whoever renews certificates does so days before the old one ends.
 const LOOK: Duration = Duration::from_secs(5);
@@ -33,8 +33,8 @@ impl Certificate {
 
     /// Reads them again when one of them changes, until stopped. What can't be used changes nothing.
     pub(super) async fn keep(&self, stop: CancellationToken) {
-        let mut cert = Watched::new(Some(self.files.cert.clone()), LOOK);
-        let mut key = Watched::new(Some(self.files.key.clone()), LOOK);
+        let mut cert = FileWatcher::new(Some(self.files.cert.clone()), LOOK);
+        let mut key = FileWatcher::new(Some(self.files.key.clone()), LOOK);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,

@@ -26,9 +26,9 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use crate::config::{self, Config, Loaded, Overrides};
-use crate::config_file::Watched;
+use crate::config_file::FileWatcher;
 use crate::control::http;
-use crate::shutdown::{Signals, Told};
+use crate::shutdown::{ControlEvent, Signals};
 use certificate::Certificate;
 use counts::Counts;
 use door::Door;
@@ -52,14 +52,14 @@ pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
         warn!(code = "relay_no_nodes", "no node is allowed to use this relay; add public keys to 'nodes'");
     }
     info!(code = "relay_running", nodes = config.nodes.len(), "the relay is running");
-    let mut file = Watched::since(file, digest, WATCH_FILE);
+    let mut file = FileWatcher::since(file, digest, WATCH_FILE);
     loop {
         match signals.next_or_changed(&mut file).await {
-            Told::Stop(name) => {
+            ControlEvent::Stop(name) => {
                 info!(code = "stopping", signal = name, "shutting down");
                 break;
             }
-            Told::Reload(_) => reload(&mut config, &overrides, &house),
+            ControlEvent::Reload(_) => reload(&mut config, &overrides, &house),
         }
     }
     stop.cancel();

@@ -1,0 +1,258 @@
+//! Applies each revision of the configuration in two steps. The first tests new settings while the router runs, and can be
+//! cancelled. The second applies those that work: in place if possible, and otherwise by restarting the router.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use rhio_router::Buckets;
+use rhio_router::traces::Traces;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::instance::{Host, Instance};
+use super::nats::{self, Connection};
+use super::reload_health::ReloadHealth;
+use super::revision::{self, Change, Revision, Update};
+use super::{s3, summary};
+use crate::config::Config;
+use crate::control::checks::Subject;
+use crate::control::model::CheckState;
+use crate::otlp::Export;
+
+/// How often settings that do not work are tested again. It bounds the outage when a server changes a password last.
+const RETRY: Duration = Duration::from_secs(2);
+/// How long a NATS client may take to send what it has buffered before it is dropped.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The configuration in effect, and what was opened for it.
+pub struct Node {
+    host: Host,
+    applied: Revision,
+    nats: Connection,
+    buckets: Buckets,
+    tracing: (Traces, Export),
+    instance: Option<Instance>,
+}
+
+/// What becomes of a client.
+enum Step<T> {
+    Keep,
+    /// It takes the new credentials.
+    Rotate,
+    Replace(T),
+}
+
+/// The part of a revision that works.
+struct Plan {
+    revision: Revision,
+    nats: Step<Connection>,
+    buckets: Step<Buckets>,
+    tracing: Option<(Traces, Export)>,
+    /// Why the rest does not.
+    pending: Vec<String>,
+}
+
+impl Node {
+    /// Waits for NATS, always with the latest settings. The router does not run yet.
+    ///
+    /// # Errors
+    /// When the configuration that the process started with names a file that cannot be used.
+    pub async fn connect(host: Host, updates: &mut watch::Receiver<Update>) -> Result<Self> {
+        let mut applied = updates.borrow().revision.clone();
+        let tracing = export(&host, &applied.config)
+            .map_err(|reason| anyhow!("cannot export traces: {reason}; check the 'tracing' section"))?;
+        let buckets = Buckets::open(applied.config.s3.as_ref())?;
+        let (me, checks) = (host.overview.public_key(), &host.overview.checks);
+        let nats = loop {
+            let Update { revision, why } = updates.borrow_and_update().clone();
+            if let Some(why) = why {
+                if applied.nats_change(&revision) == Change::None {
+                    info!(
+                        code = "config_reload_deferred",
+                        why, "configuration will be reloaded once startup completes"
+                    );
+                } else {
+                    info!(code = "nats_settings_changed", why, "NATS settings changed; connecting with the new ones");
+                }
+            }
+            applied.take_nats(&revision);
+            summary::expect(checks, &revision.config);
+            tokio::select! {
+                nats = Connection::wait_for(&revision.config.nats, me, checks, why.is_none()) => break nats?,
+                Ok(()) = updates.changed() => {}
+            }
+        };
+        Ok(Self { host, applied, nats, buckets, tracing, instance: None })
+    }
+
+    /// Starts the router, and applies every further revision.
+    pub async fn follow(&mut self, mut updates: watch::Receiver<Update>, health: &ReloadHealth) -> Infallible {
+        loop {
+            let Update { revision, why } = updates.borrow_and_update().clone();
+            let plan = tokio::select! {
+                plan = self.plan(revision) => plan,
+                Ok(()) = updates.changed() => continue,
+            };
+            let (is_starting, is_change) = (self.instance.is_none(), plan.revision != self.applied);
+            let pending = plan.pending.clone();
+            if is_starting || is_change {
+                self.apply(plan).await;
+            }
+            health.pending(&pending);
+            if is_starting {
+                info!(code = "running", "rhio is running");
+            }
+            match why {
+                Some(why) if is_change => summary::reloaded(&self.applied.config, why),
+                Some(why) if !is_starting && pending.is_empty() => {
+                    info!(code = "config_unchanged", why, "configuration is unchanged; nothing to reload");
+                }
+                _ => {}
+            }
+            tokio::select! {
+                Ok(()) = updates.changed() => {}
+                () = tokio::time::sleep(RETRY), if !pending.is_empty() => {}
+                else => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Stops the router, because the process ends.
+    pub async fn drain(&self) {
+        if let Some(instance) = &self.instance
+            && !instance.drain().await
+        {
+            warn!(
+                code = "shutdown_timeout",
+                "tasks did not stop within the shutdown timeout; exiting anyway, no data is lost"
+            );
+        }
+    }
+
+    /// Sends what is still buffered.
+    pub async fn close(self) {
+        tokio::join!(self.tracing.1.shutdown(), flush(&self.nats));
+    }
+
+    async fn plan(&self, mut revision: Revision) -> Plan {
+        let (nats, buckets) = tokio::join!(self.plan_nats(&revision), self.plan_s3(&revision));
+        let mut pending = Vec::new();
+        let nats = nats.unwrap_or_else(|reason| {
+            pending.push(format!("new 'nats' settings do not work: {reason}"));
+            revision.take_nats(&self.applied);
+            Step::Keep
+        });
+        let buckets = buckets.unwrap_or_else(|reason| {
+            pending.push(format!("new 's3' settings do not work: {reason}"));
+            revision.take_s3(&self.applied);
+            Step::Keep
+        });
+        let is_other = revision.config.tracing != self.applied.config.tracing;
+        let tracing = is_other.then(|| export(&self.host, &revision.config)).transpose().unwrap_or_else(|reason| {
+            pending.push(format!("new 'tracing' settings do not work: {reason}"));
+            revision.config.tracing = self.applied.config.tracing.clone();
+            None
+        });
+        Plan { revision, nats, buckets, tracing, pending }
+    }
+
+    async fn plan_nats(&self, new: &Revision) -> Result<Step<Connection>, String> {
+        let change = self.applied.nats_change(new);
+        if change == Change::None {
+            return Ok(Step::Keep);
+        }
+        let required = self.healthy(revision::streams(&new.config), Subject::Stream);
+        let tested = Connection::test(&new.config.nats, self.host.overview.public_key(), &required).await?;
+        let is_same_verifier = tested.client.pins_server() == self.nats.client.pins_server();
+        // Credentials can lead to another account, and a router must not have connections to two.
+        let is_same_account = tested.state.is_same_stream(&self.nats.state);
+        let can_rotate = change == Change::Credentials && is_same_account && is_same_verifier;
+        Ok(if can_rotate { Step::Rotate } else { Step::Replace(tested) })
+    }
+
+    async fn plan_s3(&self, new: &Revision) -> Result<Step<Buckets>, String> {
+        let change = self.applied.s3_change(new);
+        if change == Change::None {
+            return Ok(Step::Keep);
+        }
+        let buckets = Buckets::open(new.config.s3.as_ref()).map_err(|error| format!("{error:#}"))?;
+        // A section that is added has nothing to break, and one that is removed nothing to test.
+        if self.applied.config.s3.is_some() && new.config.s3.is_some() {
+            let names = revision::buckets(&new.config);
+            s3::test(&buckets, &names, &self.healthy(names.clone(), Subject::Bucket)).await?;
+        }
+        Ok(if change == Change::Credentials { Step::Rotate } else { Step::Replace(buckets) })
+    }
+
+    /// Those of these streams or buckets that pass their health check with the current settings.
+    fn healthy(&self, mut names: BTreeSet<String>, subject: fn(String) -> Subject) -> BTreeSet<String> {
+        let checks = self.host.overview.checks.list().into_iter();
+        let passing: BTreeSet<Subject> =
+            checks.filter(|(_, check)| check.state == CheckState::Ok).map(|(subject, _)| subject).collect();
+        names.retain(|name| passing.contains(&subject(name.clone())));
+        names
+    }
+
+    async fn apply(&mut self, Plan { revision, nats, buckets, tracing, .. }: Plan) {
+        let replaces = matches!(nats, Step::Replace(_)) || matches!(buckets, Step::Replace(_));
+        if replaces || self.applied.has_other_router_settings(&revision) {
+            self.stop_router().await;
+        }
+        self.applied = revision;
+        let config = &self.applied.config;
+        match nats {
+            Step::Keep => {}
+            Step::Rotate => {
+                self.nats.client.set_credentials(config.nats.credentials.clone());
+                info!(code = "nats_credentials_rotated", "using the new NATS credentials for new connections");
+            }
+            Step::Replace(new) => {
+                nats::adopt(&new.client);
+                let old = std::mem::replace(&mut self.nats, new);
+                tokio::spawn(async move { flush(&old).await });
+            }
+        }
+        match buckets {
+            Step::Keep => {}
+            Step::Rotate => {
+                self.buckets.set_credentials(config.s3.as_ref().and_then(|s3| s3.credentials.as_ref()));
+                info!(code = "s3_credentials_rotated", "using the new S3 credentials");
+            }
+            Step::Replace(new) => self.buckets = new,
+        }
+        if let Some(new) = tracing {
+            tokio::spawn(std::mem::replace(&mut self.tracing, new).1.shutdown());
+        }
+        summary::expect(&self.host.overview.checks, config);
+        if let Some(instance) = &self.instance {
+            instance.router.reconcile(&config.desired());
+        } else {
+            let (nats, buckets, traces) = (self.nats.clone(), self.buckets.clone(), self.tracing.0.clone());
+            self.instance = Some(Instance::start(&self.host, config, nats, buckets, traces).await);
+        }
+    }
+
+    async fn stop_router(&mut self) {
+        let Some(instance) = &self.instance else { return };
+        info!(code = "router_restarting", "restarting replication to apply new settings; peers reconnect");
+        self.host.overview.set_running(None);
+        if !instance.drain().await {
+            warn!(
+                code = "router_drain_timeout",
+                "tasks did not stop within the drain timeout; restarting replication anyway, no data is lost"
+            );
+        }
+        self.instance = None;
+    }
+}
+
+fn export(host: &Host, config: &Config) -> Result<(Traces, Export), String> {
+    Export::start(config.tracing.as_ref(), host.overview.public_key(), &host.overview.metrics)
+}
+
+async fn flush(nats: &Connection) {
+    // Everything that counts was acknowledged by JetStream, or is sent again.
+    let _ = tokio::time::timeout(FLUSH_TIMEOUT, nats.client.flush()).await;
+}

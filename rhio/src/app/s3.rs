@@ -1,0 +1,32 @@
+//! Tests new S3 settings against the configured buckets.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use rhio_router::{Buckets, Diagnostic};
+
+/// Timeout for all buckets together.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Requests in flight.
+const MAX_IN_FLIGHT: usize = 32;
+
+/// Settings work if they reach every `required` bucket, and at least one of `names`.
+///
+/// # Errors
+/// Why they do not.
+pub async fn test(buckets: &Buckets, names: &BTreeSet<String>, required: &BTreeSet<String>) -> Result<(), String> {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let check = async |name: &String| {
+        let listed = async { buckets.find(name)?.check().await.map_err(|error| Diagnostic::from(&error)) };
+        let error = match tokio::time::timeout_at(deadline, listed).await {
+            Ok(outcome) => outcome.err()?.to_string(),
+            Err(_) => format!("bucket '{name}': timed out after {} s", TIMEOUT.as_secs()),
+        };
+        Some((required.contains(name), error))
+    };
+    let outcomes: Vec<_> = stream::iter(names).map(check).buffered(MAX_IN_FLIGHT).collect().await;
+    let all_failed = outcomes.iter().all(Option::is_some);
+    let blocking = outcomes.into_iter().flatten().find(|(is_required, _)| *is_required || all_failed);
+    blocking.map_or(Ok(()), |(_, error)| Err(error))
+}

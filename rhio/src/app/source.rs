@@ -1,0 +1,92 @@
+//! Loads the configuration on SIGHUP, and when it or a file that it names changes.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::reload_health::ReloadHealth;
+use super::revision::{Revision, Update};
+use crate::config::{self, Config, ConfigError, Loaded, Overrides};
+use crate::config_file::FileWatcher;
+use crate::control::overview::Overview;
+use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals};
+
+/// How often the files are polled.
+const POLL: Duration = Duration::from_secs(2);
+/// Loads in a row, while each names other files than the one before.
+const MAX_LOADS: usize = 3;
+
+/// Publishes each valid revision.
+pub struct Source<'a> {
+    /// What the process started with.
+    started: Config,
+    overrides: Overrides,
+    files: FileWatcher,
+    updates: watch::Sender<Update>,
+    overview: &'a Overview,
+    health: &'a ReloadHealth,
+}
+
+impl<'a> Source<'a> {
+    pub fn new(
+        loaded: Loaded,
+        overrides: Overrides,
+        overview: &'a Overview,
+        health: &'a ReloadHealth,
+    ) -> (Self, watch::Receiver<Update>) {
+        let mut files = FileWatcher::since(loaded.file.clone(), loaded.digest, POLL);
+        files.watch(watched(&loaded));
+        // A secret may have changed since it was loaded.
+        let is_current = |again: Loaded| again.config == loaded.config;
+        let has_secret_files = loaded.secret_files.iter().any(|path| path.is_file());
+        if has_secret_files && !config::load(&overrides, &config::environment()).is_ok_and(is_current) {
+            files.mark_changed();
+        }
+        let revision = Revision::new(loaded.config.clone(), |path| files.hash(path));
+        let (updates, receiver) = watch::channel(Update { revision, why: None });
+        (Self { started: loaded.config, overrides, files, updates, overview, health }, receiver)
+    }
+
+    /// Runs until a signal stops the process, and returns the signal's name.
+    pub async fn run(mut self, mut signals: Signals) -> &'static str {
+        let mut is_invalid = false;
+        loop {
+            let (why, is_retry) = tokio::select! {
+                event = signals.next_or_changed(&mut self.files) => match event {
+                    ControlEvent::Stop(signal) => return signal,
+                    ControlEvent::Reload(why) => (why, false),
+                },
+                // An invalid configuration does not tell which files it names, and one of them may be all that is missing.
+                () = tokio::time::sleep(POLL), if is_invalid => (FILE_CHANGED, true),
+            };
+            let outcome = self.load();
+            is_invalid = outcome.is_err();
+            match outcome {
+                Ok(config) => {
+                    self.health.valid(&self.started.needs_restart(&config));
+                    self.overview.configure(&config);
+                    let revision = Revision::new(config, |path| self.files.hash(path));
+                    self.updates.send_replace(Update { revision, why: Some(why) });
+                }
+                Err(failure) => self.health.invalid(&failure, is_retry),
+            }
+        }
+    }
+
+    /// Every file is hashed before it is loaded, so that no later write goes unnoticed.
+    fn load(&mut self) -> Result<Config, ConfigError> {
+        let mut loads = 1..MAX_LOADS;
+        loop {
+            self.files.mark_seen();
+            let loaded = config::load(&self.overrides, &config::environment())?;
+            if !self.files.watch(watched(&loaded)) || loads.next().is_none() {
+                return Ok(loaded.config);
+            }
+        }
+    }
+}
+
+fn watched(loaded: &Loaded) -> impl Iterator<Item = PathBuf> {
+    loaded.file.iter().chain(&loaded.secret_files).chain(Revision::files(&loaded.config)).cloned()
+}

@@ -1,0 +1,63 @@
+//! Describes the configuration in effect: in the log, and as health checks.
+
+use std::path::Path;
+
+use rhio_core::id::PublicKey;
+use tracing::{info, warn};
+
+use super::revision;
+use crate::config::{self, Access, Config};
+use crate::control::checks::{Checks, Subject};
+
+pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
+    let source = file.map_or_else(|| "defaults (no config.yaml found)".to_owned(), |path| path.display().to_string());
+    info!(code = "config_loaded", public_key = %me, configuration = source, network = config.network_id, "configuration loaded");
+    let readers = |allow: &Option<Vec<config::PeerRef>>| match (allow, config.access) {
+        (Some(keys), _) => format!("{} listed nodes", keys.len()),
+        (None, Access::Known) => format!("{} known nodes", config.nodes.len()),
+        (None, Access::Open) => "any node".to_owned(),
+    };
+    for entry in &config.publish.nats_subjects {
+        let readers = readers(&entry.allow);
+        info!(code = "config_publish_subject", subject = %entry.subject, stream = entry.stream, readers, "publishing subject");
+    }
+    for entry in &config.subscribe.nats_subjects {
+        info!(code = "config_subscribe_subject", subject = %entry.subject, stream = entry.stream, author = %entry.author, "subscribing to subject");
+    }
+    for entry in &config.publish.s3_buckets {
+        info!(
+            code = "config_publish_bucket",
+            bucket = entry.bucket,
+            readers = readers(&entry.allow),
+            "publishing bucket"
+        );
+    }
+    for entry in &config.subscribe.s3_buckets {
+        info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, author = %entry.author, "subscribing to bucket");
+    }
+    if config.publish == config::Publish::default() && config.subscribe == config::Subscribe::default() {
+        warn!(
+            code = "config_empty",
+            "nothing to replicate; add entries to 'publish' or 'subscribe' in the configuration"
+        );
+    }
+}
+
+pub fn reloaded(config: &Config, why: &str) {
+    info!(
+        code = "config_reloaded",
+        why,
+        publications = config.publish.nats_subjects.len() + config.publish.s3_buckets.len(),
+        subscriptions = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len(),
+        nodes = config.nodes.len(),
+        "configuration reloaded"
+    );
+}
+
+/// Names the servers, streams and buckets that the health checks look at.
+pub fn expect(checks: &Checks, config: &Config) {
+    let servers: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
+    checks.name(Subject::Nats, servers.join(", "));
+    checks.name(Subject::State, config.nats.state.stream.clone());
+    checks.expect(revision::streams(config), revision::buckets(config));
+}
