@@ -8,7 +8,8 @@
 # between levels: RHIO_BIND_PORT=9103, RHIO_NATS__CREDENTIALS__PASSWORD=secret. Lists and sections are YAML or JSON:
 # RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
 #
-# Changes to nodes, publish, subscribe and network.max_rate apply within seconds or on SIGHUP. Other keys need a restart.
+# Changes apply within seconds or on SIGHUP. A restart is needed for ports, http_bind_address, network_id, private_key_path,
+# blobs_dir, log_level, log_format, and network.relays, relay_ca and compression.
 #
 # Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
 # Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #. Every secret can be read from a

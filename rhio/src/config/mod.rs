@@ -238,12 +238,10 @@ impl Config {
         }
     }
 
-    /// The keys whose values differ and that a running rhio cannot take over: everything but `nodes`, `publish`,
-    /// `subscribe` and `network.max_rate`.
+    /// The keys whose values differ and that a reload cannot apply.
     pub fn needs_restart(&self, new: &Self) -> Vec<&'static str> {
+        // Every field is named, so that a new key has to be classified here.
         let Self {
-            name,
-            api_token,
             bind_port,
             http_bind_port,
             http_bind_address,
@@ -251,22 +249,23 @@ impl Config {
             private_key_path,
             log_level,
             log_format,
-            access,
-            forwarding,
             blobs_dir,
-            network,
+            network:
+                Network { relays, relay_ca, compression, gossip: _, discovery: _, mdns: _, addresses: _, max_rate: _ },
+            name: _,
+            api_token: _,
+            access: _,
+            forwarding: _,
             relay: _,
-            nats,
-            s3,
-            import,
-            tracing,
+            nats: _,
+            s3: _,
+            import: _,
+            tracing: _,
             nodes: _,
             publish: _,
             subscribe: _,
         } = self;
         let differs = [
-            ("name", *name != new.name),
-            ("api", *api_token != new.api_token),
             ("bind_port", *bind_port != new.bind_port),
             ("http_bind_port", *http_bind_port != new.http_bind_port),
             ("http_bind_address", *http_bind_address != new.http_bind_address),
@@ -274,14 +273,10 @@ impl Config {
             ("private_key_path", *private_key_path != new.private_key_path),
             ("log_level", *log_level != new.log_level),
             ("log_format", *log_format != new.log_format),
-            ("access", *access != new.access),
-            ("forwarding", *forwarding != new.forwarding),
             ("blobs_dir", *blobs_dir != new.blobs_dir),
-            ("network", Network { max_rate: new.network.max_rate, ..network.clone() } != new.network),
-            ("nats", *nats != new.nats),
-            ("s3", *s3 != new.s3),
-            ("import", *import != new.import),
-            ("tracing", *tracing != new.tracing),
+            ("network.relays", *relays != new.network.relays),
+            ("network.relay_ca", *relay_ca != new.network.relay_ca),
+            ("network.compression", *compression != new.network.compression),
         ];
         differs.iter().filter(|(_, differs)| *differs).map(|(key, _)| *key).collect()
     }

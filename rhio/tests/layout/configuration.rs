@@ -54,12 +54,19 @@ Setting both forms is an error, except that a variable for one form overrides th
 const APPENDIX: &str = r"
 ## Reload
 
-rhio checks the file every two seconds and on SIGHUP. It applies changes to `nodes`, `publish`, `subscribe` and
-`network.max_rate` without disturbing unchanged entries. Other keys need a restart (`config-restart-required`). An invalid file is
-rejected as a whole and the running configuration stays (`config-reload-refused`).
+rhio loads the configuration on SIGHUP, and when the file, a secret file, `creds_file`, a `nats.tls` file or `s3.ca` changes. It
+polls them every two seconds and waits until they have been stable for half a second.
 
-The `nats.tls` files and `creds_file` are re-read on every connect. Passwords, tokens, `s3.credentials` and `s3.ca` are read only
-at startup.
+| Change | Effect |
+| --- | --- |
+| `nodes`, `publish`, `subscribe`, `access`, `name`, `api`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
+| `nats.credentials`, `s3.credentials`, the content of `creds_file` and the `nats.tls` files | Tested, then applied in place. |
+| The rest of `nats`, `s3` and `network`; `import`, `forwarding`, `tracing` | Replication restarts inside the process. HTTP stays up and peers reconnect. |
+| `bind_port`, `http_bind_port`, `http_bind_address`, `network_id`, `private_key_path`, `blobs_dir`, `log_level`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression` | Needs a restart (`config-restart-required`). |
+
+An invalid file is rejected as a whole. New `nats` or `s3` settings that do not work are tested again every two seconds, while the
+other sections apply. In both cases the previous settings stay in effect (`config-reload-refused`). See
+[Rotate credentials](../operations/administration.md#rotate-credentials).
 
 ## S3 credentials
 

@@ -587,12 +587,12 @@ fn traces_need_an_address_a_share_and_headers_that_are_some() {
 }
 
 #[test]
-fn only_nodes_publish_and_subscribe_can_change_without_a_restart() {
+fn only_what_the_process_is_built_on_needs_a_restart() {
     let old = load("");
     let text = format!("nodes: [{{public_key: {KEY_A}}}]\n{}", publish_subjects(&[("a", "s")]));
     assert_eq!(old.needs_restart(&load(&text)), [""; 0]);
-    assert_eq!(old.needs_restart(&load("bind_port: 1\nnats: {endpoint: x}\n")), ["bind_port", "nats"]);
-    assert_eq!(old.needs_restart(&load("tracing: {otlp_endpoint: 'http://h'}\n")), ["tracing"]);
+    assert_eq!(old.needs_restart(&load("bind_port: 1\nnats: {endpoint: x}\n")), ["bind_port"]);
+    assert_eq!(old.needs_restart(&load("network: {mdns: true, compression: never}\n")), ["network.compression"]);
 }
 
 #[test]

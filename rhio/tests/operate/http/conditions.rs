@@ -33,7 +33,7 @@ async fn a_configuration_that_is_not_in_effect_degrades_health() {
     let good = std::fs::read_to_string(a.rhio.config_path()).expect("it can be read");
     for (line, code, named) in [
         ("bind_prt: 1", "config-reload-refused", "bind_prt"),
-        ("forwarding: { enabled: false }", "config-restart-required", "forwarding"),
+        ("network: { compression: never }", "config-restart-required", "network.compression"),
     ] {
         a.rhio.write_config_text(&format!("{good}\n{line}\n"));
         a.rhio.reload();
