@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
-use testkit::{Cluster, LogEvent, NatsOptions, Rhio, eventually};
+use testkit::{Cluster, LogEvent, NatsOptions, PortLease, Rhio, eventually};
 
 /// Replicates while `disturb` happens, and sees that everything arrived once and in order.
 async fn survives(disturb: impl AsyncFnOnce(&mut Cluster, &mut Cluster)) {
@@ -110,6 +110,23 @@ async fn what_is_configured_while_nats_is_down_counts_from_the_start() {
     a.rhio.wait_for_event("config_reloaded", SOON).await;
     b.start().await;
     wait_for_records(&b, "T", 1).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_rhio_that_waits_for_nats_takes_corrected_settings() {
+    let (mut a, mut b) = replicating_pair().await;
+    expect_outages(&mut b);
+    publish(&a, "s.x", &[], "one").await;
+    a.start().await;
+    let nobody = PortLease::take();
+    b.rhio.rewrite_config(|config| config.nats_endpoint = format!("127.0.0.1:{}", nobody.port()));
+    b.rhio.spawn().expect("it can be started");
+    b.rhio.wait_for_event("nats-unreachable", SOON).await;
+    b.rhio.rewrite_config(|config| config.nats(&b.nats));
+    wait_for_records(&b, "S", 1).await;
+    assert_eq!(b.rhio.get("/health").await.json()["nats"]["name"], b.nats.address());
+    assert!(b.rhio.has_event("nats_settings_changed") && !b.rhio.has_event("router_restarting"));
     finish(a, b).await;
 }
 

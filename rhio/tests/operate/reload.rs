@@ -9,10 +9,44 @@ use common::{
 };
 use futures_util::StreamExt;
 use serde_json::json;
-use testkit::checker::{Record, Witness};
+use testkit::checker::{Record, Running, Witness};
 use testkit::{Cluster, LogEvent, PortLease, Rhio, eventually};
 
+mod settings;
+
 const RELOADED: &str = "config_reloaded";
+pub const PENDING: &str = "config_reload_pending";
+pub const RESTARTING: &str = "router_restarting";
+
+/// How often an event was logged.
+pub fn count(cluster: &Cluster, code: &str) -> usize {
+    cluster.rhio.logs().iter().filter(|line| line.code() == code).count()
+}
+
+/// Waits until a message that is published from now on is in the destination's stream `S`.
+pub async fn flows(load: &Running, destination: &async_nats::Client) {
+    let (sent, context) = (load.sent(), async_nats::jetstream::new(destination.clone()));
+    eventually!(SOON, "new messages to arrive", {
+        context.get_stream("S").await.is_ok_and(|stream| stream.cached_info().state.messages > sent)
+    });
+}
+
+/// Waits until the node is ready, and degraded only by a configuration that is not in effect. Returns the reason.
+pub async fn wait_for_pending(cluster: &Cluster) -> String {
+    eventually!(SOON, "the reload to be refused", {
+        let health = cluster.rhio.get("/health").await.json();
+        let (problems, is_degraded) = (&health["problems"], health["status"] == "Degraded" && health["ready"] == true);
+        let is_only = is_degraded && problems[0]["code"] == "config-reload-refused" && problems[1].is_null();
+        problems[0]["problem"].as_str().filter(|_| is_only).map(ToOwned::to_owned).ok_or(health.to_string())
+    })
+}
+
+pub async fn wait_until_healthy(cluster: &Cluster) {
+    eventually!(SOON, "the node to be healthy", {
+        let health = cluster.rhio.get("/health").await.json();
+        if health["status"] == "Running" { Ok(()) } else { Err(health.to_string()) }
+    });
+}
 
 /// Lines that a connection, or an entry, says when it begins or ends.
 fn upheavals(rhio: &Rhio, mark: usize) -> Vec<String> {
@@ -347,10 +381,11 @@ async fn what_needs_a_restart_is_named() {
     a.rhio.rewrite_config(|config| {
         config.log_level = Some("WARN".into());
         config.access = Some("open".into());
+        config.extra = "network: { compression: never }".into();
     });
     a.rhio.reload();
     let warning = a.rhio.wait_for_event("config_restart_required", SOON).await;
-    assert_eq!(warning.field("keys").and_then(|keys| keys.as_str()), Some("log_level, access"));
+    assert_eq!(warning.field("keys").and_then(|keys| keys.as_str()), Some("log_level, network.compression"));
     a.rhio.wait_for_event(RELOADED, SOON).await;
     finish(a, b).await;
 }
