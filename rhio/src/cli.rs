@@ -311,6 +311,11 @@ pub enum PeersAction {
     },
     /// Print the configured and joined peers as a 'nodes' section for config.yaml
     Export,
+    /// After a key rotation, copy the peers that joined under the previous key
+    Inherit {
+        /// This node's previous public key
+        public_key: String,
+    },
 }
 
 /// How a command reaches the daemon.

@@ -62,6 +62,9 @@ fn main() -> ExitCode {
             Some(PeersAction::Export) => {
                 return wait_for(operate::export_peers(loaded.config, target.into(), json), json);
             }
+            Some(PeersAction::Inherit { public_key }) => {
+                (target.into(), Request::named(Verb::InheritPeers, &public_key))
+            }
             Some(PeersAction::Remove { name }) => (target.into(), Request::named(Verb::RemovePeer, &name)),
         },
     };

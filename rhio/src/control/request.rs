@@ -32,12 +32,22 @@ pub enum Verb {
     Join,
     /// Removes a joined peer, or revokes an invite.
     RemovePeer,
+    /// Copies the joined peers of this node's previous key.
+    InheritPeers,
 }
 
 impl Verb {
     /// All of them.
-    pub const ALL: [Self; 7] =
-        [Self::Pause, Self::Resume, Self::Resync, Self::ConfirmDeletes, Self::Invite, Self::Join, Self::RemovePeer];
+    pub const ALL: [Self; 8] = [
+        Self::Pause,
+        Self::Resume,
+        Self::Resync,
+        Self::ConfirmDeletes,
+        Self::Invite,
+        Self::Join,
+        Self::RemovePeer,
+        Self::InheritPeers,
+    ];
 
     /// The last token of its NATS subjects.
     pub fn name(self) -> &'static str {
@@ -49,6 +59,7 @@ impl Verb {
             Self::Invite => "invite",
             Self::Join => "join",
             Self::RemovePeer => "remove-peer",
+            Self::InheritPeers => "inherit-peers",
         }
     }
 
@@ -72,6 +83,7 @@ impl Verb {
             Self::Invite => ("POST", "/api/v1/invites"),
             Self::Join => ("POST", "/api/v1/peers"),
             Self::RemovePeer => ("DELETE", "/api/v1/peers/{name}"),
+            Self::InheritPeers => ("POST", "/api/v1/peers/{name}/inherit"),
         }
     }
 
@@ -128,6 +140,10 @@ impl Request {
             Verb::Resync => Ok(Command::Resync(text)),
             Verb::ConfirmDeletes => Ok(Command::ConfirmDeletes(text)),
             Verb::RemovePeer => Ok(Command::RemovePeer(text)),
+            Verb::InheritPeers => text
+                .parse()
+                .map(Command::InheritPeers)
+                .map_err(|_| invalid("expected this node's previous public key, 64 hex digits".into())),
             Verb::Invite => invite(text),
             Verb::Join => {
                 let JoinRequest { token, name } = body(&text, r#"{"token": …, "name": …}"#)?;

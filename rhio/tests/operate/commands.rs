@@ -204,6 +204,9 @@ async fn two_sites_link_by_name_with_the_cli_alone() {
     let checked = rhio(folder.path(), &["check", "--offline"]);
     assert!(checked.status.success(), "{checked:?}");
 
+    let inherited = b.rhio.cli(&["peers", "inherit", &a.rhio.public_key()]).await;
+    assert!(err(&inherited).contains("no joined peers under key"), "{inherited:?}");
+    a.rhio.allow_event("peer_rejected_this_node");
     b.rhio.cli_ok(&["peers", "remove", "berlin"]).await;
     assert_eq!(b.rhio.cli_ok(&["peers", "export"]).await, "nodes: []");
     assert!(!a.rhio.has_text(secret) && !b.rhio.has_text(secret));

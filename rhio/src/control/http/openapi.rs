@@ -83,6 +83,7 @@ fn command(verb: Verb, generator: &mut SchemaGenerator) -> Value {
         Verb::Resync => ("Re-fetch what a subscription's destination lacks", None, done),
         Verb::ConfirmDeletes => ("Apply a bucket subscription's held deletes", None, done),
         Verb::RemovePeer => ("Remove a joined peer or revoke an open invite", None, done),
+        Verb::InheritPeers => ("Copy the joined peers of this node's previous key", None, done),
         Verb::Invite => {
             ("Create a single-use invite", Some(of::<model::InviteRequest>(generator)), of::<model::Invite>(generator))
         }
@@ -103,6 +104,7 @@ fn command(verb: Verb, generator: &mut SchemaGenerator) -> Value {
     let responses = [("200", json!({ "description": "The result.", "content": result }))].into_iter().chain(responses);
     let name = match verb {
         Verb::RemovePeer => "The peer's name or public key.",
+        Verb::InheritPeers => "This node's previous public key.",
         _ => "The subscription's name or percent-encoded id, or its destination stream or bucket.",
     };
     let name =

@@ -169,7 +169,19 @@ async fn the_nats_service_is_listed_and_tells_the_status() {
         .collect();
     subjects.sort_unstable();
     let own = format!("node.{}.*", a.rhio.public_key());
-    let expected = ["deletes", "import", "invite", "join", &own, "pause", "remove-peer", "resume", "resync", "status"];
+    let expected = [
+        "deletes",
+        "import",
+        "inherit-peers",
+        "invite",
+        "join",
+        &own,
+        "pause",
+        "remove-peer",
+        "resume",
+        "resync",
+        "status",
+    ];
     assert_eq!(subjects, expected.map(|last| format!("rhio.{last}")));
     let answer = client.request("rhio.status", "".into()).await.expect("an answer");
     let told: serde_json::Value = serde_json::from_slice(&answer.payload).expect("JSON");
