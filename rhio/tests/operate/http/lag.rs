@@ -49,7 +49,7 @@ async fn what_a_full_local_stream_keeps_out_is_counted_and_grows_old() {
     }
     let waits = |s: &Value| s[0]["state"] == "waiting" && s[0]["last_error"].is_string();
     let subscriptions = wait_for(&b.rhio, "/api/v1/subscriptions", "a full stream", waits).await;
-    assert!(subscriptions[0]["remedy"].as_str().is_some_and(|remedy| remedy.contains("full")), "{subscriptions}");
+    assert!(subscriptions[0]["remedy"].as_str().is_some_and(|remedy| remedy.contains("max_msgs")), "{subscriptions}");
     assert_eq!(subscriptions[0]["code"], "stream-full-messages", "{subscriptions}");
     let health = wait_for(&b.rhio, "/health", "a problem", |health| health["status"] == "Degraded").await;
     assert!(health["problems"].to_string().contains("maximum messages"), "{health}");
