@@ -461,6 +461,17 @@ impl Applier {
                 None => write.records.push(outgoing),
             }
         }
+        // The commit must also cover the stored messages that a watermark has skipped, or their loss would go unnoticed.
+        let through = write.operation.through();
+        while let Some((source, local)) = self.found.records.front().map(|found| (found.position(through), found.local))
+            && !is_before(through, source)
+            && self.had(source)
+        {
+            self.found.records.pop_front();
+            if self.last_found.is_none_or(|last| source.seq > last.seq || source.time > last.time) {
+                (self.last_found, last) = (Some(source), last.max(local));
+            }
+        }
         if let Some(staged) = self.staged.back_mut() {
             staged.found = last;
         }

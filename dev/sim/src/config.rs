@@ -364,10 +364,9 @@ impl Config {
         // This driver does not poll the stream during a burst, so it would notice a re-created one too late.
         drawn.faults.mean_recreate = 0;
         drawn.destination = Destination::draw(rng, &drawn.faults, has_apps);
-        // Known defects, which fail this scenario when a rejected write meets one of these faults:
-        // - messages that are skipped as acknowledged are not covered by the checkpoint's local sequence, so their loss in a
-        //   power cut goes unnoticed, and the gone messages among them are not counted;
-        // - after a loss of the state stream, a message that was stored behind a rejected one is taken for the history's start.
+        // Two known limits fail this scenario when a rejected write meets one of these faults:
+        // - after the loss of every checkpoint, a message that was stored behind a rejected one is taken for the history's start;
+        // - gone messages among those that are skipped as acknowledged are not counted.
         if drawn.destination.max_buffered.is_some() || drawn.destination.max_payload.is_some() {
             (drawn.faults.mean_cut, drawn.faults.mean_remove) = (0, 0);
         }

@@ -448,3 +448,22 @@ fn what_an_author_claims_of_pruned_records_overflows_nothing() {
     assert_eq!(applier.commit().unwrap().gone, u64::MAX);
     applier.committed();
 }
+
+#[test]
+fn a_commit_covers_the_stored_messages_that_a_watermark_skips() {
+    let mut found = FoundRecords::default();
+    for seq in 1..=3 {
+        found.push_at(b"a.x", at(seq), LocalSeq(seq + 100));
+    }
+    let floor = Floor { filter: filter("a.>"), through: at(3) };
+    let (mut author, mut applier) = (Author::new(), applier_of("a.>", vec![floor], Cursor::default(), found));
+    for (seqs, local) in [(&[1, 2][..], 102), (&[3], 103)] {
+        let mut write = applier.accept(author.batch(seqs)).unwrap();
+        applier.place(&mut write);
+        assert!(write.records.is_empty());
+        applier.written(None);
+        applier.commit().unwrap();
+        applier.committed();
+        assert_eq!(applier.durable().local, LocalSeq(local));
+    }
+}
