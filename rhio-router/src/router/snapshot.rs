@@ -198,7 +198,7 @@ fn stream_publication(publication: &Publication) -> PublicationStatus {
             total: Count { messages: progress.tail.total.items, bytes: progress.tail.total.bytes },
             source: progress.tail.head.map(|_| progress.tail.through.seq.0),
         }),
-        pending: progress.and_then(|(_, progress)| progress.pending),
+        pending: progress.and_then(|(_, progress)| progress.unsigned()),
         unreadable: 0,
         objects: Count::default(),
         readers: publication.readership.list(),

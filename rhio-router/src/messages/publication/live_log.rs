@@ -117,8 +117,17 @@ struct Pace {
 pub struct LogProgress {
     /// Its durable end.
     pub tail: Tail,
-    /// Messages that wait in the stream to be sealed; `None` while unknown.
+    /// Messages that wait in the source stream; `None` while unknown.
     pub pending: Option<u64>,
+    /// Messages have left that count and are not in the durable log yet.
+    pub is_signing: bool,
+}
+
+impl LogProgress {
+    /// A lower bound of the messages that the log lacks. Zero means that it has all.
+    pub fn unsigned(&self) -> Option<u64> {
+        self.pending.map(|pending| pending + u64::from(self.is_signing))
+    }
 }
 
 /// A log that is being written.
@@ -151,7 +160,7 @@ impl LiveLog {
             log: descriptor.id(),
             descriptor,
             source,
-            progress: watch::Sender::new(LogProgress { tail, pending: None }),
+            progress: watch::Sender::new(LogProgress { tail, ..LogProgress::default() }),
             ring: Mutex::new(Ring { batches: VecDeque::new(), bytes: 0, memory }),
             pace: Mutex::default(),
             paced: Notify::new(),
@@ -168,11 +177,11 @@ impl LiveLog {
     }
 
     /// Adds a batch that the state stream has acknowledged, and wakes the sessions.
-    pub fn release(&self, sealed: Sealed) {
+    pub fn release(&self, sealed: Sealed, is_signing: bool) {
         let recent = Arc::new(Recent::new(sealed));
         let tail = Tail::after(&recent.operation);
         self.ring().push(recent);
-        self.progress.send_modify(|progress| progress.tail = tail);
+        self.progress.send_modify(|progress| (progress.tail, progress.is_signing) = (tail, is_signing));
     }
 
     /// Lets go of old batches when memory for rings is short: those of publications that rest would keep it for ever.
@@ -219,10 +228,10 @@ impl LiveLog {
         let _ = tokio::time::timeout(STANDSTILL, self.paced.notified()).await;
     }
 
-    /// Notes how many messages wait to be sealed.
-    pub fn set_pending(&self, pending: Option<u64>) {
+    /// Sets how many messages wait in the source stream, and whether others are being signed.
+    pub fn set_pending(&self, pending: u64, is_signing: bool) {
         self.progress.send_if_modified(|progress| {
-            progress.pending = pending;
+            (progress.pending, progress.is_signing) = (Some(pending), is_signing);
             // Nobody needs to wake up for this; it is read when something else happens.
             false
         });

@@ -120,7 +120,7 @@ impl ServedMessages {
         };
         let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
         // The sender may go: the value stays, and nothing is added to a closed log.
-        let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0) });
+        let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0), is_signing: false });
         let covered = about.filter.clone();
         let selection = Selection::new(filter, floors, &covered);
         let (live, dropped, epoch) = (None, Mutex::default(), closed.descriptor.epoch);

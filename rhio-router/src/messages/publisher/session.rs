@@ -163,7 +163,7 @@ impl Session {
             self.publication.status.sealed_operation();
             self.cx.metrics.seal_seconds.observe(self.signed_at.elapsed().as_secs_f64());
             self.cx.traces.sealed(&self.live.descriptor, &sealed, self.signed_at);
-            self.live.release(sealed);
+            self.live.release(sealed, !self.ingest.sealer.is_idle());
             failpoint::hit("operation-released");
         }
         Ok(())

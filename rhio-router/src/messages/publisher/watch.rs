@@ -146,7 +146,7 @@ fn states(publications: &[Arc<Publication>]) -> Vec<LogState> {
                 head: progress.tail.head,
                 through: progress.tail.through,
                 total: progress.tail.total,
-                pending: progress.pending,
+                pending: progress.unsigned(),
                 consumed,
                 settled: None,
             }

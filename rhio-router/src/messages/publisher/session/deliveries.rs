@@ -32,7 +32,7 @@ impl Session {
             pending = delivered.pending;
             self.take(delivered, signatures, now).await?;
         }
-        self.live.set_pending(Some(pending));
+        self.live.set_pending(pending, !self.ingest.sealer.is_idle());
         Ok(())
     }
 

@@ -68,7 +68,7 @@ impl Session {
         let sealer = Sealer::new(cx.key.clone(), descriptor.clone(), tail, after);
         let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), 0);
         let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
-        live.set_pending(Some(follower.pending));
+        live.set_pending(follower.pending, false);
         let now = Instant::now();
         let session = Self {
             cx: Arc::clone(cx),

@@ -72,7 +72,7 @@ impl Session {
     pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &Bounds) {
         // Pending messages that have left the stream will not be delivered.
         if bounds.first > bounds.last && self.ingest.sealer.is_idle() {
-            self.live.set_pending(Some(0));
+            self.live.set_pending(0, false);
         }
         let has_backlog = self.live.progress().borrow().pending != Some(0);
         let unsealed = self.ingest.polled(bounds, has_backlog, now_nanos());
