@@ -78,7 +78,7 @@ async fn a_listing_without_an_end_ends_with_an_error() {
     });
     let fake = fake.await;
     let error = listed(&bucket(&fake)).await.unwrap_err();
-    assert!(matches!(&error, BucketError::Unavailable { reason, .. } if reason.contains("circle")), "{error:?}");
+    assert!(matches!(&error, BucketError::Unavailable { reason, .. } if reason.contains("repeats")), "{error:?}");
     assert!(fake.asked().len() < 10, "{}", fake.asked().len());
 }
 

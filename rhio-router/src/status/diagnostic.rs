@@ -312,7 +312,7 @@ causes! {
         "replace it with a regular file if it should be replicated";
     ObjectUnread: "object-unread" =>
         "The author cannot read the object.",
-        "on the author, grant rhio read access to the object or restore it from the archive; rhio resumes \
+        "on the author, grant rhio read access to the object, restore it from the archive, or finish writing it; rhio resumes \
          automatically";
     ContentFailed: "object-content-failed" =>
         "The object's content was truncated or could not be read.",

@@ -65,7 +65,7 @@ async fn only_who_is_on_a_buckets_list_reads_it() {
     for bucket in ["for-all", "for-b"] {
         wait_for_object(&b, bucket, "k", bucket.as_bytes()).await;
     }
-    both_say_so(&a, &b, REFUSED_SUBSCRIPTION, "bucket 'for-some' is not published for").await;
+    both_say_so(&a, &b, REFUSED_SUBSCRIPTION, "not-published-for-us").await;
     waits_with(&b, "not-published-for-us", "'allow'").await;
     let line = a.rhio.wait_for_event(REFUSED_SUBSCRIPTION, SOON).await;
     assert_eq!(line.field("bucket").and_then(|bucket| bucket.as_str()), Some("for-some"));

@@ -138,7 +138,7 @@ async fn refused(a: &Cluster, request: &str, code: u16, words: &str) {
     };
     assert!(got == code && sentence.contains(words), "{request}: {got} {sentence}");
     // A request that can't even be read names no path.
-    if !words.contains("JSON") {
+    if words != "invalid import request" {
         eventually!(SOON, "a line in the log", lines_with(a, "import_failed") == before + 1);
     }
 }

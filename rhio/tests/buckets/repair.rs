@@ -95,7 +95,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
     assert_eq!(get(&b, "inbox", "mine").await.as_deref(), Some(&b"an app's own"[..]));
     assert_eq!(get(&b, "inbox", "gone").await, None, "its author has it no more");
     let (done, text) = resync(&b, "out");
-    assert!(!done && text.contains("no subscription writes to bucket 'out'"), "{text}");
+    assert!(!done && text.contains("no running subscription matches 'out'"), "{text}");
     // An app asks.
     delete(&b, "inbox", "mine").await;
     let answer = ask(&b, "rhio.resync", "inbox").await.expect("it is done");

@@ -336,7 +336,8 @@ async fn an_answer_that_is_no_whole_listing_deletes_nothing() {
         // The status shows every failure at once; the log has the first five of a minute.
         eventually!(SOON, format!("the publication to wait with '{words}'"), {
             let entry = a.rhio.get("/api/v1/publications").await.json()[0].clone();
-            let state = format!("{}: {}", entry["state"].as_str().unwrap_or_default(), entry["waits_for"]);
+            let state = entry["state"].as_str().unwrap_or_default();
+            let state = format!("{state}: {} {}", entry["waits_for"], entry["code"]);
             if state.starts_with("waiting: ") && state.contains(words) { Ok(()) } else { Err(entry) }
         });
         if number < 5 {

@@ -381,6 +381,8 @@ async fn a_file_that_grows_arrives_as_it_is_at_last() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     // Said only when it lasts.
     b.rhio.allow_text("failed to replicate 'growing'");
+    a.rhio.allow_event("object-unread");
+    b.rhio.allow_event("object-unread");
     start(&mut a, &mut b).await;
     let mut file = std::fs::File::create(a.folder().join("out").join("growing")).expect("a file");
     let mut whole = Vec::new();

@@ -132,6 +132,7 @@ async fn files_that_were_moved_behind_a_link_stay_elsewhere() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     a.rhio.allow_text("is a symbolic link");
     b.rhio.allow_text("is a symbolic link");
+    common::expect_departures(&mut b);
     put(&a, "out", "big/x", "x").await;
     put(&a, "out", "stays", "stays").await;
     put(&a, "out", "y", "y").await;
@@ -141,8 +142,11 @@ async fn files_that_were_moved_behind_a_link_stay_elsewhere() {
     let (out, other) = (a.folder().join("out"), disk.path().join("big"));
     fs::create_dir(&other).expect("a folder");
     fs::copy(out.join("big/x"), other.join("x")).expect("it can be copied");
+    // A listing between these two steps would see a delete.
+    a.rhio.terminate().await;
     fs::remove_dir_all(out.join("big")).expect("it can be removed");
     std::os::unix::fs::symlink(&other, out.join("big")).expect("a link");
+    a.start().await;
     delete(&a, "out", "y").await;
     wait_until_gone(&b, "inbox", "y").await;
     sync(&a, &b, "later").await;

@@ -175,7 +175,7 @@ async fn an_account_that_is_full_is_named_and_goes_on_when_there_is_room() {
     // From the second refusal on it is known how far the stream had come, whatever is taken out of it.
     for _ in 0..2 {
         let mark = b.rhio.log_mark();
-        b.rhio.wait_for_text_after(mark, "reducing the number of messages in flight", SOON).await;
+        b.rhio.wait_for_event_after(mark, "write_window_reduced", SOON).await;
     }
     let first = common::records(&b, "S").await;
     common::stream(&b, "S").await.purge().await.expect("it is purged");

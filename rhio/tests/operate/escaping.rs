@@ -72,7 +72,7 @@ async fn the_json_log_is_escaped_and_keeps_the_values() {
 #[tokio::test]
 async fn status_check_resync_and_replies_are_escaped() {
     let mut a = Cluster::new("a").await;
-    a.rhio.allow_event("config_empty");
+    a.rhio.allow_events(["config_empty", "config_warning"]);
     a.rhio.set_env("RHIO_NETWORK_ID", HOSTILE);
     a.start().await;
 

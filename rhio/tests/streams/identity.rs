@@ -232,7 +232,10 @@ async fn a_destination_seeded_from_a_backup_gets_only_what_it_lacks() {
     // The destination has dropped the oldest ones since.
     common::stream(&b, "S").await.purge().sequence(21).await.unwrap();
     send(&a, 100..101).await;
-    start(&mut a, &mut b).await;
+    // If the author is slow to sign its history, the subscriber compares again after a first transfer.
+    a.start().await;
+    eventually!(SOON, "the history to be signed", counted(&a, "rhio_sealed_messages_total").await >= 101.0);
+    b.start().await;
     holds(&b, 20..101).await;
     assert_eq!(counted(&a, "rhio_sent_messages_total").await, 1.0, "the seed's payloads stay at the author");
     b.rhio.restart().await;

@@ -9,6 +9,7 @@ use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
 use rhio_policy::stream::{OversizePolicy, SessionEnd, Throttle};
 use tokio::time::Instant;
+use tracing::debug;
 
 use super::error::ApplyError;
 
@@ -111,6 +112,11 @@ impl RetryState {
         self.blocked = None;
     }
 
+    fn overrun(&mut self, in_flight: u64) {
+        debug!(code = "write_window_reduced", in_flight, "reducing the number of messages in flight");
+        self.throttle.overrun(in_flight, self.now());
+    }
+
     /// Records why a write failed, with `in_flight` messages unacknowledged.
     pub fn failed(&mut self, error: &ApplyError, sink: &Sink, in_flight: u64) {
         let now = self.now();
@@ -118,10 +124,8 @@ impl RetryState {
             matches!(fault, ServerFault::Overrun | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes))
         };
         match error {
-            ApplyError::Dropped => self.throttle.overrun(in_flight, now),
-            ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => {
-                self.throttle.overrun(in_flight, now)
-            }
+            ApplyError::Dropped => self.overrun(in_flight),
+            ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Denied(_)) => self.throttle.denied(now),
             _ => {}
         }
