@@ -283,7 +283,7 @@
   for: 5m
   labels: { severity: warning }
   annotations:
-    summary: Transfers of objects fail
+    summary: Object transfers are failing
     description: >-
       {{ $value | humanize }} transfers ({{ $labels.direction }}) of {{ $labels.instance }} failed within half an hour.
       They are tried again; the log names the reasons.
