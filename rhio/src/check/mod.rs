@@ -5,6 +5,7 @@
 //! nodes are dialled with that key.
 
 mod buckets;
+mod entries;
 mod finding;
 mod local;
 mod nats;
@@ -69,7 +70,11 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let column = finding::column(plan.0.iter().map(|(item, _)| item));
     let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, tokio::spawn(probe))).collect();
     let shared = Arc::clone(&world);
-    let joined = tokio::spawn(async move { peers::joined(&shared).await });
+    let reported = tokio::spawn(async move {
+        let mut findings = peers::joined(&shared).await;
+        findings.extend(entries::waiting(&shared).await);
+        findings
+    });
     let mut findings = Vec::new();
     let mut read = true;
     let mut report = |item, seen| {
@@ -89,7 +94,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
         };
         report(item, seen);
     }
-    for (item, seen) in tokio::time::timeout_at(end, joined).await.ok().and_then(Result::ok).unwrap_or_default() {
+    for (item, seen) in tokio::time::timeout_at(end, reported).await.ok().and_then(Result::ok).unwrap_or_default() {
         report(item, seen);
     }
     if read {

@@ -415,6 +415,19 @@ async fn joined_peers_are_checked_through_the_daemon() {
     eventually!(SOON, "the finding", node(&a, &b.rhio.public_key(), "joined; the daemon is connected").await);
 }
 
+#[tokio::test]
+async fn a_subscription_to_a_mistyped_subject_fails() {
+    let (mut a, mut b) = common::pair().await;
+    a.publish("s.energy.>", "S");
+    b.subscribe("s.enrgy.>", "S", &a);
+    b.rhio.allow_event("author-publishes-nothing");
+    common::start(&mut a, &mut b).await;
+    common::waits_with(&b, "author-publishes-nothing", "on the author").await;
+    let (found, status) = findings(&b).await;
+    expect(&found, "subscription", "fail", &["no active publication", "on the author"]);
+    assert_eq!(status, Some(1));
+}
+
 #[test]
 fn offline_needs_no_server_and_no_key() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,32 @@
+//! Publications and subscriptions that a running daemon reports as blocked. Only it knows what their peers reply.
+
+use rhio_router::ErrorCode;
+
+use super::world::World;
+use super::{CheckResult, Item};
+
+pub(super) async fn waiting(world: &World) -> Vec<(Item, CheckResult)> {
+    let Some(status) = world.daemon().await else { return Vec::new() };
+    let publications = status.publications.iter().filter_map(|entry| {
+        let name = entry.label.as_ref().unwrap_or(&entry.name);
+        finding("publication", name, entry.code.as_deref()?, entry.waits_for.as_deref()?)
+    });
+    let subscriptions = status.subscriptions.iter().filter_map(|entry| {
+        let name = entry.label.as_ref().unwrap_or(&entry.name);
+        finding("subscription", name, entry.code.as_deref()?, entry.waits_for.as_deref()?)
+    });
+    publications.chain(subscriptions).collect()
+}
+
+fn finding(kind: &'static str, name: &str, code: &str, cause: &str) -> Option<(Item, CheckResult)> {
+    let (known, detail) = (ErrorCode::find(code), format!("the daemon is waiting: {cause}"));
+    let result = match known {
+        // The peer's own finding has it.
+        _ if code.starts_with("peer-") => return None,
+        Some(code @ (ErrorCode::NotPublished | ErrorCode::NothingPublished)) => {
+            CheckResult::fail(detail, code.remedy())
+        }
+        _ => CheckResult::warn(detail, known.map_or("see `rhio status`", ErrorCode::remedy)),
+    };
+    Some((Item::named(kind, kind, name), result))
+}
