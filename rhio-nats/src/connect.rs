@@ -348,7 +348,7 @@ impl Watch {
                 purpose,
                 error = text,
                 again,
-                "NATS server returned an error"
+                "NATS server returned an error; check this user's permissions and the server's log"
             );
         }
     }

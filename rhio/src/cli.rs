@@ -75,6 +75,8 @@ Checks, by their name in --json:
   blobs_dir, import_dir  the directories are usable
   relay                  it responds with a trusted certificate; admission is not tested
   node                   the peer is connected to the daemon, or accepts a connection from this key
+  publication,
+  subscription           listed only while the running daemon reports it as waiting
 
 Examples:
   rhio -c /etc/rhio/config.yaml check
@@ -304,6 +306,8 @@ pub enum Command {
 /// The subcommands of `rhio peers`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum PeersAction {
+    /// List peers and open invites (the default)
+    List,
     /// Remove a joined peer, or revoke an open invite
     Remove {
         /// The peer's name or public key

@@ -58,7 +58,9 @@ fn main() -> ExitCode {
             Err(reason) => return failed(&reason, json),
         },
         Some(Command::Peers { action, target }) => match action {
-            None => return wait_for(operate::list_peers(loaded.config, target.into(), json), json),
+            None | Some(PeersAction::List) => {
+                return wait_for(operate::list_peers(loaded.config, target.into(), json), json);
+            }
             Some(PeersAction::Export) => {
                 return wait_for(operate::export_peers(loaded.config, target.into(), json), json);
             }

@@ -103,7 +103,12 @@ impl Servers {
     /// Logs what a server has against us, when that is due. Not all of it is in the way of somebody who would tell.
     pub fn complain(&self, words: &str) {
         if let Some(again) = self.due(words) {
-            tracing::warn!(code = "nats_server_error", error = words, again, "NATS server returned an error");
+            tracing::warn!(
+                code = "nats_server_error",
+                error = words,
+                again,
+                "NATS server returned an error; check this user's permissions and the server's log"
+            );
         }
     }
 

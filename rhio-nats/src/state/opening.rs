@@ -57,7 +57,7 @@ impl StateStore {
                 warn!(
                     code = "state_stream_recreated",
                     stream = self.name,
-                    "state stream not found; recreating it empty; its logs and checkpoints are lost"
+                    "state stream not found; recreating it empty; its logs and checkpoints are lost; if you did not delete it, see docs/operations/disaster-recovery.md"
                 );
                 get_or_create(&self.context, &self.wanted).await.map_err(|e| self.failed(e))?;
                 Ok(())

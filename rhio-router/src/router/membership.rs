@@ -226,7 +226,7 @@ impl Inviter for Membership {
                 Verdict::Accepted | Verdict::Unavailable => return verdict,
             };
             if self.cx.log_throttle.should_log(peer, "join") {
-                warn!(code = "peer_join_refused", peer = %peer, reason, "refused a join request");
+                warn!(code = "peer_join_refused", peer = %peer, reason, "refused a join request; if you expected it, run `rhio invite` again");
             }
             verdict
         })

@@ -1,7 +1,7 @@
 //! The facade that the daemon uses.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use p2panda_core::SigningKey;
 use rhio_blobs::bucket::Bucket;
@@ -202,6 +202,8 @@ impl Router {
     /// The state of every entry and peer. It does no IO.
     pub fn status(&self) -> Status {
         let mut status = self.reconciler.with_view(|view| snapshot::take(&self.layers, view));
+        let invite = |(name, expires): (&str, u64)| (name.to_owned(), UNIX_EPOCH + Duration::from_millis(expires));
+        status.invites = self.reconciler.with_roster(|roster| roster.open_invites(now_millis()).map(invite).collect());
         status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));
         status
     }

@@ -108,8 +108,14 @@ impl Roster {
         self.invites.retain(|invite| now < invite.expires && invite.used_by.is_none_or(is_peer));
     }
 
+    /// The name and expiry of each invite that can still be used.
+    pub fn open_invites(&self, now: u64) -> impl Iterator<Item = (&str, u64)> {
+        let open = self.invites.iter().filter(move |invite| invite.used_by.is_none() && now < invite.expires);
+        open.map(|invite| (invite.name.as_str(), invite.expires))
+    }
+
     pub fn has_open_invite(&self, now: u64) -> bool {
-        self.invites.iter().any(|invite| invite.used_by.is_none() && now < invite.expires)
+        self.open_invites(now).next().is_some()
     }
 
     pub fn has_invite(&self, digest: &str) -> bool {

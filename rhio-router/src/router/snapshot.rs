@@ -1,6 +1,7 @@
 //! A snapshot of the router's state.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rhio_core::charter::Offer;
 use rhio_core::claims::Claim;
@@ -36,6 +37,8 @@ pub struct Status {
     pub subscriptions: Vec<SubscriptionStatus>,
     /// Known and connected peers.
     pub peers: Vec<PeerStatus>,
+    /// Open invites: the invited name, and the expiry.
+    pub invites: Vec<(String, SystemTime)>,
     /// Object transfers in flight.
     pub transfers: Vec<Transfer>,
     /// Proofs that an author signed two versions of a log.

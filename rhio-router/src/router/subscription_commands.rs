@@ -55,7 +55,7 @@ fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
     let Some(best) = all.iter().filter_map(rank).min() else {
         let reason = format!(
             "no running subscription matches '{name}'; give its name or id, or its destination stream or bucket, as \
-             `rhio status` shows them"
+             `rhio status` shows them; one that waits for its peer to join is not running yet"
         );
         return Err(CommandError::new(404, reason));
     };
@@ -128,8 +128,12 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
     let when = if subscription.control.is_paused() { " after `rhio resume`" } else { "" };
     match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
         Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
-        Some(1) => format!("1 object is missing from bucket '{bucket}'; re-fetching it{when}"),
-        Some(missing) => format!("{missing} objects are missing from bucket '{bucket}'; re-fetching them{when}"),
+        Some(1) => format!(
+            "1 object is missing from bucket '{bucket}' or differs; re-fetching it{when}, unless another writer's object has the key"
+        ),
+        Some(missing) => format!(
+            "{missing} objects are missing from bucket '{bucket}' or differ; re-fetching them{when}, except where another writer's object has the key"
+        ),
         None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched{when}"),
     }
 }

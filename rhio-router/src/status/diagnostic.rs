@@ -102,7 +102,8 @@ causes! {
          automatically";
     NotCaptured: "stream-does-not-capture" =>
         "The stream's subjects do not include the configured subject.",
-        "add the subject to the stream (nats stream edit), or correct 'subject' or 'stream' in the configuration";
+        "add the subject to the stream (nats stream edit), or correct 'subject', 'local_subject' or 'stream' in the \
+         configuration";
     StreamChanges: "stream-changes-subjects" =>
         "A subject transform or mapping rewrites subjects at the destination.",
         "subscribe into a stream without subject_transform, on subjects that no account mapping rewrites; to change \
@@ -207,7 +208,8 @@ causes! {
         "add 'endpoints' to the peer's entry in 'nodes', or enable discovery (docs/guides/discovery-and-relays.md)";
     RefusesUs: "peer-refuses-us" =>
         "The peer refused the connection because it does not know this node's key.",
-        "add this node's public key (rhio id) to 'nodes' in the peer's configuration";
+        "add this node's public key (rhio id) to 'nodes' in the peer's configuration, or ask for a new invite if the \
+         peer has removed this node";
     PeerNotJoined: "peer-not-joined" =>
         "An entry names a peer that has not joined and is not named in 'nodes'.",
         "run 'rhio invite --name NAME' here and 'rhio join' at the peer, or add it to 'nodes' with that name \
@@ -220,7 +222,8 @@ causes! {
         "remove one of them, or make their subjects disjoint";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
-        "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'";
+        "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'; \
+         a name in 'allow' must match 'rhio peers' there";
     NothingPublished: "author-publishes-nothing" =>
         "The author has no matching publication, or that publication is starting or waiting.",
         "run 'rhio status' on the author: fix the publication if it is waiting; if it is not listed, compare this \
@@ -333,7 +336,7 @@ causes! {
         "A message references a blob, but there is no bucket to store it in.",
         "set 'import.bucket' (and 's3'); blobs referenced within the last day are then fetched";
     BlobRefused: "blob-refused" =>
-        "A blob's key is taken, or a published import bucket drops rhio's metadata.",
+        "A file that a message refers to cannot be stored: its key is taken, or the import bucket drops rhio's metadata.",
         "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
     BlobUnavailable: "blob-unavailable" =>
         "No connected peer serves a referenced blob, or the import bucket is failing.",

@@ -16,7 +16,7 @@ pub use commands::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer
 pub use content::{Blob, BlobTotals, Direction, Transfer};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
-pub use peers::{HeldLog, LearntAddress, Origin, Peer, PeerCount, Side, Way, title};
+pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, Side, Way, title};
 
 /// Overall health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -134,6 +134,9 @@ pub struct NodeStatus {
     pub health: Health,
     /// Known peers.
     pub peers: Vec<Peer>,
+    /// Open invites.
+    #[serde(default)]
+    pub invites: Vec<OpenInvite>,
     /// Publications.
     pub publications: Vec<Publication>,
     /// Subscriptions.

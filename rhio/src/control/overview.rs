@@ -243,6 +243,7 @@ impl Overview {
         let operations = self.operation_count().await;
         let (publications, subscriptions, peers) = (self.publications(), self.subscriptions(), self.peers());
         let (now, configured) = (SystemTime::now(), self.configured());
+        let invite = |(name, expires)| model::OpenInvite { name, expires: rfc3339(expires) };
         model::NodeStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             name: configured.name.clone(),
@@ -256,6 +257,7 @@ impl Overview {
             denied_subjects: self.denied_subjects.read().unwrap_or_else(PoisonError::into_inner).clone(),
             health: self.judge(&publications, &subscriptions, &peers),
             peers,
+            invites: self.snapshot().invites.into_iter().map(invite).collect(),
             publications,
             subscriptions,
             transfers: self.transfers(),

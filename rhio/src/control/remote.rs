@@ -159,7 +159,7 @@ async fn over_nats(config: &Config, request: &Request) -> Result<Outcome, Failur
             "the daemon does not serve {subjects}; upgrade it, or allow its NATS user to subscribe to that subject and \
              restart it, or set api.token to use HTTP"
         ),
-        CallError::NoResponders => format!("no responders for {subject}; {IS_IT_RUNNING}"),
+        CallError::NoResponders => format!("no daemon responds on {subject}; {IS_IT_RUNNING}"),
         CallError::Denied(_) => {
             format!(
                 "{error}; allow this NATS user to publish and subscribe to {subjects}, or set api.token to use HTTP"

@@ -196,6 +196,18 @@ async fn bad_tokens_and_taken_names_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
+async fn an_invite_is_listed_until_it_is_used() {
+    let (a, b) = sites().await;
+    let token = invite(&a, "hamburg", &[]).await;
+    let listed = a.rhio.cli_ok(&["peers", "list"]).await;
+    assert!(listed.contains("Open invites (1)") && listed.contains("hamburg"), "{listed}");
+    let status = a.rhio.get("/api/v1/status").await;
+    assert!(status.json()["invites"][0]["name"] == "hamburg" && !status.body.contains(&token), "{}", status.body);
+    assert!(join(&b, &token, "berlin").await.status.success());
+    assert!(!a.rhio.cli_ok(&["peers"]).await.contains("invites"));
+}
+
+#[tokio::test]
 async fn of_two_concurrent_joins_one_wins() {
     let ((mut a, b), mut c) = tokio::join!(sites(), site("c"));
     a.rhio.allow_events(REFUSALS);

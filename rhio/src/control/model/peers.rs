@@ -115,6 +115,15 @@ pub struct Peer {
     pub code: Option<String>,
 }
 
+/// An invite that is neither used nor expired.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OpenInvite {
+    /// The name that the joining node gets.
+    pub name: String,
+    /// When its token expires.
+    pub expires: String,
+}
+
 /// Response of `/api/v1/peers/count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerCount {

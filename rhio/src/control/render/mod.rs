@@ -34,6 +34,7 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
         sections::publications(status, view),
         sections::transfers(status, view),
         sections::peers(status, view, false),
+        sections::invites(status, view),
     ] {
         if !section.is_empty() {
             lines.push(String::new());
@@ -44,12 +45,13 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
     lines.join("\n")
 }
 
-/// The table of peers alone, with their full keys and connection errors.
+/// The peers, with their full keys and connection errors, and the open invites.
 pub fn peers(status: &NodeStatus, view: &View<'_>) -> String {
-    if status.peers.is_empty() {
+    if status.peers.is_empty() && status.invites.is_empty() {
         return "no peers; add one with `rhio invite` and `rhio join`, or list it under 'nodes'".to_owned();
     }
-    sections::peers(status, view, true).join("\n")
+    let tables = [sections::peers(status, view, true), sections::invites(status, view)];
+    tables.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")).collect::<Vec<_>>().join("\n\n")
 }
 
 fn verdict(health: &Health, view: &View<'_>) -> Vec<String> {

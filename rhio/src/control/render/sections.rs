@@ -2,8 +2,8 @@
 
 use super::super::health::about_node;
 use super::super::model::{
-    CheckState, Direction, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, Peer, Publication, Side, Subscription,
-    Totals, Transfer, Way, title,
+    CheckState, Direction, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer, Publication, Side,
+    Subscription, Totals, Transfer, Way, title,
 };
 use super::View;
 use super::numbers::{bytes, count, counted, duration, rate, round_trip, seconds_between};
@@ -237,7 +237,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         Column::name("NAME"),
         Column::name("FROM"),
         Column::text("STATE"),
-        Column::text("SIGNED"),
+        Column::text("SIGNED SINCE START"),
         Column::number("READERS"),
     ];
     let row = |entry: &Publication| {
@@ -379,4 +379,13 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
     };
     let rows: Vec<_> = status.peers.iter().map(row).collect();
     section("Peers", &columns, &rows, view)
+}
+
+pub(super) fn invites(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+    let row = |invite: &OpenInvite| {
+        let left = seconds_between(&status.time, &invite.expires).map_or_else(|| "-".to_owned(), duration);
+        Row { cells: vec![Cell::new(&invite.name), Cell::new(left)], notes: Vec::new() }
+    };
+    let rows: Vec<_> = status.invites.iter().map(row).collect();
+    section("Open invites", &[Column::text("NAME"), Column::text("EXPIRES IN")], &rows, view)
 }

@@ -125,6 +125,7 @@ fn idle() -> NodeStatus {
         public_key: ME.into(),
         commands_enabled: false,
         denied_subjects: Vec::new(),
+        invites: Vec::new(),
         network_id: "rhio-default-network-1".into(),
         time: "2026-01-01T03:12:00Z".into(),
         started: "2026-01-01T00:00:00Z".into(),

@@ -37,7 +37,7 @@ class Track {
     const sum = new Array(SPAN / STEP).fill(0), covered = new Array(SPAN / STEP).fill(0);
     for (let i = 1; i < this.samples.length; i += 1) {
       const a = this.samples[i - 1], b = this.samples[i];
-      // A counter that went back was begun anew.
+      // A counter that decreased was reset.
       if (b.t - a.t > longestGap() || b[field] < a[field]) continue;
       const rate = (b[field] - a[field]) / (b.t - a.t);
       const from = Math.max(0, Math.floor((a.t - begin) / STEP)), to = Math.min(sum.length - 1, Math.floor((b.t - begin) / STEP));
