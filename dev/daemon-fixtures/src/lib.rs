@@ -51,11 +51,11 @@ pub async fn finish(a: Cluster, b: Cluster) {
 /// Stops what the author's going away first makes a subscriber say from counting.
 pub fn expect_departures(cluster: &mut Cluster) {
     cluster.rhio.allow_events([
-        LogEvent::code("peer_connect_failed"),
-        LogEvent::code("peer-not-connected"),
+        LogEvent::code("peer_connect_failed").or_released("can't reach node"),
+        LogEvent::code("peer-not-connected").or_released("not connected to"),
         LogEvent::code("peer-no-address"),
-        LogEvent::subscription().text("has no newer"),
-        LogEvent::subscription().text("is falling behind the author"),
+        LogEvent::subscription().text("has no newer").or_released("has no more of them than there are here"),
+        LogEvent::subscription().text("is falling behind the author").or_released("does not keep up with the author"),
     ]);
 }
 
@@ -63,15 +63,15 @@ pub fn expect_departures(cluster: &mut Cluster) {
 pub fn expect_outages(cluster: &mut Cluster) {
     expect_departures(cluster);
     cluster.rhio.allow_events([
-        LogEvent::code("nats_disconnected"),
-        LogEvent::code("nats_connect_failed"),
-        LogEvent::code("nats-unreachable"),
+        LogEvent::code("nats_disconnected").or_released("lost the connection to NATS"),
+        LogEvent::code("nats_connect_failed").or_released("no connection to NATS"),
+        LogEvent::code("nats-unreachable").or_released("cannot be reached"),
         LogEvent::containing("cannot connect to NATS at"),
         LogEvent::containing("lost the connection to the destination NATS server"),
         LogEvent::containing("did not acknowledge a message"),
-        LogEvent::subscription().has("subject"),
-        LogEvent::publication().has("subject"),
-        LogEvent::code("nats_server_error"),
+        LogEvent::subscription().has("subject").or_released("subscription to '"),
+        LogEvent::publication().has("subject").or_released("publication of '"),
+        LogEvent::code("nats_server_error").or_released("NATS says"),
         // While servers elect a leader, all of these are tried again until they succeed.
         LogEvent::containing("state stream RHIO: "),
         LogEvent::code("nats_service_failed"),
