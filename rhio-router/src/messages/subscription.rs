@@ -13,6 +13,7 @@ use rhio_core::subject_map::SubjectMap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
+use tracing::field::Empty;
 
 use crate::replication::control::Control;
 use crate::replication::readership::Readership;
@@ -57,8 +58,7 @@ impl Subscription {
     pub fn new(entry: &SubscribeSubject, author: PublicKey, stop: CancellationToken) -> Self {
         let (filter, stream) = (entry.subject.clone(), entry.stream.clone());
         let id = format!("subscription:subject:{filter}:{stream}:{}", author.short());
-        let span =
-            error_span!(parent: None, "subscription", subscription = %id, %stream, subject = %filter, peer = %author);
+        let span = error_span!(parent: None, "subscription", subscription = %id, %stream, subject = %filter, peer = %author, peer_name = Empty);
         let name = format!("subscription to '{filter}' from {} into stream '{stream}'", author.short());
         let status = EntryStatus::new(id, name, span);
         let subscription = Self {

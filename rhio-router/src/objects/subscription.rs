@@ -12,6 +12,7 @@ use rhio_policy::bucket::{BucketCapabilities, Observations, WriteStrategy};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
+use tracing::field::Empty;
 
 use super::capabilities;
 use super::failures::ObjectFailures;
@@ -79,7 +80,7 @@ impl BucketSubscription {
     ) -> Self {
         let local = bucket.name();
         let id = format!("subscription:bucket:{remote}:{local}:{}", author.short());
-        let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %local, peer = %author);
+        let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %local, peer = %author, peer_name = Empty);
         let name = format!("subscription to bucket '{remote}' from {} into bucket '{local}'", author.short());
         let status = EntryStatus::new(id, name, span);
         Self {

@@ -18,6 +18,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::replication::grant_issuer;
 use crate::runtime::supervisor::{Job, Supervised, reconcile};
 use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings};
+use crate::status::EntryStatus;
 use crate::{messages, objects};
 
 /// `desired` is `configured` with its names resolved.
@@ -70,6 +71,12 @@ fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, wo
     }));
 }
 
+/// Adds the author's name to a subscription's log events.
+fn name_author(status: &EntryStatus, desired: &Desired, author: PublicKey) {
+    let node = desired.nodes.iter().find(|node| node.public_key == author);
+    status.span().record("peer_name", node.and_then(|node| node.name.as_deref()));
+}
+
 /// A name that does not resolve admits nobody.
 fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
     let allow: Option<Vec<PublicKey>> =
@@ -104,10 +111,14 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
         &cx.registry.subscriptions(),
         &desired.subscribe.nats_subjects,
         |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
-        |running, entry| running.update(entry),
+        |running, entry| {
+            running.update(entry);
+            name_author(&running.status, desired, running.author);
+        },
         |entry| {
             let author = entry.author.resolve(&desired.nodes)?;
             let subscription = Arc::new(Subscription::new(entry, author, tasks.stop.child_token()));
+            name_author(&subscription.status, desired, author);
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)
         },
@@ -146,7 +157,10 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
                 && Some(running.author) == entry.author.resolve(&desired.nodes)
                 && running.deletes == entry.deletes
         },
-        |running, entry| running.status.set_label(entry.name.clone()),
+        |running, entry| {
+            running.status.set_label(entry.name.clone());
+            name_author(&running.status, desired, running.author);
+        },
         |entry| {
             let (bucket, remote) = (cx.store.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
             let stop = tasks.stop.child_token();
@@ -158,6 +172,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
                 stop,
             ));
             subscription.status.set_label(entry.name.clone());
+            name_author(&subscription.status, desired, subscription.author);
             tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)
         },

@@ -73,6 +73,9 @@ async fn entries_wait_for_a_named_peer_and_show_their_names() {
     b.rhio.reload();
     wait_for_records(&b, "S", 1).await;
     eventually!(SOON, "the object", b.folder().join("files/report").exists());
+    for local in ["stream", "bucket"] {
+        b.rhio.wait_for_event(LogEvent::code("replication_active").field("peer_name", "berlin").has(local), SOON).await;
+    }
     assert_eq!(column(&a, "publications", "label").await, ["readings", "reports"]);
     assert_eq!(column(&b, "subscriptions", "label").await, ["meters", "inbox"]);
     assert_eq!(column(&b, "subscriptions", "author_name").await, ["berlin"; 2]);
