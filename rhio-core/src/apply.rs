@@ -433,12 +433,7 @@ impl Applier {
             }
             let front = |found: &FoundRecords| found.records.front().map(|found| (found.position(wanted), found.local));
             // Behind us, and not matched: written before, and gone at the source since; or an app's copy.
-            while let Some((source, local)) = front(&self.found).filter(|(source, _)| is_before(*source, wanted)) {
-                self.found.records.pop_front();
-                if self.last_found.is_none_or(|last| source.seq > last.seq || source.time > last.time) {
-                    (self.last_found, last) = (Some(source), last.max(local));
-                }
-            }
+            last = last.max(self.skip_found(wanted, |_, source| is_before(source, wanted)));
             match front(&self.found) {
                 Some((source, local)) if source == wanted => {
                     self.found.records.pop_front();
@@ -463,18 +458,25 @@ impl Applier {
         }
         // The commit must also cover the stored messages that a watermark has skipped, or their loss would go unnoticed.
         let through = write.operation.through();
-        while let Some((source, local)) = self.found.records.front().map(|found| (found.position(through), found.local))
-            && !is_before(through, source)
-            && self.had(source)
+        last = last.max(self.skip_found(through, |this, source| !is_before(through, source) && this.had(source)));
+        if let Some(staged) = self.staged.back_mut() {
+            staged.found = last;
+        }
+    }
+
+    /// Drops found records from the front while `skips` holds, and returns the last local sequence of those that were in source
+    /// order. A record without a timestamp gets that of `near`.
+    fn skip_found(&mut self, near: Position, skips: impl Fn(&Self, Position) -> bool) -> LocalSeq {
+        let mut last = LocalSeq(0);
+        while let Some((source, local)) = self.found.records.front().map(|found| (found.position(near), found.local))
+            && skips(self, source)
         {
             self.found.records.pop_front();
             if self.last_found.is_none_or(|last| source.seq > last.seq || source.time > last.time) {
                 (self.last_found, last) = (Some(source), last.max(local));
             }
         }
-        if let Some(staged) = self.staged.back_mut() {
-            staged.found = last;
-        }
+        last
     }
 
     /// Every record of the oldest operation that is not written yet is acknowledged; `last` is the sequence number that
