@@ -31,6 +31,7 @@ pub use crate::otlp::Tracing;
 pub use error::{ConfigError, Problem};
 pub use given::{Environment, Overrides, environment};
 pub use keys::{KEYS, KeyInfo, KeyKind};
+pub(crate) use network::parse_node_endpoint;
 pub use rhio_core::secret::Secret;
 pub use rhio_core::signed::Signatures;
 pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};

@@ -241,7 +241,9 @@ impl Overview {
     /// Everything.
     pub async fn status(&self) -> model::NodeStatus {
         let operations = self.operation_count().await;
-        let (publications, subscriptions, peers) = (self.publications(), self.subscriptions(), self.peers());
+        let (publications, subscriptions) = (self.publications(), self.subscriptions());
+        let Status { peers, invites, .. } = self.snapshot();
+        let peers: Vec<_> = peers.into_iter().map(describe::peer).collect();
         let (now, configured) = (SystemTime::now(), self.configured());
         let invite = |(name, expires)| model::OpenInvite { name, expires: rfc3339(expires) };
         model::NodeStatus {
@@ -257,7 +259,7 @@ impl Overview {
             denied_subjects: self.denied_subjects.read().unwrap_or_else(PoisonError::into_inner).clone(),
             health: self.judge(&publications, &subscriptions, &peers),
             peers,
-            invites: self.snapshot().invites.into_iter().map(invite).collect(),
+            invites: invites.into_iter().map(invite).collect(),
             publications,
             subscriptions,
             transfers: self.transfers(),

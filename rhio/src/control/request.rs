@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_nats::address::parse_host_port;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rhio_router::settings::check_name;
 use rhio_router::{Command, CommandError};
 
 use super::model::{InviteRequest, JoinRequest, Ttl};
-use crate::config::{DEFAULT_BIND_PORT, NodeEndpoint};
+use crate::config::{NodeEndpoint, parse_node_endpoint};
 
 /// Longest request payload or body.
 pub const MAX_REQUEST_LEN: usize = 64 * 1024;
@@ -100,8 +100,8 @@ pub fn node_subject(public_key: &str, last: &str) -> String {
 
 /// Percent-encodes a path segment or a query value.
 pub fn encoded(text: &str) -> String {
-    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~".contains(byte);
-    text.bytes().map(|byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 /// A command as every transport carries it. It is not `Debug`, because it can hold a token.
@@ -209,8 +209,7 @@ pub fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
 /// # Errors
 /// Says what is expected.
 pub fn parse_endpoint(text: &str) -> Result<NodeEndpoint, &'static str> {
-    let parsed = parse_host_port(text, DEFAULT_BIND_PORT).ok().filter(|_| !text.contains("://"));
-    parsed.map(|(host, port)| NodeEndpoint { host, port }).ok_or("expected host or host:port, without a URL scheme")
+    parse_node_endpoint(text).map_err(|_| "expected host or host:port, without a URL scheme")
 }
 
 #[cfg(test)]
