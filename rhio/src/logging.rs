@@ -157,7 +157,7 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     // NO_COLOR by its own convention: any value but the empty one.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
     registry.with(output(format, colours, std::io::stderr)).try_init()?;
-    // Without a thread for it, nothing is told of what is left out.
+    // If the thread cannot start, rate-limited lines are dropped without a summary.
     let _ = sparing.tell();
     Ok(())
 }

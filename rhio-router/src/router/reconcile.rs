@@ -17,7 +17,7 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::grant_issuer;
 use crate::runtime::supervisor::{Job, Supervised, reconcile};
-use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings};
+use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket};
 use crate::status::EntryStatus;
 use crate::{messages, objects};
 
@@ -148,6 +148,10 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
             Some(publication)
         },
     ));
+    let update = |running: &BucketSubscription, entry: &SubscribeBucket| {
+        running.status.set_label(entry.name.clone());
+        name_author(&running.status, desired, running.author);
+    };
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
         subscribed,
@@ -157,10 +161,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
                 && Some(running.author) == entry.author.resolve(&desired.nodes)
                 && running.deletes == entry.deletes
         },
-        |running, entry| {
-            running.status.set_label(entry.name.clone());
-            name_author(&running.status, desired, running.author);
-        },
+        update,
         |entry| {
             let (bucket, remote) = (cx.store.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
             let stop = tasks.stop.child_token();
@@ -171,8 +172,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
                 entry.deletes,
                 stop,
             ));
-            subscription.status.set_label(entry.name.clone());
-            name_author(&subscription.status, desired, subscription.author);
+            update(&subscription, entry);
             tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)
         },

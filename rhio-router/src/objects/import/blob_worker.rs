@@ -29,8 +29,8 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 pub const SUBJECT: &str = "rhio.events.blob";
 /// Blobs that are brought at once.
 const AT_ONCE: usize = 4;
-/// How long it is tried, in milliseconds: a link may be down for the night.
-const PATIENCE: u64 = 24 * 3_600_000;
+/// How long a failing fetch is retried: a link may be down for the night.
+const RETRY_TIMEOUT_MS: u64 = 24 * 3_600_000;
 /// Attempts that write only where nothing is: a server that keeps versions may take what was deleted for something.
 const CAREFUL: u32 = 2;
 /// How long nothing is looked at that is not known yet.
@@ -115,7 +115,7 @@ async fn attend(cx: &Context, import: &Import, request: BlobRequest) {
         }
         Err(diagnostic) => {
             let reason = diagnostic.to_string();
-            let is_expired = now.saturating_sub(request.since) > PATIENCE;
+            let is_expired = now.saturating_sub(request.since) > RETRY_TIMEOUT_MS;
             let is_first = cx.blob_requests.tries(&hash) == 0;
             cx.blob_requests.failed(&hash, diagnostic);
             // Without a bucket apps need not wait. The blob is still fetched if one is configured in time.
