@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use common::admin::api;
 use common::dice::{Dice, number};
 use common::{SOON, publish, start, stream, texts, wait_for_records};
 use futures_util::{StreamExt, TryStreamExt};
@@ -38,7 +39,13 @@ async fn assert_drained(a: &Cluster, b: &Cluster, publisher: &Publisher) {
     assert!(publisher.uncertain.is_empty(), "the queue took everything");
     eventually!(SETTLED, "the queue to be empty", {
         let left = a.stream_len("S").await;
-        if left == 0 { Ok(()) } else { Err(format!("{left} are left")) }
+        if left == 0 {
+            Ok(())
+        } else {
+            let consumers = api(&a.client().await, "CONSUMER.LIST.S", json!({})).await;
+            let (arrived, sent) = (b.stream_len("S").await, publisher.acknowledged.len());
+            Err(format!("{left} are left, {arrived} of {sent} have arrived; consumers: {}", consumers["consumers"]))
+        }
     });
     let report = a.check("S", "s.>", b, "S").await.against(&publisher.acknowledged).await.expect("the stream is there");
     println!("{report}");
