@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_nats::jetstream;
 use testkit::checker::Record;
-use testkit::{Cluster, LogEvent, eventually};
+use testkit::{Cluster, LogEvent, Node, eventually};
 
 /// How long anything may take that should happen soon.
 pub const SOON: Duration = Duration::from_secs(30);
@@ -36,6 +36,11 @@ pub async fn replicating_pair() -> (Cluster, Cluster) {
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
     (a, b)
+}
+
+/// An entry of `nodes` with this cluster's key and no address.
+pub fn by_key(cluster: &Cluster) -> Node {
+    Node { public_key: cluster.rhio.public_key(), endpoints: Vec::new() }
 }
 
 /// Starts both at once.

@@ -1,8 +1,8 @@
 //! Current nodes and `1b73891` nodes in one network.
 
 use common::buckets::{Kind, content, delete, put, wait_for_object, wait_until_gone};
-use common::{SOON, finish, start, wait_for_commits};
-use testkit::{Cluster, Node, eventually};
+use common::{SOON, by_key, finish, start, wait_for_commits};
+use testkit::{Cluster, eventually};
 
 use crate::versions::Version::{self, Current, Previous};
 use crate::versions::cluster;
@@ -76,7 +76,6 @@ async fn through_a_replica(ends: Version, middle: Version) {
     );
     testkit::link(&mut author, &mut replica);
     testkit::link(&mut replica, &mut reader);
-    let by_key = |cluster: &Cluster| Node { public_key: cluster.rhio.public_key(), endpoints: Vec::new() };
     author.rhio.config.nodes.push(by_key(&reader));
     reader.rhio.config.nodes.push(by_key(&author));
     tokio::join!(author.create_stream("S", &["s.>"]), author.create_bucket("out"));

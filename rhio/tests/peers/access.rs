@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::{SOON, finish, pair, publish, start, texts, wait_for_records};
-use testkit::{Cluster, LogEvent, Node, Publish, eventually};
+use common::{SOON, by_key, finish, pair, publish, start, texts, wait_for_records};
+use testkit::{Cluster, LogEvent, Publish, eventually};
 
 const REFUSED_CONNECTION: &str = "peer_unknown";
 const REFUSED_SUBSCRIPTION: &str = "subject_subscription_denied";
@@ -33,11 +33,6 @@ fn allow_refusals(a: &mut Cluster, b: &mut Cluster) {
         LogEvent::code("peer_connect_failed"),
         LogEvent::containing("access denied"),
     ]);
-}
-
-/// By key alone: it dials us.
-fn by_key(cluster: &Cluster) -> Node {
-    Node { public_key: cluster.rhio.public_key(), endpoints: Vec::new() }
 }
 
 #[tokio::test]

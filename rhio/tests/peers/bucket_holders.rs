@@ -8,7 +8,7 @@ use common::buckets::{
 use common::{SOON, waits_with};
 use testkit::{Cluster, LogEvent, eventually};
 
-use super::forwarding::by_key;
+use common::by_key;
 
 /// `a` publishes bucket `out`; `b` and `c` bring it into `inbox`. `a` and `c` know each other's keys and have no way to each
 /// other but `b`.

@@ -1,12 +1,7 @@
 //! Clusters that have the address of one find the others, also after these moved.
 
-use common::{SOON, publish, texts, wait_for_records};
+use common::{SOON, by_key, publish, texts, wait_for_records};
 use testkit::{Cluster, Node, eventually};
-
-/// By key alone: its address is not known.
-fn by_key(cluster: &Cluster) -> Node {
-    Node { public_key: cluster.rhio.public_key(), endpoints: Vec::new() }
-}
 
 fn knows(cluster: &mut Cluster, nodes: Vec<Node>, network: &str) {
     cluster.rhio.rewrite_config(|config| {

@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use common::{SOON, publish, texts, wait_for_commits, wait_for_records, waits_with};
+use common::{SOON, by_key, publish, texts, wait_for_commits, wait_for_records, waits_with};
 use serde_json::json;
-use testkit::{Cluster, LogEvent, Node, eventually};
-
-/// By key alone: its address is not known.
-pub fn by_key(cluster: &Cluster) -> Node {
-    Node { public_key: cluster.rhio.public_key(), endpoints: Vec::new() }
-}
+use testkit::{Cluster, LogEvent, eventually};
 
 /// `a` publishes; `b` and `c` subscribe. `a` and `c` know each other's keys and have no way to each other but `b`.
 pub async fn chain() -> [Cluster; 3] {

@@ -3,7 +3,7 @@
 use common::{SOON, expect_departures};
 use testkit::{Cluster, eventually};
 
-use crate::forwarding::by_key;
+use common::by_key;
 
 /// The first one publishes. The others subscribe, and know its key.
 async fn row() -> Vec<Cluster> {

@@ -3,10 +3,10 @@
 use async_nats::jetstream::{self, kv};
 use common::admin::{holds, send};
 use common::{
-    SOON, delete_stream, die_before_the_commit, expect_outages, finish, publish, records, start, stream, subjects,
-    texts, wait_for_commits, wait_for_records,
+    SOON, by_key, delete_stream, die_before_the_commit, expect_outages, finish, publish, records, start, stream,
+    subjects, texts, wait_for_commits, wait_for_records,
 };
-use testkit::{Cluster, Node, eventually, link};
+use testkit::{Cluster, eventually, link};
 
 use crate::stores::bucket;
 
@@ -96,7 +96,6 @@ async fn a_replica_forwards_the_original_subjects() {
     let mut c = Cluster::new("c").await;
     c.create_stream("S", &["s.>"]).await;
     link(&mut b, &mut c);
-    let by_key = |cluster: &Cluster| Node { public_key: cluster.rhio.public_key(), endpoints: Vec::new() };
     a.rhio.rewrite_config(|config| config.nodes.push(by_key(&c)));
     c.rhio.rewrite_config(|config| config.nodes.push(by_key(&a)));
     c.subscribe("s.>", "S", &a);
