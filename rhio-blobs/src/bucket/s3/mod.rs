@@ -7,9 +7,14 @@
 
 mod body;
 mod chain;
+mod copy;
+mod delete;
+mod error;
 mod headers;
 mod keyring;
+mod limits;
 mod listing;
+mod multipart;
 mod offer;
 mod probe;
 mod request;
@@ -37,23 +42,12 @@ use super::{
 };
 pub use keyring::S3Login;
 use listing::Course;
-use request::{Request, encoded, quoted};
-use send::Refused;
+use request::{Request, quoted};
 use server::Shared;
 pub use server::{S3Config, S3Credentials, S3Error, S3Server};
 
-/// Smallest part but the last, as S3 wants it.
-const MIN_PART: u64 = 5 << 20;
-/// Most parts of an upload.
-const MAX_PARTS: u32 = 10_000;
-/// Largest object of one request.
-const MAX_PUT: u64 = 5 << 30;
 /// Content of at most so many bytes is in memory before it is sent, because its checksum goes first.
 const HELD: u64 = 16 << 20;
-/// Longest id of an upload that is taken from a server.
-const MAX_UPLOAD_ID: usize = 2048;
-/// Most pages that are read of a listing of uploads.
-const MAX_UPLOAD_PAGES: usize = 100;
 
 /// A bucket on a server. Made by [`S3Server::bucket`].
 #[derive(Clone)]
@@ -62,6 +56,8 @@ pub struct S3Bucket {
     name: String,
     /// What keys are appended to, with a slash.
     base: Url,
+    /// Listings, checks and probes stay below it.
+    prefix: String,
     detected: Arc<probe::Detected>,
 }
 
@@ -78,8 +74,7 @@ impl Bucket for S3Bucket {
     }
 
     fn limits(&self) -> Limits {
-        let max_put = if self.behavior().requires_multipart { HELD } else { MAX_PUT };
-        Limits { min_part: MIN_PART, max_parts: MAX_PARTS, max_put, max_copy: MAX_PUT, held: HELD }
+        self.current_limits()
     }
 
     fn behavior(&self) -> ServerBehavior {
@@ -105,6 +100,7 @@ impl Bucket for S3Bucket {
     async fn check(&self) -> Result<(), BucketError> {
         // Asking for the bucket's head would be answered without words.
         let request = Request::new(Method::GET).query("list-type", "2").query("max-keys", "1");
+        let request = if self.prefix.is_empty() { request } else { request.query("prefix", &self.prefix) };
         self.page(request).await.map(|_| ())
     }
 
@@ -172,14 +168,7 @@ impl Bucket for S3Bucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        if content.len > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!(
-                "{} bytes exceed the size limit of a single PutObject request",
-                content.len
-            )));
-        }
-        self.reject_normalized(key, content.len).await?;
-        self.put_plainly(key, content, labels, condition).await
+        self.put_object(key, content, labels, condition).await
     }
 
     async fn copy(
@@ -189,78 +178,15 @@ impl Bucket for S3Bucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        // Not every server knows the condition on the source.
-        let from = self.head(source.0).await?.filter(|object| object.etag == *source.1).ok_or(BucketError::Changed)?;
-        if from.size > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!(
-                "{} bytes exceed the size limit of a single CopyObject request",
-                from.size
-            )));
-        }
-        self.reject_normalized(key, from.size).await?;
-        let request = Request::new(Method::PUT)
-            .key(key)
-            .header("x-amz-copy-source", format!("/{}/{}", self.name, encoded(source.0.as_str())))
-            .header("x-amz-copy-source-if-match", quoted(source.1))
-            .header("x-amz-metadata-directive", "REPLACE")
-            .header("x-amz-tagging-directive", "REPLACE")
-            .condition(condition);
-        let name = sum::is_one(source.1).then_some(&*source.1.0);
-        let failure = match self.send_offer(key, (labels, name), &request).await? {
-            Ok(answer) => match self.result(answer).await? {
-                Ok(text) => {
-                    let what = xml::etag(&text).map_err(|reason| self.unavailable(reason))?;
-                    return Ok(Written { checked: what == *source.1, what });
-                }
-                Err(failure) => failure,
-            },
-            Err(failure) => failure,
-        };
-        if failure.is_condition() {
-            // One of two conditions: the one on the source, or the one on what is there.
-            let now = self.head(source.0).await?;
-            return Err(match now {
-                Some(object) if object.etag == *source.1 => BucketError::Conflict,
-                _ => BucketError::Changed,
-            });
-        }
-        if failure.is_code("NoSuchKey") {
-            return Err(BucketError::Changed);
-        }
-        // Some want a checksum of what they have themselves.
-        let refused = match failure.status {
-            StatusCode::BAD_REQUEST => failure.of_unsummed(condition),
-            _ => failure.of_write(condition),
-        };
-        Err(self.refused_change(key, refused).await)
+        self.copy_object(source, key, labels, condition).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), BucketError> {
-        let answer = self.send(Request::new(Method::DELETE).key(key)).await?;
-        if answer.status().is_success() {
-            return Ok(());
-        }
-        let failure = self.failure(answer).await;
-        if failure.is_code("NoSuchKey") {
-            return Ok(());
-        }
-        Err(self.refused_change(key, failure.into_error()).await)
+        self.delete_object(key).await
     }
 
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
-        let request = Request::new(Method::DELETE).key(key).header(IF_MATCH.as_str(), quoted(version));
-        let answer = self.send(request).await?;
-        if answer.status().is_success() {
-            return Ok(());
-        }
-        if answer.status().is_server_error() && answer.status() != StatusCode::NOT_IMPLEMENTED {
-            return Err(self.failure(answer).await.into_error());
-        }
-        // A server may refuse the condition itself, or be wrong about it.
-        match self.look_at(key).await? {
-            Some(there) if there.etag == *version => self.delete(key).await,
-            _ => Ok(()),
-        }
+        self.delete_if_match(key, version).await
     }
 
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
@@ -284,58 +210,21 @@ impl Bucket for S3Bucket {
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
-        self.reject_normalized(key, 1).await?;
-        let request = Request::new(Method::POST).key(key).query("uploads", "");
-        let answer = self.send_offer(key, (labels, Some(headers::PARTS)), &request).await?;
-        let answer = answer.map_err(Refused::into_error)?;
-        let text = self.whole(answer).await?;
-        let id = xml::upload_id(&text).map_err(|reason| self.unavailable(reason))?;
-        if id.is_empty() || id.len() > MAX_UPLOAD_ID {
-            return Err(self.unavailable("the server returned an empty or oversized multipart upload ID"));
-        }
-        Ok(Upload { key: key.clone(), id })
+        self.create_upload(key, labels).await
     }
 
     async fn put_part(
         &self,
         upload: &Upload,
         number: u32,
-        _: u64,
+        _offset: u64,
         content: Content,
     ) -> Result<Written<Part>, BucketError> {
-        if !(1..=MAX_PARTS).contains(&number) || content.len > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!(
-                "part {number} ({} bytes) is outside the multipart upload limits",
-                content.len
-            )));
-        }
-        let size = content.len;
-        let request = Request::of_upload(Method::PUT, upload).query("partNumber", number.to_string());
-        let Written { what: etag, checked } = self.send_part(request, content).await?;
-        Ok(Written { checked, what: Part { number, size, etag } })
+        self.upload_part(upload, number, content).await
     }
 
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError> {
-        let mut parts = Vec::new();
-        let mut marker = 0;
-        loop {
-            let mut request = Request::of_upload(Method::GET, upload).query("max-parts", "1000");
-            if marker > 0 {
-                request = request.query("part-number-marker", marker.to_string());
-            }
-            let text = self.text(request).await?;
-            let (page, next) = xml::parts(&text).map_err(|reason| self.unavailable(reason))?;
-            // Anything else would never end.
-            let sound = |(part, _): &(Part, u64)| (1..=MAX_PARTS).contains(&part.number);
-            if !page.iter().all(sound) || next.is_some_and(|next| next <= marker || next > MAX_PARTS) {
-                return Err(self.unavailable("the server's ListParts response has invalid part numbers"));
-            }
-            parts.extend(page);
-            match next {
-                Some(next) => marker = next,
-                None => return Ok(xml::one_of_each(parts)),
-            }
-        }
+        self.list_parts(upload).await
     }
 
     async fn complete(
@@ -344,65 +233,26 @@ impl Bucket for S3Bucket {
         parts: &[Part],
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        let mut parts = parts.to_vec();
-        parts.sort_by_key(|part| part.number);
-        let request = Request::of_upload(Method::POST, upload)
-            .header("content-type", "application/xml")
-            .condition(condition)
-            .body(xml::completion(&parts));
-        let answer = self.send(request).await?;
-        let failure = match answer.status().is_success() {
-            // It may begin with success and still fail.
-            true => match self.result(answer).await? {
-                Ok(text) => {
-                    let what = xml::etag(&text).map_err(|reason| self.unavailable(reason))?;
-                    return Ok(Written { checked: sum::composite(&parts).as_ref() == Some(&what), what });
-                }
-                Err(failure) => failure,
-            },
-            false => self.failure(answer).await,
-        };
-        Err(self.refused_change(&upload.key, failure.of_completion(condition)).await)
+        self.complete_upload(upload, parts, condition).await
     }
 
     async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {
-        let answer = self.send(Request::of_upload(Method::DELETE, upload)).await?;
-        if answer.status().is_success() {
-            return Ok(());
-        }
-        match self.failure(answer).await.into_error() {
-            BucketError::NoUpload => Ok(()),
-            error => Err(error),
-        }
+        self.abort_upload(upload).await
     }
 
     async fn uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
-        let mut uploads = Vec::new();
-        let mut from = None;
-        for _ in 0..MAX_UPLOAD_PAGES {
-            // Without encoding-type: SeaweedFS says then that keys are encoded, and they are not.
-            let mut request = Request::new(Method::GET).query("uploads", "").query("prefix", key.as_str());
-            if let Some((key, id)) = &from {
-                request = request.maybe_query("key-marker", key).maybe_query("upload-id-marker", id);
-            }
-            let text = self.text(request).await?;
-            let page = xml::uploads(&text).map_err(|reason| self.unavailable(reason))?;
-            // Not every server sorts them, so all pages are read.
-            for (name, id, begun) in page.uploads {
-                if name == key.as_str() && id.len() <= MAX_UPLOAD_ID {
-                    uploads.push(ListedUpload { upload: Upload { key: key.clone(), id }, begun });
-                }
-            }
-            match page.next {
-                Some(next) if from.as_ref() != Some(&next) => from = Some(next),
-                _ => break,
-            }
-        }
-        Ok(uploads)
+        self.list_uploads(key).await
     }
 }
 
 impl S3Bucket {
+    /// Restricts listings, checks and probes to the keys with this prefix, so that a policy for the prefix is enough. Keys keep
+    /// their full names.
+    #[must_use]
+    pub fn with_prefix(self, prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), ..self }
+    }
+
     /// What a server says of an object; `None` when it is not there.
     async fn ask_for(&self, key: &ObjectKey) -> Result<Option<reqwest::Response>, BucketError> {
         let answer = self.send(Request::new(Method::HEAD).key(key)).await?;

@@ -8,9 +8,9 @@ use reqwest::StatusCode;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE, USER_PREFIX};
 use tracing::{debug, warn};
 
+use super::error::Refused;
 use super::headers;
 use super::probe::Detected;
-use super::send::Refused;
 use crate::bucket::{BucketError, Labels};
 
 /// Most bytes of names and values of user-defined metadata, ours included, that S3 takes for certain.

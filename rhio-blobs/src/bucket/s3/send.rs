@@ -1,4 +1,4 @@
-//! Sending requests, and what failures mean.
+//! Sends requests and reads their responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,12 @@ use reqwest::{Body, Certificate, Client, Response, StatusCode, Url, redirect};
 use tokio::time::timeout;
 
 use super::body::{LastByte, Outgoing};
+use super::error::{Refused, access};
 use super::request::Request;
-use super::sum::{Held, Sum};
 use super::words::words;
-use super::{HELD, S3Bucket, xml};
-use crate::bucket::{BucketError, Condition, Content, Denied, Etag, Page, Written};
+use super::{S3Bucket, xml};
+use crate::bucket::{BucketError, Content, Denied, Page};
 
-/// The checksum of a part, and of one that the server has compared.
-const CRC: &str = "x-amz-checksum-crc64nvme";
 /// How long a connection may take to come about.
 const CONNECT: Duration = Duration::from_secs(10);
 /// Most headers of an answer.
@@ -60,109 +58,6 @@ pub(super) fn client(endpoint: &Url, ca_pem: Option<&[u8]>) -> Result<Client, St
     builder.build().map_err(|e| words(&e))
 }
 
-/// A request that the server refused.
-#[derive(Debug)]
-pub(super) struct Refused {
-    pub(super) bucket: String,
-    pub(super) status: StatusCode,
-    pub(super) code: String,
-    pub(super) message: String,
-}
-
-impl Refused {
-    /// Whether a condition does not hold.
-    pub(super) fn is_condition(&self) -> bool {
-        self.status == StatusCode::PRECONDITION_FAILED || self.is_code("PreconditionFailed")
-    }
-
-    /// Whether the server gives this as the reason.
-    pub(super) fn is_code(&self, code: &str) -> bool {
-        self.code == code
-    }
-
-    /// What it means for a write with a condition.
-    pub(super) fn of_write(self, condition: &Condition) -> BucketError {
-        let gone = *condition != Condition::None && self.is_code("NoSuchKey");
-        if self.is_condition() || self.is_code("ConditionalRequestConflict") || gone {
-            return BucketError::Conflict;
-        }
-        self.into_error()
-    }
-
-    /// What it means for a request that could not say what its content is, when the server calls it a bad one.
-    pub(super) fn of_unsummed(self, condition: &Condition) -> BucketError {
-        match self.of_write(condition) {
-            BucketError::Unavailable { reason, .. } => BucketError::NotAtOnce(reason),
-            error => error,
-        }
-    }
-
-    /// What it means for the completion of an upload.
-    pub(super) fn of_completion(self, condition: &Condition) -> BucketError {
-        // A part that is too small, too: we never send one.
-        let lacks = matches!(self.code.as_str(), "InvalidPart" | "InvalidPartOrder" | "EntityTooSmall");
-        if lacks { BucketError::NotKept(self.reason()) } else { self.of_write(condition) }
-    }
-
-    /// What the server says.
-    pub(super) fn reason(&self) -> String {
-        let Self { status, code, message, .. } = self;
-        let reason = if code.is_empty() { status.to_string() } else { format!("{code} ({})", status.as_u16()) };
-        if message.is_empty() { reason } else { format!("{reason}: {message}") }
-    }
-
-    /// What it means anywhere.
-    pub(super) fn into_error(self) -> BucketError {
-        let reason = self.reason();
-        let Self { bucket, status, code, .. } = self;
-        match code.as_str() {
-            "NoSuchBucket" | "InvalidBucketName" => BucketError::Missing(bucket),
-            "NoSuchUpload" => BucketError::NoUpload,
-            "InvalidObjectState" => BucketError::Archived(reason),
-            "KeyTooLongError"
-            | "InvalidObjectName"
-            | "XMinioInvalidObjectName"
-            | "EntityTooLarge"
-            | "EntityTooSmall"
-            | "MetadataTooLarge"
-            | "InvalidURI"
-            // Servers that keep objects as files: `a` beside `a/b`, and content where a folder is.
-            | "ObjectParentIsFile"
-            | "ExistingObjectIsDirectory"
-            | "DirectoryObjectContainsData"
-            | "XMinioParentIsObject"
-            | "XMinioObjectExistsAsDirectory" => BucketError::Unsuitable(reason),
-            "XMinioStorageFull"
-            | "XMinioAdminBucketQuotaExceeded"
-            | "InsufficientStorage"
-            | "InsufficientCapacity"
-            | "QuotaExceeded"
-            | "QuotaExceededException" => BucketError::Full { bucket, reason },
-            _ if status == StatusCode::INSUFFICIENT_STORAGE => BucketError::Full { bucket, reason },
-            code if let Some(why) = access(code, status) => BucketError::Forbidden { bucket, why, reason },
-            _ if status.is_redirection() => {
-                let reason = format!("the server redirected the request: {reason}; check s3.endpoint and s3.region");
-                BucketError::Unavailable { bucket, reason }
-            }
-            _ => BucketError::Unavailable { bucket, reason },
-        }
-    }
-}
-
-/// Why the server refuses access, when that is what it does.
-fn access(code: &str, status: StatusCode) -> Option<Denied> {
-    match code {
-        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" => {
-            Some(Denied::Credentials)
-        }
-        "AccessDenied" | "AccountProblem" | "AllAccessDisabled" => Some(Denied::Permission),
-        "RequestTimeTooSkewed" | "RequestExpired" => Some(Denied::Clock),
-        "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError" => Some(Denied::Region),
-        _ if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Some(Denied::Unknown),
-        _ => None,
-    }
-}
-
 impl S3Bucket {
     /// Sends a request without content of an object's.
     pub(super) async fn send(&self, request: Request) -> Result<Response, BucketError> {
@@ -187,41 +82,6 @@ impl S3Bucket {
                 Some(reason) => BucketError::Body(reason),
                 None => self.unavailable(error.words()),
             }),
-        }
-    }
-
-    /// Sends a part of an upload with a checksum: before the content where that is held in memory.
-    pub(super) async fn send_part(&self, request: Request, content: Content) -> Result<Written<Etag>, BucketError> {
-        if content.len > HELD {
-            let (sum, content) = Sum::of(content);
-            return Ok(sum.check(self.stored(self.send_content(request, content).await?).await?));
-        }
-        let held = Held::of(content).await?;
-        if self.detected.behavior().verifies_part_crc != Some(false) {
-            let crc = held.crc();
-            let answer = self.send_content(request.clone().header(CRC, &crc), held.content()).await?;
-            if answer.headers().get(CRC).is_some_and(|compared| compared.as_bytes() == crc.as_bytes()) {
-                self.detected.behavior().verifies_part_crc.get_or_insert(true);
-                return Ok(Written { what: self.stored(answer).await?, checked: true });
-            }
-            // Some take no part with it, and some no notice of it.
-            let is_refused = matches!(answer.status(), StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED);
-            let stored = if is_refused { None } else { Some(self.stored(answer).await?) };
-            self.detected.behavior().verifies_part_crc = Some(false);
-            if let Some(etag) = stored {
-                return Ok(held.sum().check(etag));
-            }
-        }
-        let sum = held.sum();
-        let request = request.header("content-md5", sum.header());
-        Ok(sum.check(self.stored(self.send_content(request, held.content()).await?).await?))
-    }
-
-    /// What the server calls what it has stored.
-    async fn stored(&self, answer: Response) -> Result<Etag, BucketError> {
-        match answer.status().is_success() {
-            true => self.etag_of(&answer),
-            false => Err(self.failure(answer).await.into_error()),
         }
     }
 

@@ -139,6 +139,6 @@ impl S3Server {
             base.set_host(Some(&host)).map_err(|_| bad())?;
         }
         let (server, name) = (Arc::clone(&self.0), name.to_owned());
-        Ok(S3Bucket { server, name, base, detected: Arc::default() })
+        Ok(S3Bucket { server, name, base, prefix: String::new(), detected: Arc::default() })
     }
 }

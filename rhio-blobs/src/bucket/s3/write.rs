@@ -3,14 +3,32 @@
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
 
+use super::error::Refused;
+use super::limits::MAX_PUT;
 use super::offer::Offer;
 use super::request::Request;
-use super::send::Refused;
 use super::sum::{Held, Sum};
 use super::{HELD, S3Bucket};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, Written};
 
 impl S3Bucket {
+    pub(super) async fn put_object(
+        &self,
+        key: &ObjectKey,
+        content: Content,
+        labels: &Labels,
+        condition: &Condition,
+    ) -> Result<Written<Etag>, BucketError> {
+        if content.len > MAX_PUT {
+            return Err(BucketError::Unsuitable(format!(
+                "{} bytes exceed the size limit of a single PutObject request",
+                content.len
+            )));
+        }
+        self.reject_normalized(key, content.len).await?;
+        self.put_plainly(key, content, labels, condition).await
+    }
+
     /// Writes an object in one request, whatever its key looks like.
     pub(super) async fn put_plainly(
         &self,
