@@ -281,6 +281,9 @@ causes! {
         "The S3 server is unreachable or returned an error.",
         "check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; rhio \
          retries automatically";
+    S3Retrying: "s3-retrying" =>
+        "The S3 server keeps failing or throttling requests, which slows replication.",
+        "check the S3 server's load and log, or raise the provider's request limit; rhio retries automatically";
     BucketFull: "bucket-full" =>
         "The bucket's quota or disk is full.",
         "free space in the bucket, or raise its quota; rhio resumes automatically";
