@@ -279,8 +279,8 @@ causes! {
         "check 's3.credentials' and the bucket policy";
     BucketUnavailable: "bucket-unavailable" =>
         "The S3 server is unreachable or returned an error.",
-        "check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; rhio \
-         retries automatically";
+        "check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; if \
+         the error names a proxy, check that first, or add the S3 host to NO_PROXY; rhio retries automatically";
     S3Retrying: "s3-retrying" =>
         "The S3 server keeps failing or throttling requests, which slows replication.",
         "check the S3 server's load and log, or raise the provider's request limit; rhio retries automatically";

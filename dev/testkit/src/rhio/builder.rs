@@ -55,7 +55,8 @@ impl RhioBuilder {
             env: BTreeMap::new(),
             arguments: Vec::new(),
             ready_log: READY_LOG.into(),
-            allowed: Vec::new(),
+            // Any restart of a server can cause it, and the request has succeeded.
+            allowed: vec!["s3_request_retried".into()],
             site: None,
         }
     }

@@ -1,19 +1,24 @@
 //! Content on its way to and from a server.
 
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _};
 use reqwest::Response;
 
+use super::retry::{Cause, Retries, Transient};
 use super::words::words;
 use crate::bucket::{Body, BodyError, BucketError, Content};
 
 /// Progress is seen in steps of at most this, so that a slow link does not look like none.
 const STEP: usize = 64 << 10;
+/// A download that got this far since its last interruption starts again with no retries used.
+const PROGRESS: u64 = 1 << 20;
 
 /// When a byte moved last.
 #[derive(Debug)]
@@ -28,7 +33,7 @@ impl LastByte {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
-    fn moved(&self) {
+    pub(super) fn moved(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 }
@@ -143,22 +148,67 @@ impl Stream for Outgoing {
     }
 }
 
-/// The content of an answer. It fails when it is not as long as it should be, or when it stalls.
-pub(super) fn incoming(answer: Response, len: u64, stall: Duration) -> Content {
-    let body = futures_util::stream::unfold((Some(answer), len), move |(answer, missing)| async move {
-        let mut answer = answer?;
-        let error = match tokio::time::timeout(stall, answer.chunk()).await {
-            Ok(Ok(Some(chunk))) if chunk.len() as u64 <= missing => {
-                let missing = missing - chunk.len() as u64;
-                return Some((Ok(chunk), (Some(answer), missing)));
-            }
-            Ok(Ok(Some(_))) => "the response body is longer than its Content-Length".to_owned(),
-            Ok(Ok(None)) if missing == 0 => return None,
-            Ok(Ok(None)) => format!("the response body is truncated: {missing} bytes are missing"),
-            Ok(Err(error)) => words(&error.without_url()),
-            Err(_) => format!("read timeout: the server sent nothing for {}s", stall.as_secs_f64()),
-        };
-        Some((Err(BodyError(error)), (None, 0)))
+/// A response body that ended early.
+pub(super) struct Interrupted {
+    /// The missing bytes, counted from the start of the first response's body.
+    pub(super) rest: Range<u64>,
+    pub(super) error: Transient,
+    /// When the failed read began.
+    pub(super) since: Instant,
+    pub(super) retries: Retries,
+}
+
+type Resumed = BoxFuture<'static, Option<(Response, Retries)>>;
+
+/// Requests the rest of an interrupted body, if the retry policy allows it. An extension of responses to GetObject.
+#[derive(Clone)]
+pub(super) struct Resume(pub(super) Arc<dyn Fn(Interrupted) -> Resumed + Send + Sync>);
+
+struct Incoming {
+    response: Response,
+    resume: Option<Resume>,
+    rest: Range<u64>,
+    stall: Duration,
+    retries: Retries,
+    resumed_at: u64,
+}
+
+impl Incoming {
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            let (since, missing) = (Instant::now(), self.rest.end - self.rest.start);
+            let (cause, reason) = match tokio::time::timeout(self.stall, self.response.chunk()).await {
+                Ok(Ok(Some(chunk))) if chunk.len() as u64 <= missing => {
+                    self.rest.start += chunk.len() as u64;
+                    return Ok(Some(chunk));
+                }
+                Ok(Ok(Some(_))) => return Err(BodyError("the response body is longer than its Content-Length".into())),
+                Ok(Ok(None)) if missing == 0 => return Ok(None),
+                Ok(Ok(None)) => (Cause::Failed, format!("the response body is truncated: {missing} bytes are missing")),
+                Ok(Err(error)) => (Cause::Failed, words(&error.without_url())),
+                Err(_) => {
+                    (Cause::Timeout, format!("read timeout: the server sent nothing for {}s", self.stall.as_secs_f64()))
+                }
+            };
+            let Some(Resume(resume)) = self.resume.as_ref().filter(|_| missing > 0) else {
+                return Err(BodyError(reason));
+            };
+            let retries = std::mem::take(&mut self.retries);
+            let retries = if self.rest.start - self.resumed_at >= PROGRESS { Retries::default() } else { retries };
+            let error = Transient::new(cause, &reason);
+            let resumed = resume(Interrupted { rest: self.rest.clone(), error, since, retries }).await;
+            (self.response, self.retries) = resumed.ok_or(BodyError(reason))?;
+            self.resumed_at = self.rest.start;
+        }
+    }
+}
+
+/// The content of a response. It fails if it is too long, or if it ends early or stalls and cannot be resumed.
+pub(super) fn incoming(mut response: Response, len: u64, stall: Duration) -> Content {
+    let resume = response.extensions_mut().remove();
+    let incoming = Incoming { response, resume, rest: 0..len, stall, retries: Retries::default(), resumed_at: 0 };
+    let body = futures_util::stream::try_unfold(incoming, |mut incoming| async move {
+        Ok(incoming.next().await?.map(|chunk| (chunk, incoming)))
     });
     Content { len, body: Box::pin(body) }
 }

@@ -18,7 +18,7 @@ use reqsign_aws_core::{
 };
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredential, StaticEnv};
-use reqwest::{Client, Request, redirect};
+use reqwest::{Certificate, Client, Request, redirect};
 use ring::{digest, hmac};
 use tokio::io::AsyncReadExt as _;
 
@@ -66,8 +66,8 @@ impl fmt::Debug for Chain {
 }
 
 impl Chain {
-    /// With these variables as its environment.
-    pub(super) fn new(variables: HashMap<String, String>) -> Self {
+    /// With these variables as its environment. `ca_pem` is trusted besides the system's certificates.
+    pub(super) fn new(variables: HashMap<String, String>, ca_pem: Option<&[u8]>) -> Self {
         let has = |name: &str| variables.get(name).is_some_and(|value| !value.is_empty());
         let half = match (has("AWS_ACCESS_KEY_ID"), has("AWS_SECRET_ACCESS_KEY")) {
             (true, false) => Some("AWS_SECRET_ACCESS_KEY"),
@@ -80,7 +80,7 @@ impl Chain {
         let context = Context::new()
             .with_env(StaticEnv { home_dir, envs: variables })
             .with_file_read(Files)
-            .with_http_send(Services::default())
+            .with_http_send(Services { ca_pem: ca_pem.map(<[u8]>::to_vec), ..Services::default() })
             .with_crypto(Ring);
         Self {
             half,
@@ -184,6 +184,7 @@ struct Services {
     near: OnceLock<Client>,
     /// Anywhere, over TLS.
     far: OnceLock<Client>,
+    ca_pem: Option<Vec<u8>>,
 }
 
 impl Services {
@@ -196,6 +197,8 @@ impl Services {
         if is_near {
             // Without TLS the system's certificates need not exist.
             builder = builder.connect_timeout(NEAR).no_proxy().tls_certs_only([]);
+        } else if let Some(pem) = &self.ca_pem {
+            builder = builder.tls_certs_merge(Certificate::from_pem_bundle(pem).map_err(|error| words(&error))?);
         }
         let client = builder.build().map_err(|error| words(&error))?;
         Ok(place.get_or_init(|| client))

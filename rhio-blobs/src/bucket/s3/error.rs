@@ -24,6 +24,59 @@ impl Refused {
         self.code == code
     }
 
+    /// Whether a quota, a spending cap or the disk is exhausted.
+    pub(super) fn is_quota(&self) -> bool {
+        let by_code = matches!(
+            self.code.as_str(),
+            "XMinioStorageFull"
+                | "XMinioAdminBucketQuotaExceeded"
+                | "InsufficientStorage"
+                | "InsufficientCapacity"
+                | "InsufficientQuota"
+                | "QuotaExceeded"
+                | "QuotaExceededException"
+                | "ServiceQuotaExceededException"
+        );
+        // Backblaze B2 and Garage use AccessDenied. The whole phrase, because AWS quotes the key in its message.
+        let by_message = ["cap exceeded", "quota is reached"].iter().any(|phrase| self.message.contains(phrase));
+        match self.status {
+            StatusCode::INSUFFICIENT_STORAGE => true,
+            // A quota on the request rate.
+            StatusCode::TOO_MANY_REQUESTS => false,
+            StatusCode::FORBIDDEN => by_code || by_message,
+            _ => by_code,
+        }
+    }
+
+    /// Whether the server asks for a lower request rate.
+    pub(super) fn is_throttling(&self) -> bool {
+        let by_code = matches!(
+            self.code.as_str(),
+            "SlowDown"
+                | "ServiceUnavailable"
+                | "Throttling"
+                | "ThrottlingException"
+                | "TooManyRequests"
+                | "RequestLimitExceeded"
+        );
+        (by_code || matches!(self.status.as_u16(), 429 | 503)) && !self.is_quota()
+    }
+
+    /// Whether the same request may succeed when it is retried.
+    pub(super) fn is_transient(&self) -> bool {
+        let by_code = matches!(
+            self.code.as_str(),
+            "InternalError" | "RequestTimeout" | "OperationAborted" | "IncompleteBody" | "ClientDisconnect"
+        );
+        self.is_throttling() || (by_code || matches!(self.status.as_u16(), 408 | 500 | 502 | 504)) && !self.is_quota()
+    }
+
+    /// Whether a write would get this response if an earlier attempt of it had been applied.
+    pub(super) fn may_follow_own_write(&self) -> bool {
+        self.is_condition()
+            || matches!(self.code.as_str(), "ConditionalRequestConflict" | "NoSuchUpload" | "InvalidPart")
+    }
+
     /// What it means for a write with a condition.
     pub(super) fn of_write(self, condition: &Condition) -> BucketError {
         let gone = *condition != Condition::None && self.is_code("NoSuchKey");
@@ -35,8 +88,9 @@ impl Refused {
 
     /// What it means for a request that could not say what its content is, when the server calls it a bad one.
     pub(super) fn of_unsummed(self, condition: &Condition) -> BucketError {
+        let is_transient = self.is_transient();
         match self.of_write(condition) {
-            BucketError::Unavailable { reason, .. } => BucketError::NotAtOnce(reason),
+            BucketError::Unavailable { reason, .. } if !is_transient => BucketError::NotAtOnce(reason),
             error => error,
         }
     }
@@ -57,7 +111,7 @@ impl Refused {
 
     /// What it means anywhere.
     pub(super) fn into_error(self) -> BucketError {
-        let reason = self.reason();
+        let (reason, is_quota) = (self.reason(), self.is_quota());
         let Self { bucket, status, code, .. } = self;
         match code.as_str() {
             "NoSuchBucket" | "InvalidBucketName" => BucketError::Missing(bucket),
@@ -76,13 +130,8 @@ impl Refused {
             | "DirectoryObjectContainsData"
             | "XMinioParentIsObject"
             | "XMinioObjectExistsAsDirectory" => BucketError::Unsuitable(reason),
-            "XMinioStorageFull"
-            | "XMinioAdminBucketQuotaExceeded"
-            | "InsufficientStorage"
-            | "InsufficientCapacity"
-            | "QuotaExceeded"
-            | "QuotaExceededException" => BucketError::Full { bucket, reason },
-            _ if status == StatusCode::INSUFFICIENT_STORAGE => BucketError::Full { bucket, reason },
+            "ObjectLockedByBucketPolicy" => BucketError::Retained(reason),
+            _ if is_quota => BucketError::Full { bucket, reason },
             code if let Some(why) = access(code, status) => BucketError::Forbidden { bucket, why, reason },
             _ if status.is_redirection() => {
                 let reason = format!("the server redirected the request: {reason}; check s3.endpoint and s3.region");
@@ -96,12 +145,17 @@ impl Refused {
 /// Why the server refuses access, when that is what it does.
 pub(super) fn access(code: &str, status: StatusCode) -> Option<Denied> {
     match code {
-        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" => {
-            Some(Denied::Credentials)
-        }
+        "InvalidAccessKeyId"
+        | "SignatureDoesNotMatch"
+        | "ExpiredToken"
+        | "InvalidToken"
+        | "TokenRefreshRequired"
+        | "Unauthorized" => Some(Denied::Credentials),
         "AccessDenied" | "AccountProblem" | "AllAccessDisabled" => Some(Denied::Permission),
-        "RequestTimeTooSkewed" | "RequestExpired" => Some(Denied::Clock),
-        "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError" => Some(Denied::Region),
+        "RequestTimeTooSkewed" | "RequestExpired" | "ExpiredRequest" => Some(Denied::Clock),
+        "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError" | "IllegalLocationConstraintException" => {
+            Some(Denied::Region)
+        }
         _ if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Some(Denied::Unknown),
         _ => None,
     }

@@ -74,13 +74,13 @@ struct State {
 pub(super) struct Keyring(RwLock<Arc<Provider>>);
 
 impl Keyring {
-    pub(super) fn new(login: &S3Login) -> Self {
-        Self(RwLock::new(Arc::new(Provider::new(login))))
+    pub(super) fn new(login: &S3Login, ca_pem: Option<&[u8]>) -> Self {
+        Self(RwLock::new(Arc::new(Provider::new(login, ca_pem))))
     }
 
     /// Replaces the login. A lookup in flight finishes with the old one, and cannot overwrite the new one.
-    pub(super) fn set(&self, login: &S3Login) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Provider::new(login));
+    pub(super) fn set(&self, login: &S3Login, ca_pem: Option<&[u8]>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Provider::new(login, ca_pem));
     }
 
     /// What to sign with now, and where it is from; `None`: nothing.
@@ -111,10 +111,10 @@ struct Provider {
 }
 
 impl Provider {
-    fn new(login: &S3Login) -> Self {
+    fn new(login: &S3Login, ca_pem: Option<&[u8]>) -> Self {
         let (chain, held) = match login {
             S3Login::Keys(keys) => (None, Some(Brought::Keys(Arc::new(keys.clone()), "the configuration"))),
-            S3Login::Surroundings(variables) => (Some(Chain::new(variables.clone())), None),
+            S3Login::Surroundings(variables) => (Some(Chain::new(variables.clone(), ca_pem)), None),
             S3Login::Nobody => (None, Some(Brought::Nothing)),
         };
         let now = Instant::now();

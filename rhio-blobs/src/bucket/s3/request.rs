@@ -16,6 +16,37 @@ const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// The same for a value in a query.
 const IN_QUERY: &AsciiSet = &IN_PATH.add(b'/');
 
+/// An operation of the S3 API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Operation {
+    pub(super) name: &'static str,
+    /// Its successful response is an XML document.
+    pub(super) returns_document: bool,
+    pub(super) creates_object: bool,
+}
+
+impl Operation {
+    pub(super) const GET_OBJECT: Self = Self::plain("GetObject");
+    pub(super) const LIST_OBJECTS: Self = Self::document("ListObjectsV2");
+
+    const fn plain(name: &'static str) -> Self {
+        Self { name, returns_document: false, creates_object: false }
+    }
+
+    const fn document(name: &'static str) -> Self {
+        Self { name, returns_document: true, creates_object: false }
+    }
+
+    const fn creating(self) -> Self {
+        Self { creates_object: true, ..self }
+    }
+
+    /// Whether the server may move gigabytes before it responds.
+    pub(super) fn is_slow(self) -> bool {
+        matches!(self.name, "CopyObject" | "UploadPartCopy" | "CompleteMultipartUpload")
+    }
+}
+
 /// A request to be.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
@@ -25,12 +56,20 @@ pub(super) struct Request {
     query: BTreeMap<&'static str, String>,
     headers: BTreeMap<String, String>,
     pub(super) body: Option<String>,
+    precondition: Condition,
 }
 
 impl Request {
     /// About the bucket.
     pub(super) fn new(method: Method) -> Self {
-        Self { method, key: None, query: BTreeMap::new(), headers: BTreeMap::new(), body: None }
+        Self {
+            method,
+            key: None,
+            query: BTreeMap::new(),
+            headers: BTreeMap::new(),
+            body: None,
+            precondition: Condition::None,
+        }
     }
 
     /// About an upload.
@@ -66,11 +105,23 @@ impl Request {
     }
 
     pub(super) fn condition(self, condition: &Condition) -> Self {
+        let request = self.recheck(condition);
         match condition {
-            Condition::None => self,
-            Condition::Absent => self.header(IF_NONE_MATCH.as_str(), "*"),
-            Condition::Is(etag) => self.header(IF_MATCH.as_str(), quoted(etag)),
+            Condition::None => request,
+            Condition::Absent => request.header(IF_NONE_MATCH.as_str(), "*"),
+            Condition::Is(etag) => request.header(IF_MATCH.as_str(), quoted(etag)),
         }
+    }
+
+    /// Checks the condition with a HEAD before every retry. Adds no header.
+    pub(super) fn recheck(self, condition: &Condition) -> Self {
+        Self { precondition: condition.clone(), ..self }
+    }
+
+    #[allow(dead_code)]
+    pub(super) fn without_header(mut self, name: &str) -> Self {
+        self.headers.remove(name);
+        self
     }
 
     pub(super) fn body(mut self, body: String) -> Self {
@@ -78,9 +129,40 @@ impl Request {
         self
     }
 
-    /// Whether it changes nothing.
-    pub(super) fn is_read(&self) -> bool {
-        self.method == Method::GET || self.method == Method::HEAD
+    pub(super) fn has_header(&self, name: &str) -> bool {
+        self.headers.contains_key(name)
+    }
+
+    /// The condition to check before a retry, and its key.
+    pub(super) fn precondition(&self) -> Option<(&ObjectKey, &Condition)> {
+        Some((self.key.as_ref()?, &self.precondition)).filter(|_| self.precondition != Condition::None)
+    }
+
+    pub(super) fn operation(&self) -> Operation {
+        let has = |name| self.query.contains_key(name);
+        let is_copy = self.has_header("x-amz-copy-source");
+        match self.method {
+            Method::HEAD if self.key.is_none() => Operation::plain("HeadBucket"),
+            Method::HEAD => Operation::plain("HeadObject"),
+            Method::GET if has("list-type") => Operation::LIST_OBJECTS,
+            Method::GET if has("uploads") => Operation::document("ListMultipartUploads"),
+            Method::GET if has("uploadId") => Operation::document("ListParts"),
+            Method::GET if has("tagging") => Operation::document("GetObjectTagging"),
+            Method::GET if has("retention") => Operation::document("GetObjectRetention"),
+            Method::GET if has("legal-hold") => Operation::document("GetObjectLegalHold"),
+            Method::GET if has("versioning") => Operation::document("GetBucketVersioning"),
+            Method::GET if self.key.is_some() => Operation::GET_OBJECT,
+            Method::PUT if has("uploadId") && is_copy => Operation::document("UploadPartCopy"),
+            Method::PUT if has("uploadId") => Operation::plain("UploadPart"),
+            Method::PUT if has("tagging") => Operation::plain("PutObjectTagging"),
+            Method::PUT if is_copy => Operation::document("CopyObject").creating(),
+            Method::PUT => Operation::plain("PutObject").creating(),
+            Method::POST if has("uploads") => Operation::document("CreateMultipartUpload"),
+            Method::POST if has("uploadId") => Operation::document("CompleteMultipartUpload").creating(),
+            Method::DELETE if has("uploadId") => Operation::plain("AbortMultipartUpload"),
+            Method::DELETE => Operation::plain("DeleteObject"),
+            _ => Operation::plain("Other"),
+        }
     }
 
     /// Its URL and its headers, signed if there are credentials. `is_content`: it carries content of an object's.

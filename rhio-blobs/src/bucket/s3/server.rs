@@ -1,13 +1,15 @@
 //! A server, and how it is reached.
 
+use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use reqwest::{Client, Url};
 use thiserror::Error;
 
 use super::keyring::{Keyring, S3Login};
+use super::retry::{Retrier, S3Stats};
 use super::{S3Bucket, send};
 use crate::bucket::STALL;
 
@@ -85,9 +87,18 @@ pub struct S3Server(Arc<Shared>);
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) client: Client,
-    endpoint: Url,
+    pub(super) endpoint: Url,
     pub(super) config: S3Config,
     pub(super) keyring: Keyring,
+    pub(super) retrier: Retrier,
+    listed: Mutex<HashMap<String, Instant>>,
+}
+
+impl Shared {
+    /// When each bucket was last listed. A bucket is removed by any failure that may concern all of it.
+    pub(super) fn listed(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl S3Server {
@@ -102,8 +113,15 @@ impl S3Server {
             return Err(S3Error::Endpoint);
         }
         let client = send::client(&endpoint, config.ca_pem.as_deref()).map_err(S3Error::Tls)?;
-        let keyring = Keyring::new(&config.login);
-        Ok(Self(Arc::new(Shared { client, endpoint, config, keyring })))
+        let keyring = Keyring::new(&config.login, config.ca_pem.as_deref());
+        Ok(Self(Arc::new(Shared {
+            client,
+            endpoint,
+            config,
+            keyring,
+            retrier: Retrier::default(),
+            listed: Mutex::default(),
+        })))
     }
 
     /// Where the credentials are from that requests are signed with now, in words; `None` when they are not signed.
@@ -116,7 +134,18 @@ impl S3Server {
 
     /// Signs further requests with this login, for all of its buckets. Requests in flight and multipart uploads continue.
     pub fn set_login(&self, login: &S3Login) {
-        self.0.keyring.set(login);
+        self.0.keyring.set(login, self.0.config.ca_pem.as_deref());
+        self.0.listed().clear();
+    }
+
+    /// When this bucket was last listed, unless a request to it has failed since in a way that may concern all of it.
+    pub fn last_listed(&self, bucket: &str) -> Option<Instant> {
+        self.0.listed().get(bucket).copied()
+    }
+
+    /// Counters of the requests to all of its buckets.
+    pub fn stats(&self) -> S3Stats {
+        self.0.retrier.stats()
     }
 
     /// One of its buckets, which need not exist.
@@ -138,7 +167,6 @@ impl S3Server {
             let host = format!("{name}.{}", base.host_str().unwrap_or_default());
             base.set_host(Some(&host)).map_err(|_| bad())?;
         }
-        let (server, name) = (Arc::clone(&self.0), name.to_owned());
-        Ok(S3Bucket { server, name, base, prefix: String::new(), detected: Arc::default() })
+        Ok(S3Bucket::new(Arc::clone(&self.0), name.to_owned(), base))
     }
 }

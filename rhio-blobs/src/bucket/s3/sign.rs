@@ -1,6 +1,6 @@
 //! Signature version 4, in headers.
 //!
-//! Nothing of it is in the URL, so that no access log has it. Every header that is given is signed, a checksum of the
+//! Nothing of it is in the URL, so that no access log has it. Every header but `Accept-Encoding` is signed, a checksum of the
 //! content among them. Values are taken as bytes: metadata may be any UTF-8.
 
 use std::collections::BTreeMap;
@@ -58,6 +58,8 @@ pub(super) fn sign(headers: &mut HeaderMap, asked: &Asked<'_>, with: &S3Credenti
 
     let mut signed: BTreeMap<&str, Vec<u8>> =
         headers.iter().map(|(name, value)| (name.as_str(), single_spaced(value.as_bytes()))).collect();
+    // Google's front end appends to it before the signature is checked.
+    signed.remove("accept-encoding");
     signed.insert("host", host(asked.url)?.into_bytes());
     let names = signed.keys().copied().collect::<Vec<_>>().join(";");
     let (path, query) = (asked.url.path(), asked.url.query().unwrap_or_default());

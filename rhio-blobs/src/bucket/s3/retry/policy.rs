@@ -1,0 +1,108 @@
+//! Whether and when a request is retried.
+
+use std::time::Duration;
+
+/// Attempts per request, the first one included.
+const MAX_ATTEMPTS: u32 = 5;
+/// Upper bound of the first backoff. It doubles with every retry.
+const BASE_BACKOFF: Duration = Duration::from_millis(100);
+/// The same after throttling.
+const THROTTLE_BACKOFF: Duration = Duration::from_millis(250);
+/// Longest single backoff, whatever `Retry-After` says.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Longest sum of a request's backoffs, so that a lasting failure reaches the status soon.
+const MAX_TOTAL_BACKOFF: Duration = Duration::from_secs(8);
+/// Tokens in a full retry budget.
+const BUDGET: u32 = 500;
+/// Tokens that a retry costs.
+const RETRY_COST: u32 = 5;
+
+/// The kind of a transient error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in super::super) enum Cause {
+    /// The connection closed before the response began, as an idle one may at any time.
+    Closed,
+    /// No connection, a server error, or a broken response.
+    Failed,
+    /// The server asks for a lower request rate.
+    Throttled,
+    /// Nothing moved for a whole timeout.
+    Timeout,
+}
+
+/// The retries of one request.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    retries: u32,
+    waited: Duration,
+    timed_out: bool,
+}
+
+impl Backoff {
+    pub(super) fn retries(&self) -> u32 {
+        self.retries
+    }
+
+    /// How long to wait before the next attempt; `None` if there is none. `jitter` is in `0.0..=1.0`.
+    pub(super) fn next(&mut self, cause: Cause, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
+        if self.retries + 1 >= MAX_ATTEMPTS || cause == Cause::Timeout && self.timed_out {
+            return None;
+        }
+        let delay = match cause {
+            // At least half, to outlast the limit of one write per key and second of GCS and R2.
+            Cause::Throttled => THROTTLE_BACKOFF.mul_f64(0.5 + jitter / 2.0),
+            _ => BASE_BACKOFF.mul_f64(jitter),
+        };
+        let delay = (delay * (1 << self.retries)).max(retry_after.unwrap_or_default()).min(MAX_BACKOFF);
+        if self.waited + delay > MAX_TOTAL_BACKOFF {
+            return None;
+        }
+        self.retries += 1;
+        self.waited += delay;
+        self.timed_out |= cause == Cause::Timeout;
+        Some(delay)
+    }
+}
+
+/// A token bucket that a server's requests share. An outage empties it, and requests then fail at their first attempt.
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    spent: u32,
+}
+
+impl Budget {
+    /// Pays for a retry, if possible.
+    pub(super) fn withdraw(&mut self) -> bool {
+        let is_covered = self.spent + RETRY_COST <= BUDGET;
+        if is_covered {
+            self.spent += RETRY_COST;
+        }
+        is_covered
+    }
+
+    /// A request succeeded: it gets back what its retries cost, or earns one token.
+    pub(super) fn deposit(&mut self, retries: u32) {
+        self.spent = self.spent.saturating_sub((retries * RETRY_COST).max(1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn delays(cause: Cause, retry_after: Option<u64>, jitter: f64) -> Vec<u128> {
+        let mut backoff = Backoff::default();
+        let next = || backoff.next(cause, retry_after.map(Duration::from_secs), jitter);
+        std::iter::from_fn(next).map(|delay| delay.as_millis()).collect()
+    }
+
+    #[test]
+    fn backoff_doubles_and_is_bounded() {
+        assert_eq!(delays(Cause::Failed, None, 1.0), [100, 200, 400, 800]);
+        assert_eq!(delays(Cause::Failed, None, 0.0), [0; 4]);
+        assert_eq!(delays(Cause::Throttled, None, 0.0), [125, 250, 500, 1000]);
+        assert_eq!(delays(Cause::Throttled, Some(1), 1.0), [1000, 1000, 1000, 2000]);
+        assert_eq!(delays(Cause::Throttled, Some(u64::MAX), 1.0), [5000]);
+        assert_eq!(delays(Cause::Timeout, None, 1.0), [100]);
+    }
+}

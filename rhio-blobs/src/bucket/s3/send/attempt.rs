@@ -1,0 +1,162 @@
+//! One attempt of a request.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use reqwest::header::CONTENT_LENGTH;
+use reqwest::{Body, Method, RequestBuilder, Response};
+use tokio::time::timeout;
+
+use super::super::S3Bucket;
+use super::super::body::{LastByte, Outgoing};
+use super::super::error::Refused;
+use super::super::request::{Operation, Request};
+use super::super::retry::{Cause, Transient};
+use super::super::words::words;
+use super::client;
+use super::response::{Document, MAX_DOCUMENT, MAX_ERROR, SendError, buffered, retry_after, short};
+use crate::bucket::{BucketError, Content, Denied};
+
+/// Copies and completions may take this many stall timeouts: the server moves the data, and may send nothing meanwhile.
+const SLOW_FACTOR: u32 = 15;
+
+/// The content of an attempt.
+pub(super) enum Payload {
+    None,
+    InMemory(Content),
+    /// It arrives while it is sent.
+    Streamed(Content),
+}
+
+/// A response. Its body has been read, unless that is an object's content.
+pub(super) struct Received {
+    pub(super) response: Response,
+    pub(super) refused: Option<Refused>,
+    pub(super) transient: Option<Transient>,
+}
+
+impl S3Bucket {
+    pub(super) async fn attempt(&self, request: &Request, payload: Payload) -> Result<Received, SendError> {
+        let (operation, stall) = (request.operation(), self.server.config.stall);
+        let is_slow = operation.is_slow();
+        let is_long = is_slow || matches!(payload, Payload::Streamed(_));
+        let content = match payload {
+            Payload::None => None,
+            Payload::InMemory(content) | Payload::Streamed(content) => {
+                Some(Outgoing::new(content).await.map_err(SendError::Fatal)?)
+            }
+        };
+        let permit = timeout(stall, self.server.retrier.admit(operation.name)).await.map_err(|_| {
+            let reason = format!("request timeout: queued for {}s behind the concurrency limit", stall.as_secs_f64());
+            SendError::Fatal(self.unavailable(reason))
+        })?;
+        // A long request adds little to the request rate, and would block short ones, which its content may depend on.
+        let _permit = (!is_long).then_some(permit);
+        let sent_at = Instant::now();
+        let limit = if is_slow { stall.saturating_mul(SLOW_FACTOR) } else { stall };
+        let exchange = async { self.receive(self.transmit(request, content, limit).await?, operation, limit).await };
+        let received = match is_slow {
+            // Also bounds a server that sends whitespace forever.
+            true => timeout(limit, exchange).await.unwrap_or_else(|_| {
+                let reason = format!("request timeout: {} did not finish in {}s", operation.name, limit.as_secs_f64());
+                Err(SendError::Transient(Transient::new(Cause::Timeout, reason)))
+            })?,
+            false => exchange.await?,
+        };
+        if received.transient.as_ref().is_some_and(|error| error.cause == Cause::Throttled) {
+            self.server.retrier.throttled(sent_at);
+        }
+        Ok(received)
+    }
+
+    /// Sends a request and waits for the head of its response.
+    async fn transmit(
+        &self,
+        request: &Request,
+        content: Option<Outgoing>,
+        stall: Duration,
+    ) -> Result<Response, SendError> {
+        let mut builder = self.signed(request, content.is_some()).await.map_err(SendError::Fatal)?;
+        let (mut progress, mut failed) = (Arc::new(LastByte::new()), None);
+        if let Some(content) = content {
+            (progress, failed) = (content.progress(), Some(content.failed()));
+            progress.moved();
+            builder = builder.header(CONTENT_LENGTH, content.len());
+            builder = builder.body(if content.len() == 0 { Body::from("") } else { Body::wrap_stream(content) });
+        } else if let Some(text) = &request.body {
+            builder = builder.header(CONTENT_LENGTH, text.len()).body(text.clone());
+        } else if matches!(request.method, Method::POST | Method::PUT) {
+            // GCS and R2 respond with 411 otherwise.
+            builder = builder.header(CONTENT_LENGTH, 0);
+        }
+        let mut sending = std::pin::pin!(builder.send());
+        let error = loop {
+            match timeout(stall.saturating_sub(progress.idle()), &mut sending).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) => break SendError::Transient(self.connection_error(error)),
+                Err(_) if progress.idle() >= stall => break SendError::stalled(stall),
+                Err(_) => {}
+            }
+        };
+        Err(failed.and_then(|failed| failed.take()).map_or(error, |reason| SendError::Fatal(BucketError::Body(reason))))
+    }
+
+    async fn signed(&self, request: &Request, has_content: bool) -> Result<RequestBuilder, BucketError> {
+        let credentials = self.server.keyring.now().await.map_err(|reason| BucketError::Forbidden {
+            bucket: self.name.clone(),
+            why: Denied::Unsigned,
+            reason: short(&reason),
+        })?;
+        let credentials = credentials.as_ref().map(|(credentials, _)| &**credentials);
+        let (url, headers) = request.signed((&self.name, &self.base), &self.server.config, credentials, has_content)?;
+        Ok(self.server.client.request(request.method.clone(), url).headers(headers))
+    }
+
+    fn connection_error(&self, error: reqwest::Error) -> Transient {
+        let cause = match (error.is_timeout(), error.is_connect()) {
+            (true, _) => Cause::Timeout,
+            (false, true) => Cause::Failed,
+            (false, false) => Cause::Closed,
+        };
+        let reason = words(&error.without_url());
+        match client::proxy(&self.server.endpoint, &self.base) {
+            Some(proxy) => Transient::new(
+                cause,
+                format!("request through the proxy {proxy} (HTTP_PROXY, HTTPS_PROXY or ALL_PROXY) failed: {reason}"),
+            ),
+            None => Transient::new(cause, reason),
+        }
+    }
+
+    async fn receive(
+        &self,
+        mut response: Response,
+        operation: Operation,
+        stall: Duration,
+    ) -> Result<Received, SendError> {
+        let status = response.status();
+        let mut transient = None;
+        let (body, is_error) = if !status.is_success() {
+            // The status is worth more than the reason why its body is unreadable.
+            (self.body(&mut response, MAX_ERROR, stall).await.unwrap_or_default(), true)
+        } else if operation.returns_document {
+            let body = self.body(&mut response, MAX_DOCUMENT, stall).await?;
+            let document = Document::of(&body);
+            if matches!(document, Document::Missing | Document::Truncated) {
+                transient = Some(Transient::new(Cause::Failed, "the server's response is empty or truncated"));
+            }
+            (body, document == Document::Error)
+        } else {
+            return Ok(Received { response, refused: None, transient });
+        };
+        let refused = is_error.then(|| self.refused(status, response.headers(), &body));
+        if let Some(refused) = refused.as_ref().filter(|refused| refused.is_transient()) {
+            transient = Some(Transient {
+                cause: if refused.is_throttling() { Cause::Throttled } else { Cause::Failed },
+                reason: refused.reason(),
+                retry_after: retry_after(response.headers(), (self.server.config.clock)()),
+            });
+        }
+        Ok(Received { response: buffered(response, body), refused, transient })
+    }
+}
