@@ -326,6 +326,14 @@ causes! {
     ObjectNotKept: "object-not-kept" =>
         "The S3 server lost or corrupted an object after confirming the write.",
         "check the S3 server's disks and log; rhio replicates the object again";
+    ObjectMissed: "object-missed" =>
+        "The object expired or was deleted at the author before it was replicated.",
+        "if it is needed, put it again at the source, and keep objects there for longer than a subscriber may be \
+         offline; this clears after 15 minutes";
+    MarkerHeld: "commit-marker-held" =>
+        "A commit marker is waiting for data that was written before it.",
+        "no action needed while that data is being transferred; if it is listed as failing, fix its error \
+         (docs/guides/buckets.md)";
     DeletesHeld: "deletes-held" =>
         "A mass delete by the author is waiting for confirmation.",
         "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
