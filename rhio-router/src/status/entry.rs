@@ -241,6 +241,11 @@ impl EntryStatus {
         }
     }
 
+    /// Whether its state is [`State::Waiting`].
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.with(|inner| matches!(inner.report.state, State::Waiting(_)))
+    }
+
     /// Whether it waits because the state stream is full.
     pub fn lacks_room(&self) -> bool {
         let full =
