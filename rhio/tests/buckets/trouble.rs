@@ -117,8 +117,8 @@ async fn wrong_keys_no_permission_a_wrong_clock_and_no_bucket_are_told_apart() {
     refused_listings(404, "NoSuchBucket", "bucket-missing", "create the bucket").await;
 }
 
-/// Uploads can't be begun for this reason, and then they can't be completed.
-async fn refused_uploads(status: u16, code: &'static str) {
+/// Uploads can't be begun for this reason, and then they can't be completed. The client makes `attempts` per request.
+async fn refused_uploads(status: u16, code: &'static str, attempts: usize) {
     let (mut a, mut b, proxy) = failing_destination().await;
     b.rhio.allow_text(NOT_YET);
     proxy.set(move |asked| match asked.method == "POST" {
@@ -134,7 +134,7 @@ async fn refused_uploads(status: u16, code: &'static str) {
         true => Fate::refusal(status, code),
         false => Fate::Pass,
     });
-    eventually!(SOON, "two attempts to complete it", proxy.count(Asked::is_completion) >= 2);
+    eventually!(SOON, "the transfer to be retried", proxy.count(Asked::is_completion) > attempts);
     let parts = proxy.count(|asked| asked.is_write() && asked.query.contains("partNumber"));
     assert_eq!(parts, 2, "what is stored is not fetched again");
     assert_eq!(get(&b, "inbox", "large").await, None);
@@ -146,12 +146,12 @@ async fn refused_uploads(status: u16, code: &'static str) {
 
 #[tokio::test]
 async fn uploads_that_can_not_be_begun_or_completed() {
-    refused_uploads(500, "InternalError").await;
+    refused_uploads(500, "InternalError", 5).await;
 }
 
 #[tokio::test]
 async fn what_a_full_s3_server_has_of_a_large_object_is_not_fetched_again() {
-    refused_uploads(507, "XMinioStorageFull").await;
+    refused_uploads(507, "XMinioStorageFull", 1).await;
 }
 
 /// Of two requests that are under way the server may take the later one first.
@@ -283,8 +283,9 @@ async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
         delete(&a, "out", key).await;
     }
     a.rhio.wait_for_text("InternalError", SOON).await;
-    let pages = proxy.count(|asked| asked.is_listing());
-    eventually!(SOON, "more listings", proxy.count(|asked| asked.is_listing()) > pages + 6);
+    let listings = || proxy.count(|asked| asked.is_listing() && !asked.has("continuation-token"));
+    let before = listings();
+    eventually!(SOON, "more listings", listings() > before + 3);
     assert_eq!(keys(&b, "inbox").await, all, "something is concluded from half a listing");
     // What the first page tells of is heard all the same.
     put(&a, "out", "a-new", "new").await;

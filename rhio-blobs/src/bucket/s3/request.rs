@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
 use rhio_core::object::ObjectKey;
 
@@ -104,24 +104,9 @@ impl Request {
         self
     }
 
-    pub(super) fn condition(self, condition: &Condition) -> Self {
-        let request = self.recheck(condition);
-        match condition {
-            Condition::None => request,
-            Condition::Absent => request.header(IF_NONE_MATCH.as_str(), "*"),
-            Condition::Is(etag) => request.header(IF_MATCH.as_str(), quoted(etag)),
-        }
-    }
-
     /// Checks the condition with a HEAD before every retry. Adds no header.
     pub(super) fn recheck(self, condition: &Condition) -> Self {
         Self { precondition: condition.clone(), ..self }
-    }
-
-    #[allow(dead_code)]
-    pub(super) fn without_header(mut self, name: &str) -> Self {
-        self.headers.remove(name);
-        self
     }
 
     pub(super) fn body(mut self, body: String) -> Self {

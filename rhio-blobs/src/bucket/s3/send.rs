@@ -13,8 +13,8 @@ use reqwest::{Method, Response, StatusCode};
 use super::body::{Interrupted, Resume};
 use super::request::{Operation, Request};
 use super::retry::{Retries, Transient};
-use super::{S3Bucket, headers, xml};
-use crate::bucket::{BucketError, Condition, Content, Page};
+use super::{S3Bucket, headers};
+use crate::bucket::{BucketError, Condition, Content};
 use attempt::{Payload, Received};
 pub(super) use client::client;
 use response::{MAX_DOCUMENT, SendError};
@@ -32,7 +32,6 @@ impl S3Bucket {
     }
 
     /// Sends a request with content that is in memory. `content` is called for every attempt.
-    #[allow(dead_code)]
     pub(super) async fn send_replayable(
         &self,
         request: Request,
@@ -73,11 +72,6 @@ impl S3Bucket {
             self.server.listed().insert(self.name.clone(), Instant::now());
         }
         bytes.map_err(|e| self.bucket_error(e))
-    }
-
-    /// Sends a request for a page of a listing.
-    pub(super) async fn page(&self, request: Request) -> Result<Page, BucketError> {
-        xml::page_of(&self.bytes(request).await?).map_err(|reason| self.unavailable(reason))
     }
 
     async fn retry(&self, request: &Request, payload: impl Fn() -> Payload) -> Result<Response, BucketError> {

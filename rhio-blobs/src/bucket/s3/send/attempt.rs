@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use reqwest::header::CONTENT_LENGTH;
 use reqwest::{Body, Method, RequestBuilder, Response};
 use tokio::time::timeout;
@@ -36,7 +37,16 @@ pub(super) struct Received {
 }
 
 impl S3Bucket {
-    pub(super) async fn attempt(&self, request: &Request, payload: Payload) -> Result<Received, SendError> {
+    /// Boxed, because every operation awaits it several levels deep.
+    pub(super) fn attempt<'a>(
+        &'a self,
+        request: &'a Request,
+        payload: Payload,
+    ) -> BoxFuture<'a, Result<Received, SendError>> {
+        Box::pin(self.exchange(request, payload))
+    }
+
+    async fn exchange(&self, request: &Request, payload: Payload) -> Result<Received, SendError> {
         let (operation, stall) = (request.operation(), self.server.config.stall);
         let is_slow = operation.is_slow();
         let is_long = is_slow || matches!(payload, Payload::Streamed(_));
