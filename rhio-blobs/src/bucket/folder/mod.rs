@@ -3,7 +3,7 @@
 //! A bucket is a folder below the root, and must exist. Objects are its files; see [`names`] for how keys become
 //! paths. Symbolic links, pipes and the like are named by a listing, and neither read nor written through: what
 //! seems to be gone behind one is not known to be. A file's time
-//! travels with it. What rhio itself needs is in
+//! travels with it. What rhio itself needs is in a [`state`] directory, normally
 //! `<root>/.rhio`, on the same file system, because a file is written there and then moved into place whole:
 //!
 //! - `tmp/`: files that are being written;
@@ -15,6 +15,7 @@ mod files;
 mod list;
 mod names;
 mod notes;
+mod state;
 mod uploads;
 #[cfg(target_os = "linux")]
 mod watch;
@@ -38,8 +39,6 @@ use super::{
 pub use files::mtime;
 use list::Walks;
 
-/// Our own folder in the root.
-const OWN: &str = ".rhio";
 /// Every part costs a sync of the disk.
 const MIN_PART: u64 = 64 << 10;
 const MAX_PARTS: u32 = 10_000;
@@ -69,8 +68,7 @@ impl FolderRoot {
     pub fn open(path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned());
-        // What stays takes room, and is tried again at the next start.
-        let _ = write::sweep(&path.join(OWN).join("tmp"));
+        state::sweep_all(&path);
         Self(Arc::new(Root { path, places: Mutex::default(), walks: Mutex::default() }))
     }
 
@@ -82,7 +80,7 @@ impl FolderRoot {
         if name.is_empty() || name.starts_with('.') || name.len() > 255 || name.contains(['/', '\0']) {
             return Err(BadName(name.to_owned()));
         }
-        Ok(FolderBucket { place: Place { root: Arc::clone(&self.0), name: name.to_owned() } })
+        Ok(FolderBucket { place: Place { root: Arc::clone(&self.0), name: name.to_owned(), prefix: String::new() } })
     }
 }
 
@@ -97,29 +95,13 @@ pub struct FolderBucket {
 struct Place {
     root: Arc<Root>,
     name: String,
+    /// Listings and watches cover only keys that start with this.
+    prefix: String,
 }
 
 impl Place {
     fn folder(&self) -> PathBuf {
         self.root.path.join(&self.name)
-    }
-
-    fn own(&self, what: &str) -> PathBuf {
-        self.root.path.join(OWN).join(what)
-    }
-
-    /// Makes a folder of our own if it is not there, as on a new disk. The root is never made: then its disk is away.
-    fn make_own(&self, what: &str) -> io::Result<PathBuf> {
-        let folder = self.own(what);
-        if !folder.is_dir() {
-            for folder in [self.root.path.join(OWN), folder.clone()] {
-                match fs::create_dir(&folder) {
-                    Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-                    _ => {}
-                }
-            }
-        }
-        Ok(folder)
     }
 
     fn object(&self, key: &ObjectKey) -> PathBuf {
@@ -146,16 +128,29 @@ impl Place {
         Some(created.duration_since(UNIX_EPOCH).ok()?.as_nanos().to_string())
     }
 
+    /// Each prefix has a record of its own, so that each subscription notices a new bucket.
+    fn born_name(&self) -> String {
+        if self.prefix.is_empty() {
+            return self.name.clone();
+        }
+        format!(".{}", blake3::hash(format!("{}/{}", self.name, self.prefix).as_bytes()).to_hex())
+    }
+
     /// Whether it was created since that was noted.
     fn is_anew(&self) -> bool {
-        let noted = fs::read_to_string(self.own("born").join(&self.name)).ok();
+        let noted = self.states().find_map(|state| fs::read_to_string(state.join("born").join(self.born_name())).ok());
         noted.zip(self.born()).is_some_and(|(noted, born)| noted != born)
     }
 
     /// Notes when it was created.
     fn take(&self) -> Result<(), BucketError> {
         let Some(born) = self.born() else { return Ok(()) };
-        let noted = self.make_own("born").and_then(|folder| fs::write(folder.join(&self.name), born));
+        let noted = self.make_own("born").and_then(|folder| fs::write(folder.join(self.born_name()), &born));
+        let shared = self.shared_state().join("born");
+        if self.own("born") != shared {
+            // A record inside the bucket is lost with it. The root may be read-only.
+            let _ = fs::create_dir_all(&shared).and_then(|()| fs::write(shared.join(self.born_name()), &born));
+        }
         noted.map_err(|error| self.error("record the bucket's creation time", &error))
     }
 
@@ -172,9 +167,7 @@ impl Place {
             }
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => BucketError::Full { bucket, reason },
             io::ErrorKind::CrossesDevices => {
-                let reason = format!(
-                    "{reason}; put the bucket directory and the {OWN} directory next to it on the same file system"
-                );
+                let reason = format!("{reason}; a bucket directory must not contain mount points");
                 BucketError::Unavailable { bucket, reason }
             }
             _ => BucketError::Unavailable { bucket, reason },
@@ -188,6 +181,21 @@ fn kept<T>(what: T) -> Written<T> {
 }
 
 impl FolderBucket {
+    /// The same bucket, whose listings and watches cover only keys that start with `prefix`. Keys stay whole.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: &str) -> Self {
+        prefix.clone_into(&mut self.place.prefix);
+        self
+    }
+
+    /// Checks that objects can be written below the prefix, without writing anything.
+    ///
+    /// # Errors
+    /// When the bucket is missing, read-only, or this process lacks permission.
+    pub async fn check_writable(&self) -> Result<(), BucketError> {
+        self.block(|place| place.check().and_then(|()| place.check_writable())).await
+    }
+
     /// Does something that blocks where that is allowed.
     async fn block<T: Send + 'static>(
         &self,

@@ -61,15 +61,27 @@ impl From<Note> for Labels {
 }
 
 impl Place {
-    /// All notes of one key.
-    fn notes(&self, key: &ObjectKey) -> PathBuf {
+    /// The directory of a key's notes, relative to a state directory.
+    fn notes_path(&self, key: &ObjectKey) -> PathBuf {
         let name = blake3::hash(key.as_str().as_bytes()).to_hex();
-        self.own("notes").join(&self.name).join(&name[..2]).join(&name[2..])
+        ["notes", &self.name, &name[..2], &name[2..]].into_iter().collect()
+    }
+
+    /// Where a key's notes are written.
+    fn notes(&self, key: &ObjectKey) -> PathBuf {
+        self.own(self.notes_path(key))
+    }
+
+    /// Where they are read: the first state directory that has any.
+    fn stored_notes(&self, key: &ObjectKey) -> PathBuf {
+        let path = self.notes_path(key);
+        let found = self.states().map(|state| state.join(&path)).find(|folder| folder.is_dir());
+        found.unwrap_or_else(|| self.own(path))
     }
 
     /// What is noted for a file. `None` for one that somebody else wrote.
     pub(super) fn note(&self, key: &ObjectKey, file: &Metadata) -> Result<Option<Labels>, BucketError> {
-        let path = self.notes(key).join(mark(file));
+        let path = self.stored_notes(key).join(mark(file));
         let text = match fs::metadata(&path) {
             Ok(found) if found.len() > MAX_NOTE => return Ok(None),
             Ok(_) => fs::read(&path),
@@ -98,7 +110,7 @@ impl Place {
     /// What is noted for another file of this key that had the same content. That there is none is noted as well, so that the
     /// file is not read again.
     fn inherit_note(&self, key: &ObjectKey, file: &Metadata) -> Option<Labels> {
-        let (folder, length) = (self.notes(key), format!("{:x}-", file.size()));
+        let (folder, length) = (self.stored_notes(key), format!("{:x}-", file.size()));
         let notes = fs::read_dir(&folder).ok()?.flatten().filter(|note| {
             let name = note.file_name();
             name.to_str().is_some_and(|name| name.starts_with(&length) && !name.contains('.'))
@@ -116,7 +128,7 @@ impl Place {
         let is_strange = found.is_none();
         let note = Note { changed: Some(changed(file)), is_strange, ..found.unwrap_or_default() };
         // Where it can't be written the same is found out again.
-        let _ = serde_json::to_vec(&note).map(|text| fs::write(folder.join(mark(file)), text));
+        let _ = serde_json::to_vec(&note).map(|text| self.replace_note(key, file, &text));
         (!is_strange).then(|| note.into())
     }
 
@@ -148,16 +160,26 @@ impl Place {
 
     /// Binds a note to its file as that is now. Where that fails, or does not get to the disk, the content decides later.
     pub(super) fn seal_note(&self, key: &ObjectKey, file: &Metadata) {
-        let path = self.notes(key).join(mark(file));
+        let path = self.stored_notes(key).join(mark(file));
         let seal = || -> io::Result<()> {
             let mut note: Note = serde_json::from_slice(&fs::read(&path)?)?;
             note.changed = Some(changed(file));
-            let beside = path.with_extension(unique());
-            fs::write(&beside, serde_json::to_vec(&note)?)?;
-            fs::rename(&beside, &path)
+            self.replace_note(key, file, &serde_json::to_vec(&note)?)
         };
         // There is none for an object without labels.
         let _ = seal();
+    }
+
+    /// Replaces a note atomically, without an fsync.
+    fn replace_note(&self, key: &ObjectKey, file: &Metadata, text: &[u8]) -> io::Result<()> {
+        let folder = self.notes(key);
+        if !folder.is_dir() {
+            fs::create_dir_all(&folder)?;
+        }
+        let path = folder.join(mark(file));
+        let beside = path.with_extension(unique());
+        fs::write(&beside, text)?;
+        fs::rename(&beside, &path)
     }
 
     /// Removes a note whose object did not come into place.
@@ -170,15 +192,16 @@ impl Place {
 
     /// Removes all notes of a key but the one for this file.
     pub(super) fn tidy_notes(&self, key: &ObjectKey, file: Option<&Metadata>) {
-        let folder = self.notes(key);
-        let Ok(entries) = fs::read_dir(&folder) else { return };
-        let kept = file.map(mark);
-        for entry in entries.flatten() {
-            if kept.as_ref().is_none_or(|kept| entry.file_name() != kept.as_str()) {
-                // What stays is never read.
-                let _ = fs::remove_file(entry.path());
+        let (path, kept) = (self.notes_path(key), file.map(mark));
+        for folder in self.states().map(|state| state.join(&path)) {
+            let Ok(entries) = fs::read_dir(&folder) else { continue };
+            for entry in entries.flatten() {
+                if kept.as_ref().is_none_or(|kept| entry.file_name() != kept.as_str()) {
+                    // What stays is never read.
+                    let _ = fs::remove_file(entry.path());
+                }
             }
+            let _ = fs::remove_dir(folder);
         }
-        let _ = fs::remove_dir(folder);
     }
 }

@@ -53,9 +53,9 @@ impl Place {
     pub(super) fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
         self.check()?;
         let id = unique();
-        let folder = self.all_uploads().join(&id);
         let about = About { key: key.as_str().to_owned(), begun: millis(SystemTime::now()), note: Note::from(labels) };
         let write = || {
+            let folder = self.make_own("uploads")?.join(&self.name).join(&id);
             fs::create_dir_all(&folder)?;
             fs::File::create_new(folder.join(DATA))?.sync_all()?;
             write_json(&folder, ABOUT, &about)?;

@@ -46,7 +46,7 @@ pub(super) async fn begin(place: Place) -> io::Result<Changes> {
     )]
     let system = Arc::new(AsyncFd::new(system)?);
     let root = (place.folder(), Prefix::default());
-    let folders = add(Arc::clone(&system), vec![root]).await?.into_iter().collect();
+    let folders = add(place.clone(), Arc::clone(&system), vec![root]).await?.into_iter().collect();
     let watch = Watch { place, system, folders, ready: VecDeque::new() };
     Ok(Box::pin(futures_util::stream::unfold(watch, async |mut watch| {
         while watch.ready.is_empty() {
@@ -57,7 +57,7 @@ pub(super) async fn begin(place: Place) -> io::Result<Changes> {
 }
 
 /// Watches folders and everything below them. One that can't be read is left out, as listings do.
-async fn add(system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<Vec<(i32, Folder)>> {
+async fn add(place: Place, system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<Vec<(i32, Folder)>> {
     let work = move || {
         let (mut rest, mut added) = (folders, Vec::new());
         let flags = WatchFlags::CLOSE_WRITE
@@ -77,7 +77,9 @@ async fn add(system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<
                 Err(_) => continue,
             }
             for entry in fs::read_dir(&path).into_iter().flatten().flatten() {
-                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                if entry.file_type().is_ok_and(|kind| kind.is_dir())
+                    && is_covered(&place, (&path, &prefix), &entry.file_name())
+                {
                     rest.extend(below(&prefix, &entry.file_name()).map(|below| (entry.path(), below)));
                 }
             }
@@ -85,6 +87,14 @@ async fn add(system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<
         Ok(added)
     };
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Whether a name in a watched folder is below the bucket's prefix, or leads there.
+fn is_covered(place: &Place, (folder, keys): (&Path, &Prefix), name: &OsStr) -> bool {
+    let start = below(keys, name).unwrap_or_else(|| keys.clone()).name_of();
+    let is_cut = matches!(keys.name(name), Some(Name::Cut(_)));
+    !place.is_state(&folder.join(name))
+        && (is_cut || start.starts_with(&place.prefix) || place.prefix.starts_with(&start))
 }
 
 /// The keys below a folder of this name.
@@ -141,7 +151,7 @@ impl Watch {
             }
         }
         if !new.is_empty() {
-            let added = add(Arc::clone(&self.system), new).await?;
+            let added = add(self.place.clone(), Arc::clone(&self.system), new).await?;
             self.folders.extend(added);
             // What is in them may have been there before they were watched.
             any = true;
@@ -174,6 +184,9 @@ impl Watch {
             return true;
         }
         let name = Path::new(OsStr::from_bytes(name));
+        if !name.as_os_str().is_empty() && !is_covered(&self.place, (path, prefix), name.as_os_str()) {
+            return false;
+        }
         let appeared = what.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO);
         if what.intersects(ReadFlags::ISDIR) {
             if appeared {
@@ -190,7 +203,9 @@ impl Watch {
         };
         match key.filter(|key| self.place.object(key) == path.join(name)) {
             Some(key) => {
-                keys.insert(key);
+                if key.as_str().starts_with(&self.place.prefix) {
+                    keys.insert(key);
+                }
                 false
             }
             // It is no object, and a listing names it.

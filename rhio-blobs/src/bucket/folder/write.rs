@@ -90,7 +90,7 @@ fn set_time(file: &Path, labels: &Labels) -> io::Result<()> {
 impl Place {
     /// A new file beside its place.
     fn create_temporary(&self) -> io::Result<(File, Temporary)> {
-        let path = self.make_own("tmp")?.join(unique());
+        let path = self.make_tmp()?.join(unique());
         Ok((File::create_new(&path)?, Temporary(path)))
     }
 
