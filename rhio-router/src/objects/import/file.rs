@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,6 +120,15 @@ pub(crate) async fn keep(
     progress: &TransferMeter,
 ) -> Result<Put, CommandError> {
     let (bucket, size) = (&place.bucket, content.1);
+    let catalog = place.publication.as_ref().filter(|_| labels.origin.is_none());
+    if let Some(filter) = catalog.map(|publication| &publication.filter).filter(|filter| !filter.admits(key.as_str())) {
+        let reason = match key.as_str().starts_with(&filter.prefix) {
+            true => "matches the publication's 'exclude'".to_owned(),
+            false => format!("is outside the published prefix '{}'", filter.prefix),
+        };
+        let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{}' publishes", bucket.name());
+        return Err(CommandError::new(400, message));
+    }
     let hold = place.publication.as_ref().map(|publication| publication.hold(key));
     if matches!(hold, Some(None)) {
         let words = format!(
@@ -131,7 +140,6 @@ pub(crate) async fn keep(
     let (hash, draft) = store(cx, bucket, key, content, (labels, condition), progress).await?;
     progress.done();
     let failed = |reason: String| CommandError::new(503, reason);
-    let catalog = place.publication.as_ref().filter(|_| labels.origin.is_none());
     if catalog.is_some() {
         draft.keep(hash, size).map_err(|error| failed(format!("failed to write to 'blobs_dir': {error}")))?;
     }
@@ -210,8 +218,17 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     if !metadata.is_file() {
         return Err(CommandError::new(400, "the path is not a regular file"));
     }
-    let below = real.strip_prefix(&dir).ok().and_then(|below| below.to_str()).map(str::to_owned);
+    let below = requested_name(path, dirs).or_else(|| real.strip_prefix(&dir).ok().map(Path::to_owned));
+    let below = below.and_then(|below| below.to_str().map(str::to_owned));
     Ok(Opened { file, size: metadata.len(), time: mtime(&metadata), below })
+}
+
+/// The path below its directory as the request spells it. Links are not resolved: in a ConfigMap volume they lead into a
+/// directory that is renamed with each update. `None` if the path has `..` or starts outside the directories.
+fn requested_name(path: &Path, dirs: &[PathBuf]) -> Option<PathBuf> {
+    let mut spellings = dirs.iter().flat_map(|dir| [Some(dir.clone()), dir.canonicalize().ok()]).flatten();
+    let below = spellings.find_map(|dir| path.strip_prefix(dir).ok().filter(|below| below.file_name().is_some()))?;
+    below.components().map(|part| matches!(part, Component::Normal(_)).then_some(part)).collect()
 }
 
 #[cfg(target_os = "linux")]
@@ -268,7 +285,7 @@ async fn store(
     (labels, condition): (&Labels, &Condition),
     progress: &TransferMeter,
 ) -> Result<(BlobHash, OutboardDraft), CommandError> {
-    let part = capabilities::of(&**bucket).part_size(size);
+    let part = capabilities::of(&**bucket).buffered_part_size(size);
     let (mut pieces, hashing) = read(content, size, cx.store.outboards.draft());
     let changed = || CommandError::new(409, "the file changed during the import; retry when it is complete");
     let unreadable = |error: std::io::Error| CommandError::new(500, format!("failed to read the file: {error}"));
