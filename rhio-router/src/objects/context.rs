@@ -24,8 +24,10 @@ pub struct Context {
     pub registry: Arc<Registry>,
     pub store: Arc<ObjectStore>,
     pub blob_requests: Arc<BlobRequests>,
-    /// Time between two listings of a bucket.
-    pub poll_interval: Duration,
+    /// The time between two listings of a bucket. `None`: it adapts.
+    pub poll_interval: Option<Duration>,
+    /// Whether `s3.events` is set.
+    pub has_notifications: bool,
     /// The minimum age of an object before it is read.
     pub settle: Duration,
     /// When the router started, in milliseconds since the Unix epoch.

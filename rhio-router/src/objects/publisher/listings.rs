@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_blobs::bucket::{Bucket, BucketError, Change, Changes, Page};
 use rhio_core::object::ObjectKey;
+use rhio_policy::polling::Polling;
 use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
@@ -39,16 +40,24 @@ pub enum Event {
 }
 
 pub struct Listings {
-    poll_interval: Duration,
+    polling: Polling,
+    /// The bucket is a folder. Its listings are not billed, so they do not back off.
+    is_local: bool,
     state: State,
     /// When the next listing is due.
-    pub next: Instant,
+    next: Instant,
     /// When the last one ended.
     ended: Instant,
     /// The response time of the last or running listing, without the waits between its pages.
     cost: Duration,
+    /// The pages of the last or running listing.
+    pages: u32,
+    /// A notification has arrived since the last listing started.
+    is_notified: bool,
     /// A change since the last listing started needs another one.
     is_expedited: bool,
+    /// The last listing failed.
+    has_failed: bool,
     /// How many listings in a row have failed after their first page.
     interruptions: u32,
     watch: Option<Changes>,
@@ -56,19 +65,40 @@ pub struct Listings {
 }
 
 impl Listings {
-    /// The first listing is due at once.
-    pub fn new(poll_interval: Duration) -> Self {
+    /// The first listing is due at once. Without a `poll_interval` the delay adapts.
+    pub fn new(poll_interval: Option<Duration>) -> Self {
         let now = Instant::now();
         Self {
-            poll_interval,
+            polling: Polling::new(poll_interval),
+            is_local: false,
             state: State::Idle,
             next: now,
             ended: now,
             cost: Duration::ZERO,
+            pages: 0,
+            is_notified: false,
             is_expedited: false,
+            has_failed: false,
             interruptions: 0,
             watch: None,
             next_watch_attempt: now,
+        }
+    }
+
+    pub fn with_notifications(self, has_notifications: bool) -> Self {
+        Self { polling: self.polling.with_notifications(has_notifications), ..self }
+    }
+
+    /// Makes a listing due at once, or right after the running one, which may have passed the change.
+    pub fn list_now(&mut self) {
+        (self.next, self.is_notified) = (Instant::now(), true);
+    }
+
+    /// The bucket is changing, so the backoff is reset.
+    pub fn on_change(&mut self) {
+        self.polling.on_change();
+        if !self.is_local && !self.has_failed {
+            self.next = self.next.min(self.ended + self.polling.min_delay());
         }
     }
 
@@ -93,7 +123,9 @@ impl Listings {
     pub async fn watch(&mut self, bucket: &dyn Bucket) -> Result<(), String> {
         if self.watch.is_none() && Instant::now() >= self.next_watch_attempt {
             self.next_watch_attempt = Instant::now() + WATCH_RETRY_INTERVAL;
-            self.watch = bucket.watch().await?;
+            let watch = bucket.watch().await;
+            self.is_local = !matches!(watch, Ok(None));
+            self.watch = watch?;
         }
         Ok(())
     }
@@ -103,7 +135,8 @@ impl Listings {
         let token = match std::mem::replace(&mut self.state, State::Idle) {
             State::Continuing(token) => Some(token),
             State::Idle | State::Requesting(..) => {
-                (self.cost, self.is_expedited) = (Duration::ZERO, false);
+                (self.cost, self.pages) = (Duration::ZERO, 0);
+                (self.is_expedited, self.is_notified) = (false, false);
                 None
             }
         };
@@ -146,13 +179,22 @@ impl Listings {
 
     fn on_page(&mut self, token: Option<String>, elapsed: Duration) {
         self.cost += elapsed;
+        self.pages = self.pages.saturating_add(1);
         self.state = token.map_or(State::Idle, State::Continuing);
         if self.is_running() {
             return;
         }
-        (self.interruptions, self.ended) = (0, Instant::now());
-        let delay = if self.is_watched() { self.delay(WATCHED_DELAY) } else { Duration::ZERO };
-        self.next = self.ended + self.poll_interval.max(delay);
+        (self.has_failed, self.interruptions, self.ended) = (false, 0, Instant::now());
+        let delay = if self.is_notified {
+            Duration::ZERO
+        } else if self.is_watched() {
+            self.polling.min_delay().max(self.delay(WATCHED_DELAY))
+        } else if self.is_local {
+            self.polling.min_delay()
+        } else {
+            self.polling.on_listed(self.pages)
+        };
+        self.next = self.ended + delay;
         if self.is_expedited {
             self.expedite();
         }
@@ -160,8 +202,8 @@ impl Listings {
 
     /// The next listing starts from the first page, so only one that fails after some pages is costly and backs off.
     fn on_failure(&mut self) {
-        self.state = State::Idle;
-        let mut delay = self.poll_interval.max(MIN_BACKOFF);
+        (self.state, self.has_failed) = (State::Idle, true);
+        let mut delay = self.polling.min_delay().max(MIN_BACKOFF);
         if !self.cost.is_zero() {
             delay = delay.max(delay.saturating_mul(1 << self.interruptions.min(16)).min(MAX_BACKOFF));
             self.interruptions += 1;
@@ -200,7 +242,7 @@ mod tests {
 
     #[test]
     fn the_delay_for_a_watched_bucket_follows_the_listings_cost_up_to_a_limit() {
-        let mut listings = Listings::new(Duration::ZERO);
+        let mut listings = Listings::new(Some(Duration::ZERO));
         listings.watch = Some(Box::pin(futures_util::stream::pending()));
         let delay = |listings: &Listings| (listings.next - listings.ended).as_secs();
         for (elapsed, usual, expedited) in [(SECOND, 40, 6), (SECOND * 100, 600, 30)] {
@@ -214,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_listing_that_fails_midway_backs_off() {
-        let mut listings = Listings::new(SECOND * 5);
+        let mut listings = Listings::new(Some(SECOND * 5));
         let mut fail = |pages: usize| {
             (0..pages).for_each(|_| page(&mut listings, SECOND, true));
             listings.request(|_| Box::pin(pending()));
@@ -229,10 +271,30 @@ mod tests {
     }
 
     #[test]
+    fn a_change_ends_the_idle_delay() {
+        let mut listings = Listings::new(None);
+        (0..3).for_each(|_| page(&mut listings, SECOND, false));
+        assert_eq!(listings.next - listings.ended, SECOND * 10);
+        listings.on_change();
+        assert_eq!(listings.next - listings.ended, SECOND * 5);
+    }
+
+    #[test]
+    fn a_notification_during_a_listing_causes_one_more() {
+        let mut listings = Listings::new(Some(SECOND * 3600));
+        page(&mut listings, SECOND, true);
+        listings.list_now();
+        page(&mut listings, SECOND, false);
+        assert!(listings.is_due());
+        page(&mut listings, SECOND, false);
+        assert!(!listings.is_due());
+    }
+
+    #[test]
     fn a_deleted_object_expedites_only_a_watched_buckets_listing() {
         let poll_interval = SECOND * 3600;
         for is_watched in [false, true] {
-            let mut listings = Listings::new(poll_interval);
+            let mut listings = Listings::new(Some(poll_interval));
             listings.watch = is_watched.then(|| Box::pin(futures_util::stream::pending()) as Changes);
             page(&mut listings, SECOND, false);
             listings.on_deleted();

@@ -8,13 +8,11 @@ use std::sync::Arc;
 use rhio_blobs::bucket::Bucket;
 use rhio_core::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
+use rhio_policy::polling::RESCAN_BATCH;
 use tokio::task::JoinSet;
 use tracing::debug;
 
 use crate::objects::publication::BucketPublication;
-
-/// Where requests are billed, this many HEADs cost about as much as one listing page.
-const BATCH_SIZE: usize = 10;
 
 /// Cycles through the objects of one bucket.
 #[derive(Debug, Default)]
@@ -31,7 +29,7 @@ impl MetadataRescan {
     /// Starts the next batch, if one is due and none is in flight.
     pub fn start_batch(&mut self, publication: &BucketPublication) {
         if self.batch.is_empty() && std::mem::take(&mut self.is_due) {
-            let (entries, next) = publication.inventory().page(self.from, BATCH_SIZE);
+            let (entries, next) = publication.inventory().page(self.from, RESCAN_BATCH);
             self.from = next.unwrap_or(0);
             self.batch.spawn(differing(Arc::clone(&publication.bucket), entries));
         }

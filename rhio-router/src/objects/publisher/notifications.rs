@@ -55,19 +55,19 @@ struct Key {
 #[derive(Debug, PartialEq, Eq)]
 struct Told {
     bucket: String,
-    /// The key of an object whose tags have changed, and nothing else: no listing tells of that. Some servers encode it and
-    /// some do not, so it may be one of two.
-    tagged: Vec<ObjectKey>,
+    /// The object's key, if there is one. Some servers encode it and some do not, so it may be one of two.
+    keys: Vec<String>,
+    /// Only its tags have changed, which no listing shows.
+    is_tagging: bool,
 }
 
 impl From<Record> for Told {
     fn from(record: Record) -> Self {
-        // `ObjectTagging:Put` or `ObjectCreated:PutTagging`, and the same with `Delete`.
-        let key = record.s3.object.filter(|_| record.event.contains("Tagging")).map(|object| object.key);
+        let key = record.s3.object.map(|object| object.key);
         let mut keys: Vec<String> = key.iter().filter_map(|key| decoded(key)).chain(key.clone()).collect();
         keys.dedup();
-        let tagged = keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect();
-        Self { bucket: record.s3.bucket.name, tagged }
+        // `ObjectTagging:Put` or `ObjectCreated:PutTagging`, and the same with `Delete`.
+        Self { bucket: record.s3.bucket.name, keys, is_tagging: record.event.contains("Tagging") }
     }
 }
 
@@ -91,6 +91,7 @@ fn read(payload: &[u8]) -> Result<Vec<Told>, String> {
 /// Listens until stopped.
 pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> Job {
     Box::pin(async move {
+        let mut connects = cx.client.connects();
         while !stop.is_cancelled() {
             let subscribed = tokio::select! {
                 () = stop.cancelled() => return,
@@ -98,11 +99,21 @@ pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> Job {
             };
             match subscribed {
                 Ok(mut messages) => {
-                    while let Some(message) = tokio::select! {
-                        () = stop.cancelled() => None,
-                        message = messages.next() => message,
-                    } {
-                        hear(&cx, &message.payload);
+                    let mut tick = tokio::time::interval(RETRY);
+                    loop {
+                        tokio::select! {
+                            () = stop.cancelled() => return,
+                            message = messages.next() => match message {
+                                Some(message) => hear(&cx, &message.payload),
+                                None => break,
+                            },
+                            _ = tick.tick() => {
+                                // Notifications sent while disconnected are lost, and the next listing may be hours away.
+                                if std::mem::replace(&mut connects, cx.client.connects()) != connects {
+                                    cx.registry.publications().iter().for_each(|publication| publication.look());
+                                }
+                            }
+                        }
                     }
                 }
                 Err(error) => {
@@ -127,12 +138,12 @@ fn hear(cx: &Context, payload: &[u8]) {
         Ok(told) => told,
         Err(error) => return debug!(%error, "ignoring an invalid bucket notification"),
     };
-    for Told { bucket, tagged } in told {
+    for Told { bucket, keys, is_tagging } in told {
         let Some(publication) = cx.registry.publication(&bucket) else { continue };
-        if tagged.is_empty() {
+        if is_tagging && !keys.is_empty() {
+            publication.hint(keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect());
+        } else if keys.is_empty() || keys.iter().any(|key| publication.filter.admits(key)) {
             publication.look();
-        } else {
-            publication.hint(tagged);
         }
     }
 }
@@ -149,19 +160,19 @@ mod tests {
         format!(r#"{start} "eventSource": "minio:s3", "eventName": "{name}", "s3": {about}}}]}}"#)
     }
 
-    fn told(tagged: &[&str]) -> Result<Vec<Told>, String> {
-        let tagged = tagged.iter().map(|key| ObjectKey::new(*key).unwrap()).collect();
-        Ok(vec![Told { bucket: "out".to_owned(), tagged }])
+    fn told(keys: &[&str], is_tagging: bool) -> Result<Vec<Told>, String> {
+        let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+        Ok(vec![Told { bucket: "out".to_owned(), keys, is_tagging }])
     }
 
     #[test]
     fn a_notification_names_its_bucket_and_what_was_tagged() {
-        assert_eq!(read(event("s3:ObjectCreated:Put").as_bytes()), told(&[]));
         let either = ["a/b c.txt", "a%2Fb+c.txt"];
-        assert_eq!(read(event("s3:ObjectCreated:PutTagging").as_bytes()), told(&either));
-        assert_eq!(read(event("ObjectTagging:Delete").as_bytes()), told(&either));
+        assert_eq!(read(event("s3:ObjectCreated:Put").as_bytes()), told(&either, false));
+        assert_eq!(read(event("s3:ObjectCreated:PutTagging").as_bytes()), told(&either, true));
+        assert_eq!(read(event("ObjectTagging:Delete").as_bytes()), told(&either, true));
         let plain = event("s3:ObjectTagging:Put").replace("a%2Fb+c.txt", "a/b");
-        assert_eq!(read(plain.as_bytes()), told(&["a/b"]));
+        assert_eq!(read(plain.as_bytes()), told(&["a/b"], true));
         assert!(read(b"hello").is_err());
     }
 }
