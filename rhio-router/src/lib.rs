@@ -23,7 +23,7 @@ mod status;
 pub use objects::failures::ObjectFailure;
 pub use objects::import::file::FileImport;
 pub use objects::store::ObjectStore;
-pub use objects::store::buckets::{Buckets, server as s3_server};
+pub use objects::store::buckets::{BucketUse, Buckets, server as s3_server};
 pub use objects::transfers::{Direction, Transfer};
 pub use replication::readership::Reader;
 pub use router::{

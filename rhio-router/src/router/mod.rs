@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use p2panda_core::SigningKey;
-use rhio_blobs::bucket::Bucket;
+use rhio_blobs::bucket::s3::S3Stats;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::state::StateStore;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
 use rhio_net::links::Links;
+use rhio_policy::polling;
 use tokio::sync::mpsc;
 
 use crate::messages::context::BlobQueue;
@@ -19,12 +20,13 @@ use crate::objects::failures::ObjectFailure;
 use crate::objects::import::blob_worker;
 use crate::objects::publisher::notifications;
 use crate::objects::store::ObjectStore;
+use crate::objects::store::buckets::BucketUse;
 use crate::objects::writer::multipart_checkpoint;
 use crate::replication::forks::Forks;
 use crate::replication::grants::Grants;
 use crate::replication::server;
 use crate::runtime::clock::now_millis;
-use crate::settings::{DEFAULT_S3_POLL_INTERVAL, Desired, S3, Settings};
+use crate::settings::{Desired, S3, Settings};
 use crate::status::command_error::CommandError;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
@@ -139,7 +141,8 @@ impl Router {
             registry: Arc::clone(&logs.objects),
             store: Arc::new(store),
             blob_requests: Arc::new(BlobRequests::new(Arc::clone(&state))),
-            poll_interval: settings.s3.as_ref().map_or(DEFAULT_S3_POLL_INTERVAL, |s3| s3.poll_interval),
+            poll_interval: settings.s3.as_ref().and_then(|s3| s3.poll_interval),
+            has_notifications: settings.s3.as_ref().is_some_and(|s3| s3.events.is_some()),
             settle: settings.s3.as_ref().map_or(Duration::ZERO, S3::settle),
             started,
         });
@@ -227,12 +230,19 @@ impl Router {
         object_listing::failures(&self.layers.objects, id, after, max)
     }
 
-    /// A local bucket.
+    /// The health check of a local bucket. Unless it `was_failing`, a recent listing stands in for it.
     ///
     /// # Errors
-    /// When `s3` is not configured, or the name is invalid.
-    pub fn bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
-        self.layers.objects.store.find_bucket(name)
+    /// When `s3` is not configured, the name is invalid, or the bucket does not allow one of its uses.
+    pub async fn check_bucket(&self, name: &str, uses: &[BucketUse], was_failing: bool) -> Result<(), Diagnostic> {
+        let objects = &self.layers.objects;
+        let max_age = (!was_failing).then(|| polling::max_check_age(objects.poll_interval));
+        objects.store.buckets().check(name, uses, max_age).await
+    }
+
+    /// The S3 client's request counters. `None` without an S3 server.
+    pub fn s3_stats(&self) -> Option<S3Stats> {
+        self.layers.objects.store.buckets().stats()
     }
 
     /// Stops all workers, and waits until they have drained. The caller sets the timeout.

@@ -1,8 +1,10 @@
 //! Describes the configuration in effect: in the log, and as health checks.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use rhio_core::id::PublicKey;
+use rhio_router::BucketUse;
 use tracing::{info, warn};
 
 use super::revision;
@@ -59,5 +61,13 @@ pub fn expect(checks: &Checks, config: &Config) {
     let servers: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
     checks.name(Subject::Nats, servers.join(", "));
     checks.name(Subject::State, config.nats.state.stream.clone());
-    checks.expect(revision::streams(config), revision::buckets(config));
+    let (published, subscribed) = (config.publish.s3_buckets.iter(), config.subscribe.s3_buckets.iter());
+    let published = published.map(|entry| (&entry.bucket, entry.filter.prefix.clone(), false));
+    let subscribed =
+        subscribed.map(|entry| (&entry.local_bucket, format!("{}{}", entry.local_prefix, entry.prefix), true));
+    let mut buckets: BTreeMap<String, Vec<BucketUse>> = BTreeMap::new();
+    for (name, prefix, is_written) in published.chain(subscribed) {
+        buckets.entry(name.clone()).or_default().push(BucketUse { prefix, is_written });
+    }
+    checks.expect(revision::streams(config), buckets);
 }

@@ -1,4 +1,6 @@
 //! Looks at what the node needs, all the time, so that an answer about its health costs nothing and is never old.
+//!
+//! S3 requests may be billed, so a healthy bucket's check reuses a recent listing until any request to that bucket fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,10 +11,11 @@ use tokio_util::sync::CancellationToken;
 
 use rhio_nats::survey::Survey;
 use rhio_router::LastError;
-use rhio_router::{Diagnostic, ErrorCode};
+use rhio_router::{BucketUse, Diagnostic, ErrorCode};
 
 use super::model::{Check, CheckState};
 use super::running::Running;
+use super::s3_retries::RetryTracker;
 use super::times::rfc3339;
 
 /// Time between two looks.
@@ -57,6 +60,10 @@ struct Probe {
     ok: Option<bool>,
     error: Option<LastError>,
     at: Option<SystemTime>,
+    /// What a bucket is checked for.
+    uses: Vec<BucketUse>,
+    /// They have changed since the last check.
+    has_new_uses: bool,
 }
 
 /// The results. Cheap to clone.
@@ -64,21 +71,27 @@ struct Probe {
 pub struct Checks {
     probes: Arc<RwLock<BTreeMap<Subject, Probe>>>,
     names: Arc<RwLock<BTreeMap<Subject, String>>>,
+    s3_retries: Arc<RwLock<Option<Diagnostic>>>,
 }
 
 impl Checks {
     /// What is to be looked at besides NATS, the state stream and the network. Results of the rest are dropped.
-    pub fn expect(&self, streams: BTreeSet<String>, buckets: BTreeSet<String>) {
+    pub fn expect(&self, streams: BTreeSet<String>, buckets: BTreeMap<String, Vec<BucketUse>>) {
         let mut probes = self.probes.write().unwrap_or_else(PoisonError::into_inner);
         let streams = streams.into_iter().map(Subject::Stream);
         let wanted: BTreeSet<Subject> = [Subject::Nats, Subject::State, Subject::Network]
             .into_iter()
             .chain(streams)
-            .chain(buckets.into_iter().map(Subject::Bucket))
+            .chain(buckets.keys().cloned().map(Subject::Bucket))
             .collect();
         probes.retain(|subject, _| wanted.contains(subject));
         for subject in wanted {
             probes.entry(subject).or_default();
+        }
+        for (name, uses) in buckets {
+            let probe = probes.entry(Subject::Bucket(name)).or_default();
+            probe.has_new_uses |= probe.uses != uses;
+            probe.uses = uses;
         }
     }
 
@@ -129,6 +142,20 @@ impl Checks {
         probes.iter().map(check).collect()
     }
 
+    /// The problem while the S3 client keeps retrying. A failing bucket check reports the same cause, and takes precedence.
+    pub fn s3_retries(&self) -> Option<Diagnostic> {
+        let probes = self.probes.read().unwrap_or_else(PoisonError::into_inner);
+        let is_failing = probes.values().any(|probe| !probe.uses.is_empty() && probe.ok == Some(false));
+        self.s3_retries.read().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| !is_failing)
+    }
+
+    /// What to check a bucket for, and whether its last check passed for the same.
+    fn begin_bucket_check(&self, subject: &Subject) -> (Vec<BucketUse>, bool) {
+        let mut probes = self.probes.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(probe) = probes.get_mut(subject) else { return Default::default() };
+        (probe.uses.clone(), !std::mem::take(&mut probe.has_new_uses) && probe.ok == Some(true))
+    }
+
     fn subjects(&self) -> Vec<Subject> {
         self.probes.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }
@@ -138,7 +165,10 @@ impl Checks {
 pub async fn run(running: Running, checks: Checks, stop: CancellationToken) {
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut retries = RetryTracker::default();
     loop {
+        let problem = running.router.s3_stats().and_then(|stats| retries.sample(&stats, tokio::time::Instant::now()));
+        *checks.s3_retries.write().unwrap_or_else(PoisonError::into_inner) = problem;
         tokio::select! {
             () = stop.cancelled() => return,
             _ = tick.tick() => {}
@@ -154,24 +184,30 @@ async fn look(running: &Running, checks: &Checks) {
     let subjects = checks.subjects();
     for some in subjects.chunks(MAX_TOGETHER) {
         join_all(some.iter().map(|subject| async {
-            let probe = tokio::time::timeout(DEADLINE, probe(running, subject));
-            let result = probe.await.unwrap_or_else(|_| Err(silent(subject)));
+            let probe = tokio::time::timeout(DEADLINE, probe(running, checks, subject));
+            let result = probe.await.unwrap_or_else(|_| Err(silent(running, subject)));
             checks.note(subject, result);
         }))
         .await;
     }
 }
 
-fn silent(subject: &Subject) -> Diagnostic {
+fn silent(running: &Running, subject: &Subject) -> Diagnostic {
     let cause = match subject {
         Subject::Nats | Subject::State | Subject::Stream(_) => ErrorCode::NatsSilent,
         Subject::Bucket(_) => ErrorCode::BucketUnavailable,
         Subject::Network => ErrorCode::NoSocket,
     };
-    Diagnostic::new(cause, format!("health check timed out after {} s", DEADLINE.as_secs()))
+    let retry = running
+        .router
+        .s3_stats()
+        .and_then(|stats| stats.last_retry)
+        .filter(|(at, _)| matches!(subject, Subject::Bucket(_)) && at.elapsed().is_ok_and(|age| age <= DEADLINE));
+    let retry = retry.map(|(_, error)| format!("; last error: {error}")).unwrap_or_default();
+    Diagnostic::new(cause, format!("health check timed out after {} s{retry}", DEADLINE.as_secs()))
 }
 
-async fn probe(running: &Running, subject: &Subject) -> Result<(), Diagnostic> {
+async fn probe(running: &Running, checks: &Checks, subject: &Subject) -> Result<(), Diagnostic> {
     match subject {
         // Whether JetStream answers, the state stream shows.
         Subject::Nats => connected(running),
@@ -186,8 +222,8 @@ async fn probe(running: &Running, subject: &Subject) -> Result<(), Diagnostic> {
             found.map(|_| ()).map_err(|error| (&error).into())
         }
         Subject::Bucket(name) => {
-            let bucket = running.router.bucket(name)?;
-            bucket.check().await.map_err(|error| (&error).into())
+            let (uses, has_passed) = checks.begin_bucket_check(subject);
+            running.router.check_bucket(name, &uses, !has_passed).await
         }
     }
 }
@@ -213,7 +249,7 @@ mod tests {
         let stream = Subject::Stream("s".to_owned());
         checks.note(&stream, Ok(()));
         assert!(checks.list().is_empty(), "nobody expects it");
-        checks.expect(["s".to_owned()].into(), BTreeSet::new());
+        checks.expect(["s".to_owned()].into(), BTreeMap::new());
         let state = |checks: &Checks| checks.list().into_iter().find(|(s, _)| *s == stream).map(|(_, c)| c.state);
         assert_eq!(state(&checks), Some(CheckState::Unknown));
         checks.note(&stream, Err(Diagnostic::new(ErrorCode::StreamMissing, "gone")));
@@ -221,7 +257,7 @@ mod tests {
         checks.note(&stream, Ok(()));
         let (_, check) = checks.list().into_iter().find(|(s, _)| *s == stream).unwrap();
         assert_eq!((check.state, check.last_error.as_deref()), (CheckState::Ok, Some("gone")));
-        checks.expect(BTreeSet::new(), BTreeSet::new());
+        checks.expect(BTreeSet::new(), BTreeMap::new());
         assert_eq!(state(&checks), None);
     }
 }

@@ -54,9 +54,11 @@ impl Page {
 /// When two of them have one name.
 pub fn render(overview: &Overview) -> prometheus::Result<String> {
     let page = Page { registry: Registry::new() };
-    let (publications, subscriptions) = (overview.publications(), overview.subscriptions());
+    let (publications, mut subscriptions) = (overview.publications(), overview.subscriptions());
     let known = overview.peers();
     node(&page, overview, &overview.judge(&publications, &subscriptions, &known))?;
+    // Subscriptions can share a bucket, so their `local` label includes the prefix.
+    subscriptions.iter_mut().for_each(|entry| entry.bucket = entry.bucket_path());
     process(&page)?;
     published(&page, &publications)?;
     standing(&page, &subscriptions)?;
@@ -65,6 +67,7 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     peers(&page, &known)?;
     names(&page, &publications, &subscriptions, &known)?;
     objects(&page, overview)?;
+    s3(&page, overview)?;
     let mut families = page.registry.gather();
     families.extend(overview.metrics.registry.gather());
     families.sort_by(|a, b| a.name().cmp(b.name()));
@@ -417,6 +420,24 @@ fn objects(page: &Page, overview: &Overview) -> prometheus::Result<()> {
         running.with_label_values(&[transfer.direction.name()]).inc();
     }
     Ok(())
+}
+
+/// Absent without an S3 server.
+fn s3(page: &Page, overview: &Overview) -> prometheus::Result<()> {
+    let Some(stats) = overview.running().and_then(|running| running.router.s3_stats()) else { return Ok(()) };
+    let requests = page.counter("rhio_s3_requests_total", "S3 requests sent, retries included", &["operation"])?;
+    for (operation, count) in &stats.requests {
+        requests.with_label_values(&[operation]).inc_by(*count);
+    }
+    let counts = [
+        ("rhio_s3_retries_total", "S3 requests repeated after a transient error", stats.retries),
+        ("rhio_s3_throttled_total", "S3 responses that asked for a lower request rate", stats.throttled),
+    ];
+    for (name, help, count) in counts {
+        page.counter(name, help, &[])?.with_label_values::<&str>(&[]).inc_by(count);
+    }
+    let limit = Some(stats.concurrency_limit as f64);
+    page.single("rhio_s3_concurrency_limit", "S3 requests allowed in flight; throttling lowers it", limit)
 }
 
 fn set_time(gauge: &GaugeVec, labels: &[&str], at: Option<&str>) {

@@ -25,6 +25,7 @@ pub mod remote;
 pub mod render;
 pub mod request;
 pub mod running;
+mod s3_retries;
 pub mod service;
 pub mod show;
 pub mod times;

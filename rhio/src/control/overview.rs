@@ -226,7 +226,8 @@ impl Overview {
         peers: &[model::Peer],
     ) -> model::Health {
         let checks = self.checks.list();
-        let status = self.snapshot();
+        let mut status = self.snapshot();
+        status.conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
         let conditions = &conditions::collect(&self.reload, &status.conditions);
         health::judge(&Evidence {
             checks: &checks,

@@ -1,11 +1,12 @@
 //! The client for the local buckets: an S3 server, a folder, or neither.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rhio_blobs::bucket::Bucket;
 use rhio_blobs::bucket::folder::FolderRoot;
-use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server};
+use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server, S3Stats, WriteOptions};
 
 use crate::settings;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -16,8 +17,17 @@ pub struct Buckets(Option<Backend>);
 
 #[derive(Clone, Debug)]
 enum Backend {
-    Server(S3Server),
+    Server(S3Server, WriteOptions),
     Folder(FolderRoot),
+}
+
+/// The part of a bucket that a publication or subscription needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BucketUse {
+    /// The policy may allow nothing outside it.
+    pub prefix: String,
+    /// Objects are written there.
+    pub is_written: bool,
 }
 
 impl Buckets {
@@ -28,7 +38,7 @@ impl Buckets {
     pub fn open(s3: Option<&settings::S3>) -> Result<Self> {
         let backend = |s3: &settings::S3| match &s3.endpoint {
             settings::S3Endpoint::Folder(path) => Ok(Backend::Folder(FolderRoot::open(path))),
-            settings::S3Endpoint::Server(endpoint) => server(s3, endpoint).map(Backend::Server),
+            settings::S3Endpoint::Server(endpoint) => Ok(Backend::Server(server(s3, endpoint)?, write_options(s3))),
         };
         s3.map(backend).transpose().map(Self)
     }
@@ -38,19 +48,83 @@ impl Buckets {
     /// # Errors
     /// When the configuration has no `s3`, or the name is invalid.
     pub fn find(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
+        self.find_in(name, "")
+    }
+
+    /// A bucket whose listings, checks and probes stay below a prefix.
+    ///
+    /// # Errors
+    /// As [`Buckets::find`].
+    pub fn find_in(&self, name: &str, prefix: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         let invalid = |error: &dyn std::error::Error| Diagnostic::new(ErrorCode::BucketName, error.to_string());
         Ok(match &self.0 {
             None => return Err(Diagnostic::new(ErrorCode::NoS3, "the configuration has no 's3' section")),
-            Some(Backend::Server(server)) => Arc::new(server.bucket(name).map_err(|error| invalid(&error))?),
-            Some(Backend::Folder(root)) => Arc::new(root.bucket(name).map_err(|error| invalid(&error))?),
+            Some(Backend::Server(server, options)) => {
+                let bucket = server.bucket(name).map_err(|error| invalid(&error))?;
+                Arc::new(bucket.with_options(options.clone()).with_prefix(prefix))
+            }
+            Some(Backend::Folder(root)) => {
+                Arc::new(root.bucket(name).map_err(|error| invalid(&error))?.with_prefix(prefix))
+            }
         })
+    }
+
+    /// Checks that a bucket can be listed, and a folder written, as its uses need. An S3 bucket that was listed within
+    /// `max_age` costs no request; with `None`, earlier results count for nothing.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn check(&self, name: &str, uses: &[BucketUse], max_age: Option<Duration>) -> Result<(), Diagnostic> {
+        let count = match self.listing_age(name).zip(max_age) {
+            Some((age, max_age)) if age < max_age => 0,
+            // No request has failed since, so one prefix stands for all.
+            Some(_) => 1,
+            None => uses.len(),
+        };
+        for BucketUse { prefix, is_written } in uses.iter().take(count) {
+            self.find_in(name, prefix)?.check().await.map_err(|error| Diagnostic::from(&error))?;
+            if *is_written
+                && let Some(Backend::Folder(root)) = &self.0
+                && let Ok(folder) = root.bucket(name)
+            {
+                folder.with_prefix(prefix).check_writable().await.map_err(|error| Diagnostic::from(&error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an S3 bucket was listed this recently, and no request to it has failed since. Never so for a folder.
+    pub fn is_listed_within(&self, name: &str, max_age: Duration) -> bool {
+        self.listing_age(name).is_some_and(|age| age < max_age)
+    }
+
+    fn listing_age(&self, name: &str) -> Option<Duration> {
+        match &self.0 {
+            Some(Backend::Server(server, _)) => server.last_listed(name).map(|at| at.elapsed()),
+            Some(Backend::Folder(_)) | None => None,
+        }
+    }
+
+    /// The S3 client's request counters. `None` without an S3 server.
+    pub fn stats(&self) -> Option<S3Stats> {
+        match &self.0 {
+            Some(Backend::Server(server, _)) => Some(server.stats()),
+            Some(Backend::Folder(_)) | None => None,
+        }
     }
 
     /// Signs further requests with these keys; without any, with those of the AWS credential chain.
     pub fn set_credentials(&self, keys: Option<&settings::S3Credentials>) {
-        if let Some(Backend::Server(server)) = &self.0 {
+        if let Some(Backend::Server(server, _)) = &self.0 {
             server.set_login(&login(keys));
         }
+    }
+}
+
+impl super::ObjectStore {
+    /// The client for the local buckets.
+    pub fn buckets(&self) -> &Buckets {
+        &self.buckets
     }
 }
 
@@ -70,6 +144,15 @@ pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
         ..S3Config::new(endpoint, s3.region.clone())
     };
     S3Server::connect(config).context("failed to create the S3 client from the 's3' section")
+}
+
+fn write_options(s3: &settings::S3) -> WriteOptions {
+    let mut options = WriteOptions::default();
+    options.encryption.clone_from(&s3.encryption);
+    options.kms_key_id.clone_from(&s3.kms_key_id);
+    options.storage_class.clone_from(&s3.storage_class);
+    options.part_size = s3.part_size;
+    options
 }
 
 fn login(keys: Option<&settings::S3Credentials>) -> S3Login {
