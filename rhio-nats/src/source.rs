@@ -358,7 +358,7 @@ impl Follower {
     }
 
     /// Whether deliveries of a queue's consumer went elsewhere, so that it should [redeliver](QueueConsumer::redeliver). To be called
-    /// periodically with its [count](QueueConsumer::deliveries). `is_idle`: the caller has been waiting for messages.
+    /// periodically with its [count](QueueConsumer::counts). `is_idle`: the caller has been waiting for messages.
     pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
         match &mut self.kind {
             Kind::Ordered(..) => false,

@@ -16,8 +16,11 @@ use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 
+use orphans::{ConsumerCounts, OrphanDetector};
+
 pub mod lookup;
 pub mod order;
+pub mod orphans;
 
 /// Subscriber filters that are tracked per publication.
 const MAX_FILTERS: usize = 64;
@@ -102,13 +105,15 @@ pub struct Ledger<A> {
     /// Acknowledged once, and brought back by a restore.
     restored: Vec<A>,
     released_at: u64,
+    orphans: OrphanDetector,
 }
 
 impl<A> Ledger<A> {
     /// An empty ledger for a consumer that may have `capacity` unacknowledged messages.
     pub fn new(capacity: usize, now: u64) -> Self {
         let (unsigned, signed, passed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { capacity, unsigned, signed, passed, passed_since: now, restored: Vec::new(), released_at: now }
+        let (restored, orphans) = (Vec::new(), OrphanDetector::new());
+        Self { capacity, unsigned, signed, passed, passed_since: now, restored, released_at: now, orphans }
     }
 
     /// Records a delivery or redelivery of a message that is to be replicated.
@@ -214,6 +219,13 @@ impl<A> Ledger<A> {
     pub fn take_passed(&mut self, now: u64) -> Option<Vec<A>> {
         let is_due = !self.passed.is_empty() && now.saturating_sub(self.passed_since) > PASSED_TTL_MS;
         (is_due || self.is_congested()).then(|| std::mem::take(&mut self.passed).into_values().collect())
+    }
+
+    /// Whether the consumer should redeliver, because it waits for acknowledgements that this ledger will never release. To be
+    /// called periodically.
+    pub fn poll_orphans(&mut self, counts: ConsumerCounts) -> bool {
+        let held = self.unsigned.len() + self.signed.len() + self.passed.len() + self.restored.len();
+        self.orphans.poll(counts, held)
     }
 
     /// Whether the consumer is full, and has had nothing acknowledged for a while.

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -22,6 +22,7 @@ struct Way {
     is_open: bool,
     /// How many times the connections of the moment were silenced.
     silenced: u64,
+    drops_acks: bool,
 }
 
 impl Gate {
@@ -35,7 +36,7 @@ impl Gate {
     pub async fn with_jitter(target: u16, jitter: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("the kernel gives a port");
         let port = listener.local_addr().expect("a bound socket has an address").port();
-        let (way, state) = watch::channel(Way { is_open: true, silenced: 0 });
+        let (way, state) = watch::channel(Way { is_open: true, silenced: 0, drops_acks: false });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve(listener, target, jitter, state));
         Self { port, way, _tasks: tasks }
@@ -61,6 +62,11 @@ impl Gate {
     pub fn silence(&self) {
         self.way.send_modify(|way| way.silenced += 1);
     }
+
+    /// Whether JetStream acknowledgements go to a subject without subscribers, so that they are lost without an error.
+    pub fn drop_acks(&self, drops_acks: bool) {
+        self.way.send_modify(|way| way.drops_acks = drops_acks);
+    }
 }
 
 async fn serve(listener: TcpListener, target: u16, jitter: Duration, state: watch::Receiver<Way>) {
@@ -74,7 +80,7 @@ async fn serve(listener: TcpListener, target: u16, jitter: Duration, state: watc
             through.spawn(async move {
                 let Ok(mut target) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)).await else { return };
                 tokio::select! {
-                    _ = forward(&mut caller, &mut target, jitter) => return,
+                    _ = forward(&mut caller, &mut target, jitter, state.clone()) => return,
                     _ = state.wait_for(|now| !now.is_open || now.silenced != way.silenced) => {}
                 }
                 // Silenced, both ends stay open until the gate is shut, or gone.
@@ -85,13 +91,27 @@ async fn serve(listener: TcpListener, target: u16, jitter: Duration, state: watc
 }
 
 /// Copies in both directions until both have ended, or one fails.
-async fn forward(caller: &mut TcpStream, target: &mut TcpStream, jitter: Duration) -> std::io::Result<()> {
+async fn forward(
+    caller: &mut TcpStream,
+    target: &mut TcpStream,
+    jitter: Duration,
+    way: watch::Receiver<Way>,
+) -> std::io::Result<()> {
     caller.set_nodelay(true)?;
     target.set_nodelay(true)?;
     let ((mut from_caller, mut to_caller), (mut from_target, mut to_target)) = (caller.split(), target.split());
     let requests = async {
-        copy(&mut from_caller, &mut to_target).await?;
-        to_target.shutdown().await
+        let mut buffer = vec![0; 64 * 1024];
+        loop {
+            let len = from_caller.read(&mut buffer).await?;
+            if len == 0 {
+                return to_target.shutdown().await;
+            }
+            if way.borrow().drops_acks {
+                misdirect_acks(&mut buffer[..len]);
+            }
+            to_target.write_all(&buffer[..len]).await?;
+        }
     };
     let replies = async {
         let mut buffer = vec![0; 256 * 1024];
@@ -107,4 +127,11 @@ async fn forward(caller: &mut TcpStream, target: &mut TcpStream, jitter: Duratio
         }
     };
     tokio::try_join!(requests, replies).map(drop)
+}
+
+fn misdirect_acks(requests: &mut [u8]) {
+    const ACK: &[u8] = b"PUB $JS.ACK.";
+    while let Some(start) = requests.windows(ACK.len()).position(|window| window == ACK) {
+        requests[start..start + ACK.len()].copy_from_slice(b"PUB nowhere.");
+    }
 }

@@ -10,6 +10,7 @@ use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionP
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
+use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -70,7 +71,7 @@ impl SourceStream {
         let is_exclusive = matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue);
         if is_exclusive {
             self.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
-            if self.deliveries(name, filter).await?.is_none() {
+            if self.counts(name, filter).await?.is_none() {
                 // What it has passed over it never delivers. A new one gets everything that is there, in order.
                 self.delete_consumer(name).await?;
             }
@@ -133,17 +134,20 @@ impl SourceStream {
         SourceError::Consumer { stream, filter, fault: ServerFault::of(&error), reason }
     }
 
-    /// How many deliveries a queue's consumer has made, 0 when there is none; `None` when it was edited or paused.
-    async fn deliveries(&self, name: &str, filter: &Filter) -> Result<Option<u64>, SourceError> {
+    /// The counters of a queue's consumer, 0 when there is none; `None` when it was edited or paused.
+    async fn counts(&self, name: &str, filter: &Filter) -> Result<Option<ConsumerCounts>, SourceError> {
         let info = match self.stream.consumer_info(name).await {
             Ok(info) => info,
-            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => return Ok(Some(0)),
+            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => {
+                return Ok(Some(ConsumerCounts::default()));
+            }
             Err(error) => return Err(self.failed(error)),
         };
         let config = &info.config;
         let is_whole = config.filter_subject.is_empty() && config.filter_subjects.is_empty();
         let is_filtered = config.filter_subject == filter.as_str() || filter.as_str() == ">" && is_whole;
-        Ok((is_filtered && !config.headers_only && !info.paused).then_some(info.delivered.consumer_sequence))
+        let counts = ConsumerCounts { deliveries: info.delivered.consumer_sequence, ack_pending: info.num_ack_pending };
+        Ok((is_filtered && !config.headers_only && !info.paused).then_some(counts))
     }
 
     /// Has a queue's consumer deliver again now what nobody has acknowledged. Whoever got it is gone; until the consumer's wait is
@@ -152,7 +156,7 @@ impl SourceStream {
     /// # Errors
     /// When the consumer can't be put right behind that. Whoever follows the stream next does so.
     pub(super) async fn deliver_again(&self, filter: &Filter, name: &str, limit: i64) -> Result<(), SourceError> {
-        // An error does not say that nothing was changed. Without the change they come after the wait.
+        // An error does not say that nothing was changed. If nothing was, the publisher sees the counters and asks again.
         let _ = self.put_consumer(name, filter, limit, Redelivery::Soon).await;
         sleep(SHORT).await;
         let restored = self.put_consumer(name, filter, limit, Redelivery::Late).await;
@@ -205,12 +209,12 @@ impl QueueConsumer {
         usize::try_from(self.limit).unwrap_or(usize::MAX)
     }
 
-    /// How many deliveries the consumer has made; `None` when an operator has edited or paused it.
+    /// The consumer's counters; `None` when an operator has edited or paused it.
     ///
     /// # Errors
     /// When NATS does not reply.
-    pub async fn deliveries(&self) -> Result<Option<u64>, SourceError> {
-        self.source.deliveries(&self.name, &self.filter).await
+    pub async fn counts(&self) -> Result<Option<ConsumerCounts>, SourceError> {
+        self.source.counts(&self.name, &self.filter).await
     }
 
     /// Has the consumer redeliver all unacknowledged messages now.

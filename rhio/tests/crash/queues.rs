@@ -126,6 +126,24 @@ async fn an_interest_stream_survives_random_restarts_delayed_replies_and_reorder
     survives_random_faults("interest").await;
 }
 
+/// The deliveries show no gap, and the consumer would redeliver only after a minute.
+#[tokio::test]
+async fn a_queue_drains_before_the_ack_wait_although_acknowledgements_were_lost() {
+    let (mut a, mut b, _leaf) = queue_with_leaf("interest").await;
+    let gate = Gate::to(a.nats.port()).await;
+    a.rhio.rewrite_config(|config| config.nats_endpoint = format!("127.0.0.1:{}", gate.port()));
+    gate.drop_acks(true);
+    start(&mut a, &mut b).await;
+    let name = consumer(&a).await;
+    let mut publisher = a.publisher(&["s.a"]).await;
+    publisher.publish(7).await;
+    let queue = stream(&a, "S").await;
+    eventually!(SOON, "a redelivery", queue.consumer_info(&name).await.expect("its state").num_redelivered > 0);
+    assert_eq!(a.stream_len("S").await, 7);
+    gate.drop_acks(false);
+    assert_drained(&a, &b, &publisher).await;
+}
+
 /// No later delivery reveals the gap, and the consumer would redeliver only after a minute.
 #[tokio::test]
 async fn the_last_messages_arrive_although_their_deliveries_went_to_a_dead_process() {

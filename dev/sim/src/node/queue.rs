@@ -11,6 +11,7 @@ use rhio_policy::publisher::gaps::GapCounter;
 use rhio_policy::publisher::recovery::{Bounds, Recovery};
 use rhio_policy::queue::lookup::Evidence;
 use rhio_policy::queue::order::{Numbered, Sequenced, Sequencer, Step};
+use rhio_policy::queue::orphans::ConsumerCounts;
 use rhio_policy::queue::{Committed, LogOffset, Outcome};
 
 use super::shared::End;
@@ -60,7 +61,7 @@ pub struct QueueReader {
     /// A pull may bring something.
     has_more: bool,
     lookup: Option<Job<Result<Outcomes, End>>>,
-    poll: Option<Job<Result<(Bounds, u64), End>>>,
+    poll: Option<Job<Result<(Bounds, ConsumerCounts), End>>>,
     next_poll: u64,
     redeliver: bool,
 }
@@ -155,9 +156,10 @@ impl QueueReader {
             self.nats.send(Request::Queue(QueueRequest::Ack(seq)));
             self.pull_again();
         }
-        if let Some((bounds, deliveries)) = ended(&mut self.poll).transpose()? {
+        if let Some((bounds, counts)) = ended(&mut self.poll).transpose()? {
             ingest.polled(&Bounds { gaps_are_losses: self.gaps_are_losses, is_queue: true, ..bounds }, false, now);
-            self.redeliver = self.sequencer.poll_missed(deliveries, ingest.sealer.is_idle());
+            self.redeliver = self.sequencer.poll_missed(counts.deliveries, ingest.sealer.is_idle());
+            self.redeliver |= ingest.ledger.poll_orphans(counts);
             self.pull_again();
         }
         if self.poll.is_none() && (now >= self.next_poll || ingest.ledger.is_congested()) {
@@ -184,7 +186,7 @@ impl QueueReader {
         Some(Box::pin(lookup.run(Streams { nats: self.nats.clone(), author: log.author })))
     }
 
-    fn start_poll(&self, ingest: &mut Ingest<u64>) -> Job<Result<(Bounds, u64), End>> {
+    fn start_poll(&self, ingest: &mut Ingest<u64>) -> Job<Result<(Bounds, ConsumerCounts), End>> {
         let (nats, created, redeliver) = (self.nats.clone(), self.created, self.redeliver);
         let (passed, tail) = (ingest.ledger.take_passed(self.cx.now() / MS), ingest.sealer.durable());
         Box::pin(async move {
@@ -194,7 +196,8 @@ impl QueueReader {
             let bounds = bounds(nats.info(Which::Data).await?);
             bounds.check(created, tail)?;
             let request = if redeliver { QueueRequest::Redeliver } else { QueueRequest::ConsumerInfo };
-            Ok((bounds, consumer(&nats, request).await?.deliveries))
+            let Consumer { deliveries, unacknowledged, .. } = consumer(&nats, request).await?;
+            Ok((bounds, ConsumerCounts { deliveries, ack_pending: unacknowledged.len() }))
         })
     }
 

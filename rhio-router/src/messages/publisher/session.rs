@@ -15,6 +15,7 @@ use rhio_policy::publisher::Ingest;
 use rhio_policy::publisher::admission::Rejection;
 use rhio_policy::publisher::losses::LossHistory;
 use rhio_policy::publisher::recovery::Recovery;
+use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use super::error::PublishError;
@@ -100,9 +101,10 @@ impl Session {
                 () = self.live.diverged.notified() => return Err(Recovery::SubscriberDiverged.into()),
                 Some(result) = OptionFuture::from(poll.as_mut()) => {
                     poll = None;
-                    let (bounds, deliveries) = result?;
+                    let (bounds, counts): (_, ConsumerCounts) = result?;
                     self.polled(&mut follower, &bounds);
-                    redeliver = follower.poll_missed(deliveries, self.ingest.sealer.is_idle());
+                    redeliver = follower.poll_missed(counts.deliveries, self.ingest.sealer.is_idle());
+                    redeliver |= self.ingest.ledger.poll_orphans(counts);
                 }
                 () = self.live.wait_for_pace(), if is_ahead => {}
                 _ = tick.tick(), if poll.is_none() => {
@@ -174,7 +176,7 @@ impl Session {
         let now = self.now();
         let acks = self.ingest.ledger.release(&self.live.committed().borrow(), now);
         for ack in acks {
-            // If it is lost, the message is redelivered after the ack wait and acknowledged then.
+            // If it is lost, a poll finds the orphan and has it redelivered.
             timeout(SEND_TIMEOUT, self.cx.client.acknowledge(ack)).await.map_err(|_| PublishError::AckTimeout)?;
             failpoint::hit("queue-acknowledged");
         }

@@ -10,6 +10,7 @@ use rhio_core::seal::Tail;
 use rhio_nats::source::{Follower, QueueConsumer};
 use rhio_nats::state::StateStore;
 use rhio_policy::publisher::recovery::{Bounds, Recovery};
+use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -26,12 +27,12 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 const MIN_LOG_AGE: Duration = Duration::from_secs(600);
 
 impl Session {
-    /// Starts a poll. It returns the stream's bounds, and how many deliveries a queue's consumer has made.
+    /// Starts a poll. It returns the stream's bounds, and the counters of a queue's consumer.
     pub(super) fn poll(
         &mut self,
         consumer: Option<QueueConsumer>,
         redeliver: bool,
-    ) -> BoxFuture<'static, Result<(Bounds, u64), PublishError>> {
+    ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts), PublishError>> {
         let (live, state, now) = (Arc::clone(&self.live), Arc::clone(&self.cx.state), self.now());
         live.make_room();
         let passed = self.ingest.ledger.take_passed(now);
@@ -50,9 +51,9 @@ impl Session {
             // In this order: see `Bounds::check`.
             let tail = live.progress().borrow().tail;
             let bounds = live.source.bounds().await?;
-            let deliveries = match consumer {
-                Some(consumer) => consumer.deliveries().await?.ok_or(Recovery::ConsumerModified)?,
-                None => 0,
+            let counts = match consumer {
+                Some(consumer) => consumer.counts().await?.ok_or(Recovery::ConsumerModified)?,
+                None => ConsumerCounts::default(),
             };
             bounds.check(live.source.created(), tail)?;
             if prunes {
@@ -64,7 +65,7 @@ impl Session {
             {
                 debug!(%error, "failed to store the scan position");
             }
-            Ok((bounds, deliveries))
+            Ok((bounds, counts))
         })
     }
 
