@@ -170,6 +170,7 @@
 #s3:
   # An http:// or https:// URL. For sites without S3, file:///path, where each subfolder is a bucket.
 #  endpoint: "http://localhost:9000"
+  # Default: AWS_REGION, AWS_DEFAULT_REGION, or this.
 #  region: "eu-central-1"
 
   # Default: the AWS credential chain (AWS_* variables, web identity, ~/.aws, container role, instance role). If it has no
@@ -184,7 +185,8 @@
     #   secret_key_file: "/etc/rhio/s3-secret-key"
     #   session_token_file: "/etc/rhio/s3-session-token"
 
-  # Interval between bucket listings, 100ms to 1d.
+  # A fixed interval between bucket listings, 100ms to 1d. Default: 5s, growing while nothing changes, because providers
+  # bill each listing.
 #  poll_interval: "5s"
 
   # How long an object or file must be unchanged before rhio reads it, up to 1h. Default: 2s for folders, 0s for S3.
@@ -199,6 +201,16 @@
   # NATS subject of MinIO-format bucket notifications, which trigger an immediate check; polling continues. Without
   # notifications, tag-only changes are detected slowly: rhio checks the tags of ten objects per listing.
 #  events: "minio.events"
+
+  # Server-side encryption of written objects: "AES256", "aws:kms" or "aws:kms:dsse". Default: the bucket's.
+#  encryption: "aws:kms"
+#  kms_key_id: "alias/rhio"
+
+  # Storage class of written objects. Default: the bucket's.
+#  storage_class: "STANDARD_IA"
+
+  # Part size of multipart uploads, 5MiB to 5GiB. Default: by the object's size.
+#  part_size: "8MiB"
 
 # The rhio.import NATS service.
 #import:
@@ -245,6 +257,11 @@
 #    - "bucket-out-1"
 #    - bucket: "bucket-out-2"
 #      name: "reports"
+      # Publishes only keys with this prefix that match none of these patterns, which work as in .gitignore.
+#      prefix: "team/"
+#      exclude: ["*.tmp"]
+      # Keys that are published only after the data written before them. Default: the markers of Spark, Delta and Iceberg.
+#      commit_markers: ["_SUCCESS", "*.done"]
 #      allow: ["hamburg"]
 
   # Subject filters and their source streams. Existing messages are published too. Two filters on one stream must be
@@ -277,6 +294,12 @@
 #      name: "files"
       # When the publisher deletes an object: "keep" the local copy, or "follow" and delete it.
 #      deletes: "keep"
+      # Replicates only the author's keys with this prefix.
+#      prefix: "team/a/"
+      # Stores each object under this prefix, followed by its whole key. Lets several subscriptions share a bucket.
+#      local_prefix: "hamburg/"
+      # Keys that arrive only after the data written before them. Default: the markers of Spark, Delta and Iceberg.
+#      commit_markers: ["_SUCCESS", "*.done"]
 
   # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
   # publisher into one stream must not overlap, neither in "subject" nor in "local_subject".

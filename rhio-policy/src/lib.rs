@@ -5,8 +5,12 @@
 
 pub mod backfill;
 pub mod bucket;
+pub mod churn;
+pub mod keys;
+pub mod polling;
 pub mod publisher;
 pub mod queue;
+pub mod slots;
 pub mod sources;
 pub mod start;
 pub mod stream;

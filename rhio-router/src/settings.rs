@@ -11,12 +11,11 @@ use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
 use rhio_core::subject_map::SubjectMap;
 use rhio_net::settings::NodeEndpoint;
+pub use rhio_policy::keys::{KeyFilter, KeyPatterns};
 pub use rhio_policy::start::Start;
 
 /// Region that S3 requests are signed for, unless set.
 pub const DEFAULT_S3_REGION: &str = "eu-central-1";
-/// How often buckets are listed, unless set.
-pub const DEFAULT_S3_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long others may forward what this node publishes, unless set.
 pub const DEFAULT_VALID_FOR: Duration = Duration::from_secs(7 * 86_400);
@@ -136,6 +135,10 @@ pub struct PublishBucket {
     pub name: Option<String>,
     /// The local bucket.
     pub bucket: String,
+    /// Which of its keys are published.
+    pub filter: KeyFilter,
+    /// Keys that are signed only after the data written before them. `None`: those of Spark, Delta and Iceberg.
+    pub commit_markers: Option<KeyPatterns>,
     /// Who may read it; `None`: as `access` says.
     pub allow: Option<Vec<PeerRef>>,
     /// Readers that get objects from this node itself; further ones are sent to those.
@@ -181,6 +184,12 @@ pub struct SubscribeBucket {
     pub author: PeerRef,
     /// What becomes of an object here that the author deletes.
     pub deletes: Deletes,
+    /// Only the author's keys that start with it are replicated.
+    pub prefix: String,
+    /// The local key is this, followed by the author's whole key.
+    pub local_prefix: String,
+    /// Keys that are stored only after the data written before them. `None`: those of Spark, Delta and Iceberg.
+    pub commit_markers: Option<KeyPatterns>,
 }
 
 /// A subject that this node wants.
@@ -229,7 +238,7 @@ impl Default for Forwarding {
 pub struct S3 {
     /// Where it is. Default `http://localhost:9000`.
     pub endpoint: S3Endpoint,
-    /// Region that requests are signed for. Default `eu-central-1`.
+    /// Region that requests are signed for. Default: `AWS_REGION`, else `eu-central-1`.
     pub region: String,
     /// Keys. Default: what the surroundings give, as to every S3 tool; nothing, and requests are not signed, where they
     /// give none.
@@ -238,12 +247,20 @@ pub struct S3 {
     pub ca: Option<PathBuf>,
     /// Buckets are named in the path of a request, not in the host name. Default true.
     pub path_style: bool,
-    /// Time between two listings of a bucket, 100 ms to a day. Default 5 s.
-    pub poll_interval: Duration,
+    /// Time between two listings of a bucket, 100 ms to a day. `None`: it grows while nothing changes.
+    pub poll_interval: Option<Duration>,
     /// How long an object must have been still before it is read, up to an hour. Default: see [`S3::settle`].
     pub settle: Option<Duration>,
     /// Subject under which the server's notifications of changes arrive. Default: none.
     pub events: Option<Filter>,
+    /// The server-side encryption of written objects. Default: the bucket's.
+    pub encryption: Option<String>,
+    /// The KMS key for that.
+    pub kms_key_id: Option<String>,
+    /// The storage class of written objects. Default: the bucket's.
+    pub storage_class: Option<String>,
+    /// The part size of multipart uploads. Default: by the object's size.
+    pub part_size: Option<u64>,
 }
 
 /// Where buckets are.
@@ -294,8 +311,12 @@ impl Default for S3 {
             ca: None,
             path_style: true,
             events: None,
-            poll_interval: DEFAULT_S3_POLL_INTERVAL,
+            poll_interval: None,
             settle: None,
+            encryption: None,
+            kms_key_id: None,
+            storage_class: None,
+            part_size: None,
         }
     }
 }

@@ -25,6 +25,10 @@ config:
     poll_interval: 500ms
     settle: 1s
     style: path
+    encryption: aws:kms
+    kms_key_id: alias/rhio
+    storage_class: STANDARD_IA
+    part_size: 16MiB
     events: s3.events.>
     credentials:
       access_key: "0123456789"
@@ -50,6 +54,8 @@ config:
       - bucket-out-1
       - bucket: bucket-out-2
         name: reports
+        prefix: team/
+        exclude: ["*.tmp"]
         allow: [hamburg]
     nats_subjects:
       - { subject: "workload.*.energy", stream: workload }
@@ -64,6 +70,9 @@ config:
         local_bucket: bucket-in-1
         public_key: "d04ab232742bb4ab3a1368bd4615e4e6d0224ab71a016baf8520a332c9778737"
         deletes: follow
+        prefix: team/a/
+        local_prefix: hamburg/
+        commit_markers: []
     nats_subjects:
       - subject: "weather.>"
         stream: incoming

@@ -171,10 +171,15 @@ pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket
         &entries,
         |entry| (String::new(), entry.local_bucket.as_str()),
         |entry, other, before| {
-            let same = entry.local_bucket == other.local_bucket;
-            same.then(|| {
+            // Every local key of a subscription starts with this.
+            let [a, b] = [entry, other].map(|entry| format!("{}{}", entry.local_prefix, entry.prefix));
+            let overlaps = entry.local_bucket == other.local_bucket && (a.starts_with(&b) || b.starts_with(&a));
+            overlaps.then(|| {
                 let (bucket, before) = (&entry.local_bucket, before.describe());
-                format!("two subscriptions into the bucket \"{bucket}\" ({before}), expected a separate local_bucket for each")
+                format!(
+                    "two subscriptions into the bucket \"{bucket}\" ({before}) overlap, expected a separate \
+                     local_bucket for each, or a local_prefix for each of which neither starts with the other"
+                )
             })
         },
     );

@@ -61,7 +61,7 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     if let Some(section) = section(&table, "nats") {
         config.nats = nats(section);
     }
-    config.s3 = section(&table, "s3").map(s3);
+    config.s3 = section(&table, "s3").map(|section| s3(notes, section));
     if let Some(section) = section(&table, "import") {
         config.import = import(&section);
         section.done();
@@ -295,7 +295,7 @@ fn tls(table: Table) -> Tls {
     tls
 }
 
-fn s3(table: Table) -> S3 {
+fn s3(notes: &Notes, table: Table) -> S3 {
     let mut s3 = S3::default();
     let expected = "http://host:port, https://host:port, or file:///path/to/a/folder";
     set(&mut s3.endpoint, table.get_secret("endpoint").and_then(|item| item.parse(expected, s3_endpoint)));
@@ -303,7 +303,8 @@ fn s3(table: Table) -> S3 {
     let styles = [("path", true), ("virtual-hosted", false)];
     set(&mut s3.path_style, table.get("style").and_then(|item| choice(&item, &styles)));
     s3.events = table.get("events").and_then(|item| item.parse("a NATS subject", Filter::parse));
-    set(&mut s3.region, table.get("region").and_then(|item| item.parse(TEXT, not_empty)));
+    let region = table.get("region").and_then(|item| item.parse(TEXT, not_empty));
+    set(&mut s3.region, region.or_else(|| notes.aws_region.clone()));
     if let Some(section) = section(&table, "credentials") {
         let access_key = secrets::either(&section, "access_key", "access_key_file").map(Given::text);
         let secret_key = secrets::either(&section, "secret_key", "secret_key_file").map(Given::secret);
@@ -325,8 +326,9 @@ fn s3(table: Table) -> S3 {
         .and_then(|item| item.parse("a duration from 100ms to 1d, such as 5s or 1m30s", duration));
     let old = table.get("watcher_poll_interval_millis").and_then(|item| item.number(1, 86_400_000, "milliseconds"));
     let old = old.map(|millis| Duration::from_millis(millis.max(100)));
-    set(&mut s3.poll_interval, interval.or(old));
+    s3.poll_interval = interval.or(old);
     s3.settle = table.get("settle").and_then(|item| item.parse("a duration from 0s to 1h, such as 2s", short_time));
+    super::s3::write_options(&table, &mut s3);
     table.done();
     s3
 }

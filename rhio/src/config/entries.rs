@@ -9,8 +9,8 @@ use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
 use rhio_core::subject_map::SubjectMap;
 use rhio_router::settings::{
-    Deletes, Missing, Node, PeerRef, Publish, PublishBucket, PublishSubject, Start, Subscribe, SubscribeBucket,
-    SubscribeSubject, check_name,
+    Deletes, KeyFilter, Missing, Node, PeerRef, Publish, PublishBucket, PublishSubject, Start, Subscribe,
+    SubscribeBucket, SubscribeSubject, check_name,
 };
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -21,7 +21,7 @@ use super::units::{integer, parse_rate};
 use super::values::{
     BUCKET, NODE_ADDRESS, PUBLIC_KEY, RATE, STREAM, bucket_name, choice, name, public_key, stream_name,
 };
-use super::{checks, mistakes};
+use super::{checks, mistakes, s3};
 
 const SUBJECT: &str = "a NATS subject such as \"workload.*.energy\" or \"workload.>\"";
 const PEER: &str = "the name of a node, or a public key of 64 hex digits";
@@ -78,14 +78,20 @@ impl<'a> Context<'a> {
         let at = item.at().clone();
         if item.is_text() {
             let bucket = item.parse(BUCKET, bucket_name)?;
-            return Some((at, PublishBucket { name: None, bucket, allow: None, max_direct: DEFAULT_MAX_DIRECT }));
+            let (filter, max_direct) = (KeyFilter::default(), DEFAULT_MAX_DIRECT);
+            return Some((
+                at,
+                PublishBucket { name: None, bucket, filter, commit_markers: None, allow: None, max_direct },
+            ));
         }
         let table = item.table("the name of a bucket, or bucket and allow")?;
         let name = name(&table);
         let bucket = table.require("bucket", BUCKET).and_then(|item| item.parse(BUCKET, bucket_name));
         let (allow, max_direct) = (self.allow(&table), max_direct(&table));
+        let (prefix, exclude) = (s3::prefix(&table, "prefix"), s3::patterns(&table, "exclude").unwrap_or_default());
+        let (filter, commit_markers) = (KeyFilter { prefix, exclude }, s3::patterns(&table, "commit_markers"));
         table.done();
-        Some((at, PublishBucket { name, bucket: bucket?, allow, max_direct }))
+        Some((at, PublishBucket { name, bucket: bucket?, filter, commit_markers, allow, max_direct }))
     }
 
     fn publish_subject(&self, item: &Item) -> Option<(At, PublishSubject)> {
@@ -122,8 +128,23 @@ impl<'a> Context<'a> {
         let author = self.author(&table);
         let choices = [("keep", Deletes::Keep), ("follow", Deletes::Follow)];
         let deletes = table.get("deletes").and_then(|item| choice(&item, &choices)).unwrap_or_default();
+        let (prefix, local_prefix) = (s3::prefix(&table, "prefix"), s3::prefix(&table, "local_prefix"));
+        let commit_markers = s3::patterns(&table, "commit_markers");
         table.done();
-        Some((at, SubscribeBucket { name, remote_bucket: remote?, local_bucket: local?, author: author?, deletes }))
+        let (remote_bucket, local_bucket, author) = (remote?, local?, author?);
+        Some((
+            at,
+            SubscribeBucket {
+                name,
+                remote_bucket,
+                local_bucket,
+                author,
+                deletes,
+                prefix,
+                local_prefix,
+                commit_markers,
+            },
+        ))
     }
 
     fn subscribe_subject(&self, item: &Item) -> Option<(At, SubscribeSubject)> {

@@ -14,6 +14,7 @@ mod mistakes;
 mod names;
 mod network;
 mod reader;
+mod s3;
 mod secrets;
 mod source;
 mod tree;
@@ -37,7 +38,7 @@ pub use rhio_core::signed::Signatures;
 pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};
 pub use rhio_net::settings::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 pub use rhio_router::settings::{
-    DEFAULT_S3_POLL_INTERVAL, DEFAULT_S3_REGION, Deletes, Forwarding, Import, Missing, Node, PeerRef, Publish,
+    DEFAULT_S3_REGION, Deletes, Forwarding, Import, KeyFilter, KeyPatterns, Missing, Node, PeerRef, Publish,
     PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket, SubscribeSubject,
 };
 pub(crate) use source::{FILE_NAME, load_text};

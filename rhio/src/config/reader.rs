@@ -23,6 +23,8 @@ pub(super) struct Notes {
     pub file: Option<PathBuf>,
     /// What a path's `~` stands for.
     pub home: Option<PathBuf>,
+    /// The default for `s3.region`, from the environment.
+    pub aws_region: Option<String>,
     /// The working directory.
     pub folder: PathBuf,
     /// The files that secrets were read from.

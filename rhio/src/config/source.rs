@@ -72,7 +72,9 @@ pub(crate) fn load_text(
     folder: &Path,
 ) -> Result<Loaded, ConfigError> {
     let home = environment.get("HOME").map(PathBuf::from);
-    let notes = Notes { file: file.clone(), home, folder: folder.to_owned(), ..Notes::default() };
+    let regions = ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter_map(|name| environment.get(name));
+    let aws_region = regions.map(|region| region.trim().to_owned()).find(|region| !region.is_empty());
+    let notes = Notes { file: file.clone(), home, aws_region, folder: folder.to_owned(), ..Notes::default() };
     let mut root = tree::parse(text, Origin::File).map_err(|error| {
         explain(file.as_ref(), text, vec![Problem::new(file.as_ref(), &Origin::File(error.line), "", error.message)])
     })?;

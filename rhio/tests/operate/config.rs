@@ -165,7 +165,7 @@ subscribe:
     assert_eq!(config.nats.state, state);
     let s3 = config.s3.unwrap();
     assert_eq!(s3.endpoint, S3Endpoint::Folder("/var/lib/rhio/buckets".into()));
-    assert_eq!((s3.poll_interval, s3.settle()), (Duration::from_millis(250), Duration::ZERO));
+    assert_eq!((s3.poll_interval, s3.settle()), (Some(Duration::from_millis(250)), Duration::ZERO));
     assert_eq!(config.import, Import { dirs: vec!["/import".into()], bucket: Some("in".into()) });
     let tracing = config.tracing.unwrap();
     assert_eq!(tracing.otlp_endpoint, "https://collector.example/otlp");
@@ -175,7 +175,14 @@ subscribe:
     assert_eq!(config.nodes[0].max_rate, Some(8000));
     assert_eq!(
         config.publish.s3_buckets[0],
-        PublishBucket { name: None, bucket: "one".into(), allow: None, max_direct: 8 }
+        PublishBucket {
+            name: None,
+            bucket: "one".into(),
+            filter: Default::default(),
+            commit_markers: None,
+            allow: None,
+            max_direct: 8
+        }
     );
     assert_eq!(config.publish.s3_buckets[1].allow.as_ref().unwrap()[0].to_string(), KEY_B);
     assert_eq!(config.publish.nats_subjects[0].subject.as_str(), "w.*.e");
@@ -195,7 +202,7 @@ fn the_originals_configuration_loads_unchanged() {
     assert_eq!(config.nats.endpoint[0].to_string(), "nats.messaging.svc.cluster.local:4222");
     let user = Credentials::UserPassword { username: "grid".into(), password: Secret::new("grid-secret") };
     assert_eq!(config.nats.credentials, Some(user));
-    assert_eq!(config.s3.unwrap().poll_interval, Duration::from_millis(2500));
+    assert_eq!(config.s3.unwrap().poll_interval, Some(Duration::from_millis(2500)));
     assert_eq!(config.publish.s3_buckets.len() + config.publish.nats_subjects.len(), 4);
     assert_eq!(config.subscribe.s3_buckets.len() + config.subscribe.nats_subjects.len(), 4);
     let warned = |part: &str| loaded.warnings.iter().any(|warning| warning.contains(part));

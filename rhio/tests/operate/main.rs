@@ -12,6 +12,7 @@ mod check;
 mod cli;
 mod commands;
 mod config;
+mod config_buckets;
 mod config_entries;
 mod config_limits;
 mod config_notations;

@@ -43,6 +43,12 @@ pub struct RhioConfig {
     pub publish_buckets: Vec<PublishBucket>,
     /// Buckets that this node wants.
     pub subscribe_buckets: Vec<SubscribeBucket>,
+    /// Further keys of `s3`, one `key: value` each.
+    pub s3_options: Vec<String>,
+    /// Further keys of the entry of `publish_buckets` at an index, one `key: value` each.
+    pub publish_bucket_options: Vec<(usize, String)>,
+    /// The same for `subscribe_buckets`.
+    pub subscribe_bucket_options: Vec<(usize, String)>,
     /// Text to append, at the top level.
     pub extra: String,
 }
@@ -85,7 +91,7 @@ pub struct S3Section {
     pub endpoint: String,
     /// Access key and secret key; `None` leaves them out.
     pub credentials: Option<(String, String)>,
-    /// How often buckets are listed, as a duration that rhio reads.
+    /// How often buckets are listed, as a duration that rhio reads. Empty leaves it out.
     pub poll_interval: String,
     /// How long an object must have been still; `None` leaves it out.
     pub settle: Option<String>,
@@ -178,7 +184,10 @@ impl RhioConfig {
             if let Some((access, secret)) = &s3.credentials {
                 line(format!("  credentials: {{ access_key: {}, secret_key: {} }}", quoted(access), quoted(secret)));
             }
-            line(format!("  poll_interval: {}", quoted(&s3.poll_interval)));
+            if !s3.poll_interval.is_empty() {
+                line(format!("  poll_interval: {}", quoted(&s3.poll_interval)));
+            }
+            self.s3_options.iter().for_each(|option| line(format!("  {option}")));
             if let Some(settle) = &s3.settle {
                 line(format!("  settle: {}", quoted(settle)));
             }
@@ -214,9 +223,10 @@ impl RhioConfig {
         if !self.publish_buckets.is_empty() {
             line("  s3_buckets:".into());
         }
-        for entry in &self.publish_buckets {
+        for (index, entry) in self.publish_buckets.iter().enumerate() {
             let allow = entry.allow.as_ref().map(|keys| format!(", allow: {}", list(keys))).unwrap_or_default();
-            line(format!("    - {{ bucket: {}{allow} }}", quoted(&entry.bucket)));
+            let more: String = options(&self.publish_bucket_options, index).flat_map(|option| [", ", option]).collect();
+            line(format!("    - {{ bucket: {}{allow}{more} }}", quoted(&entry.bucket)));
         }
         if !self.publish.is_empty() {
             line("  nats_subjects:".into());
@@ -234,13 +244,14 @@ impl RhioConfig {
         if !self.subscribe_buckets.is_empty() {
             line("  s3_buckets:".into());
         }
-        for entry in &self.subscribe_buckets {
+        for (index, entry) in self.subscribe_buckets.iter().enumerate() {
             line(format!("    - remote_bucket: {}", quoted(&entry.remote_bucket)));
             line(format!("      local_bucket: {}", quoted(&entry.local_bucket)));
             line(format!("      public_key: {}", quoted(&entry.public_key)));
             if let Some(deletes) = &entry.deletes {
                 line(format!("      deletes: {}", quoted(deletes)));
             }
+            options(&self.subscribe_bucket_options, index).for_each(|option| line(format!("      {option}")));
         }
         if !self.subscribe.is_empty() {
             line("  nats_subjects:".into());
@@ -251,6 +262,10 @@ impl RhioConfig {
             line(format!("      public_key: {}", quoted(&entry.public_key)));
         }
     }
+}
+
+fn options(all: &[(usize, String)], index: usize) -> impl Iterator<Item = &str> {
+    all.iter().filter(move |(of, _)| *of == index).map(|(_, option)| option.as_str())
 }
 
 /// A YAML string in double quotes.

@@ -1,0 +1,57 @@
+//! The settings of buckets: region, write options, prefixes and patterns.
+
+use crate::config::{KEY_A, assert_problem, load, load_with};
+
+#[test]
+fn the_region_comes_from_the_file_then_from_the_aws_variables() {
+    let region = |text, variables| load_with(text, variables).unwrap().config.s3.unwrap().region;
+    let both = [("AWS_REGION", "us-west-2"), ("AWS_DEFAULT_REGION", "eu-west-1")];
+    assert_eq!(region("s3: {region: auto}", &both), "auto");
+    assert_eq!(region("s3: {}", &both), "us-west-2");
+    assert_eq!(region("s3: {}", &both[1..]), "eu-west-1");
+    assert_eq!(region("s3: {}", &[("AWS_REGION", "")]), "eu-central-1");
+}
+
+#[test]
+fn write_options_are_checked() {
+    let s3 = load("s3: {kms_key_id: alias/k, storage_class: STANDARD_IA, part_size: 16MiB}").s3.unwrap();
+    assert_eq!((s3.encryption.as_deref(), s3.kms_key_id.as_deref()), (Some("aws:kms"), Some("alias/k")));
+    assert_eq!((s3.storage_class.as_deref(), s3.part_size), (Some("STANDARD_IA"), Some(16 << 20)));
+    assert_eq!(load("s3: {encryption: aes256}").s3.unwrap().encryption.as_deref(), Some("AES256"));
+    assert_problem("s3: {encryption: AES256, kms_key_id: k}", "config.yaml:1: s3.kms_key_id: ", &["aws:kms"]);
+    assert_problem("s3: {encryption: yes}", "config.yaml:1: s3.encryption: ", &["AES256"]);
+    assert_problem("s3: {part_size: 4MiB}", "config.yaml:1: s3.part_size: ", &["5MiB to 5GiB"]);
+    assert_problem("s3: {storage_class: \"a\\nb: c\"}", "config.yaml:1: s3.storage_class: ", &["STANDARD_IA"]);
+}
+
+#[test]
+fn prefixes_and_patterns_are_checked() {
+    let publish = |keys: &str| format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {keys}}}]}}}}");
+    let filter = load(&publish("prefix: team/, exclude: ['*.tmp']")).publish.s3_buckets.remove(0).filter;
+    assert_eq!(["team/a", "team/a.tmp", "a"].map(|key| filter.admits(key)), [true, false, false]);
+    for prefix in ["/team/", "../", "a/./b", "a//"] {
+        let place = "config.yaml:1: publish.s3_buckets[0].prefix: ";
+        assert_problem(&publish(&format!("prefix: '{prefix}'")), place, &["team/"]);
+    }
+    let place = "config.yaml:1: publish.s3_buckets[0].exclude[1]: ";
+    assert_problem(&publish("exclude: [a, '[b']"), place, &["not a valid pattern"]);
+}
+
+#[test]
+fn subscriptions_share_a_bucket_only_with_disjoint_local_prefixes() {
+    let subscribe = |first: &str, second: &str| {
+        let entry = |keys| format!("{{remote_bucket: out, local_bucket: in, public_key: {KEY_A}, {keys}}}");
+        format!("{{s3: {{}}, subscribe: {{s3_buckets: [{}, {}]}}}}", entry(first), entry(second))
+    };
+    for (first, second) in [("local_prefix: a/", "local_prefix: b/"), ("prefix: a/", "prefix: b/")] {
+        assert_eq!(load(&subscribe(first, second)).subscribe.s3_buckets.len(), 2);
+    }
+    for (first, second) in [
+        ("local_prefix: site1", "local_prefix: site10"),
+        ("local_prefix: a/", "deletes: keep"),
+        ("local_prefix: a/", "prefix: a/b/"),
+    ] {
+        let place = "config.yaml:1: subscribe.s3_buckets[1].local_bucket: ";
+        assert_problem(&subscribe(first, second), place, &["overlap", "local_prefix"]);
+    }
+}
