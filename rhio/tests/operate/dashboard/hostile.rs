@@ -73,10 +73,12 @@ async fn the_key_of_a_real_object_is_shown_as_text() {
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
     a.publish_bucket("out");
     b.subscribe_bucket("out", "inbox", &a);
+    // The rate, not the machine, decides how long the transfer is shown.
+    a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: 2MB/s }".into());
     start(&mut a, &mut b).await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
     watch_for(&dashboard, EVIL).await;
-    a.s3().bucket("out").put(EVIL, content(1, 200 << 20)).await;
+    a.s3().bucket("out").put(EVIL, content(1, 10 << 20)).await;
     dashboard.wait_until("the key among the transfers", "window.found === true").await;
     dashboard.wait_for("#subscriptions", "1 object").await;
     dashboard.assert_clean();

@@ -12,6 +12,8 @@ const PUBLICATION: &str = "#publications tbody";
 /// Two clusters with S3: a subject and a bucket go from `a` to `b`.
 async fn busy_pair() -> (Cluster, Cluster) {
     let (mut a, mut b) = linked(Kind::S3, Kind::S3).await;
+    // The rate, not the machine, decides how long a transfer is shown.
+    a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: 2MB/s }".into());
     tokio::join!(a.create_stream("S", &["s.>"]), b.create_stream("S", &["s.>"]));
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
     a.publish("s.>", "S");
@@ -193,13 +195,13 @@ async fn large_objects_are_seen_on_their_way() {
           }
         }).observe(document.querySelector('#transfers'), { subtree: true, childList: true, attributes: true, characterData: true });";
     dashboard.page().evaluate(watch).await;
-    let large = content(1, 400 << 20);
+    let large = content(1, 20 << 20);
     a.s3().bucket("out").put("large.bin", large).await;
     dashboard.wait_until("a growing bar", "window.shares.length >= 2 && window.shares.at(-1) > window.shares[0]").await;
     dashboard.picture("transfer").await;
     dashboard.wait_for("[data-tile=in]", "1 object in flight").await;
     let words = dashboard.page().evaluate("window.words[0]").await;
-    for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 400 MiB", "left"]
+    for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 20 MiB", "left"]
     {
         assert!(words.as_str().expect("words").contains(expected), "{expected} in {words}");
     }
