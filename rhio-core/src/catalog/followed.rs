@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::landing::{Deletes, Outcome, Plan, Task};
-use super::progress::Progress;
 use super::resume::Commits;
 use crate::id::{LocalSeq, LogId};
 use crate::log::chain::Chain;
@@ -19,6 +18,9 @@ use crate::log::descriptor::{Kind, LogDescriptor};
 use crate::log::operation::{Operation, OperationError};
 use crate::log::total::Total;
 use crate::wire::{LogState, Pull, Want};
+use checkpoint::Checkpoint;
+
+mod checkpoint;
 
 /// Operations that wait to be stored; while there are more, no further ones should be read.
 pub const MAX_UNSTORED: usize = 1024;
@@ -139,10 +141,23 @@ impl<N> Followed<N> {
     /// # Errors
     /// When it can't be read.
     pub async fn load<C: CatalogCopies<Note = N>>(copies: &C, deletes: Deletes, now_ms: u64) -> Result<Self, C::Error> {
+        Self::load_with(copies, || Plan::new(deletes), now_ms).await
+    }
+
+    /// Like [`load`](Self::load), starting from the plan that `empty` returns. If its prefix has changed, the newly
+    /// wanted objects are pending, and the others keep their state.
+    ///
+    /// # Errors
+    /// When the stored state cannot be read.
+    pub async fn load_with<C: CatalogCopies<Note = N>>(
+        copies: &C,
+        empty: impl Fn() -> Plan,
+        now_ms: u64,
+    ) -> Result<Self, C::Error> {
         // Each round but the last drops another copy.
         let mut dropped = Vec::new();
         loop {
-            if let Some(held) = Self::replay(copies, deletes, now_ms, &mut dropped).await? {
+            if let Some(held) = Self::replay(copies, empty(), now_ms, &mut dropped).await? {
                 return Ok(held);
             }
         }
@@ -152,11 +167,11 @@ impl<N> Followed<N> {
     /// taken a part of it.
     async fn replay<C: CatalogCopies<Note = N>>(
         copies: &C,
-        deletes: Deletes,
+        mut plan: Plan,
         now_ms: u64,
         dropped: &mut Vec<LogId>,
     ) -> Result<Option<Self>, C::Error> {
-        let (mut plan, mut all, mut note) = (Plan::new(deletes), Vec::new(), None);
+        let (mut all, mut note) = (Vec::new(), None);
         let mut unsettled = VecDeque::new();
         for descriptor in copies.known().await? {
             if !all.is_empty() {
@@ -165,7 +180,11 @@ impl<N> Followed<N> {
             }
             let (its_note, noted) = copies.settled(descriptor.id()).await?;
             // One that can't be read counts as nothing settled: every object is looked for, and found.
-            plan.restore(noted.and_then(|bytes| Progress::decode(bytes).ok()).unwrap_or_default());
+            let mut checkpoint = noted.as_ref().and_then(Checkpoint::decode).unwrap_or_default();
+            if !checkpoint.covers(plan.prefix()) {
+                checkpoint.widen(copies.read(&descriptor).await?).await?;
+            }
+            plan.restore(checkpoint.progress);
             let mut commits = copies.read(&descriptor).await?;
             let mut copy = CatalogCopy::new(descriptor);
             let mut flaw = None;
@@ -334,7 +353,7 @@ impl<N> Followed<N> {
         }
         let note = self.note.take()?;
         (self.changed, self.noting) = (false, self.copy.as_ref().map(CatalogCopy::log));
-        Some((note, self.plan.progress().encode()))
+        Some((note, Checkpoint::encode(self.plan.prefix(), self.plan.progress())))
     }
 
     /// It is noted. A new epoch may have begun meanwhile, which has a note of its own.

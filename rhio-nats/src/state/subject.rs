@@ -13,6 +13,8 @@
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `start.<key>` | JSON: the resolved `start` of a subscription |
+//! | `slots.<key>` | JSON: the prefixes of the subscriptions that share a local bucket and local prefix |
+//! | `adopted.<name>` | JSON: an object that was adopted without being marked |
 //! | `peers` | JSON: the joined peers and the hashes of invites |
 //! | `server.<log>` | id of the NATS server that acknowledged the end of an own log |
 //! | `seen.<log>` | how far an own log's stream was looked at, of which not every message is in the log; only the last one counts |
@@ -74,6 +76,10 @@ pub enum StateSubject {
     Control(String),
     /// A subscription's resolved start position.
     Start(String),
+    /// The prefixes of the subscriptions that share a local bucket and local prefix.
+    Slots(String),
+    /// An object that was adopted without being marked, by a name of one token.
+    Adopted(String),
     /// The joined peers and the invites.
     Peers,
     /// Which server acknowledged the end of an own log.
@@ -130,6 +136,8 @@ impl StateSubject {
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
             Self::Start(key) => format!("{prefix}.start.{key}"),
+            Self::Slots(key) => format!("{prefix}.slots.{key}"),
+            Self::Adopted(name) => format!("{prefix}.adopted.{name}"),
             Self::Peers => format!("{prefix}.peers"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
             Self::Seen(log) => format!("{prefix}.seen.{log}"),
@@ -166,6 +174,8 @@ impl StateSubject {
             ["peaks", key] => Self::Peaks(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),
             ["start", key] => Self::Start(key.to_owned()),
+            ["slots", key] => Self::Slots(key.to_owned()),
+            ["adopted", name] => Self::Adopted(name.to_owned()),
             ["peers"] => Self::Peers,
             ["server", log] => Self::Server(log.parse().ok()?),
             ["seen", log] => Self::Seen(log.parse().ok()?),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rhio_core::id::LogId;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use super::publication::BucketPublication;
 use super::subscription::BucketSubscription;
@@ -14,6 +14,8 @@ use crate::replication::replica::LogReplica;
 pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
+    /// Held while a subscription claims its slot in the state stream.
+    pub slots: Mutex<()>,
 }
 
 impl Registry {
@@ -43,10 +45,14 @@ impl Registry {
         self.publications.borrow().iter().find(|publication| publication.is_of(log)).cloned()
     }
 
-    /// The longest replica of another author's catalog.
+    /// The subscriptions that are offered to other readers.
+    pub fn full_replicas(&self) -> Vec<Arc<BucketSubscription>> {
+        self.subscriptions.borrow().iter().filter(|of| of.is_full_replica()).cloned().collect()
+    }
+
+    /// The longest full replica of another author's catalog.
     pub fn replica_of(&self, log: LogId) -> Option<(Arc<BucketSubscription>, Arc<LogReplica>)> {
-        let subscriptions = self.subscriptions.borrow();
-        let replicas = subscriptions.iter().filter_map(|of| Some((Arc::clone(of), of.held.find(log)?)));
+        let replicas = self.full_replicas().into_iter().filter_map(|of| Some((Arc::clone(&of), of.held.find(log)?)));
         replicas.max_by_key(|(_, replica)| replica.end().borrow().head.map(|head| head.seq))
     }
 }

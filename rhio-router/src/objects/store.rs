@@ -71,8 +71,8 @@ pub struct ObjectStore {
     pub(crate) rebuilding: Mutex<HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>>,
     /// Other authors' objects that were asked for here, and when: outboards are made for them.
     lent: Mutex<HashMap<BlobHash, Instant>>,
-    /// Buckets that something is brought into.
-    destinations: RwLock<BTreeSet<String>>,
+    /// The bucket and the local key prefix of each configured subscription.
+    destinations: RwLock<BTreeSet<(String, String)>>,
     /// Tasks that outlive what asked for them.
     pub tasks: TaskTracker,
 }
@@ -100,7 +100,12 @@ impl ObjectStore {
 
     /// A bucket. `None` when there can't be one, which is logged.
     pub fn bucket(&self, name: &str) -> Option<Arc<dyn Bucket>> {
-        let found = self.find_bucket(name);
+        self.bucket_in(name, "")
+    }
+
+    /// The same, with listings and probes limited to a prefix.
+    pub fn bucket_in(&self, name: &str, prefix: &str) -> Option<Arc<dyn Bucket>> {
+        let found = self.buckets.find_in(name, prefix);
         found
             .map_err(|reason| {
                 error!(code = reason.code(), bucket = name, remedy = reason.remedy(), "cannot use bucket: {reason}")
@@ -116,14 +121,20 @@ impl ObjectStore {
         self.buckets.find(name)
     }
 
-    /// Names the buckets that something is brought into.
-    pub fn set_destinations(&self, buckets: BTreeSet<String>) {
+    /// Sets the bucket and the local key prefix of each configured subscription.
+    pub fn set_destinations(&self, buckets: BTreeSet<(String, String)>) {
         *self.destinations.write().unwrap_or_else(PoisonError::into_inner) = buckets;
     }
 
     /// Whether something is brought into a bucket.
     pub fn is_destination(&self, bucket: &str) -> bool {
-        self.destinations.read().unwrap_or_else(PoisonError::into_inner).contains(bucket)
+        self.has_destination(bucket, |_| true)
+    }
+
+    /// Whether a subscription writes to this bucket under a prefix that `matches`.
+    pub fn has_destination(&self, bucket: &str, matches: impl Fn(&str) -> bool) -> bool {
+        let destinations = self.destinations.read().unwrap_or_else(PoisonError::into_inner);
+        destinations.iter().any(|(name, prefix)| name == bucket && matches(prefix))
     }
 
     /// Drops outboards of what is not published any more, once it is known what is.

@@ -14,18 +14,20 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 use tracing::field::Empty;
 
-use super::capabilities;
 use super::failures::ObjectFailures;
+use super::{capabilities, markers};
 use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
 use crate::runtime::supervisor::Supervised;
-use crate::settings::Deletes;
+use crate::settings::{Deletes, KeyPatterns, SubscribeBucket};
 use crate::status::{Count, EntryStatus};
+use keys::KeyMap;
 use queries::QueryHandle;
 use resync::Resync;
 use sources::Sources;
 
+pub mod keys;
 pub mod queries;
 pub mod resync;
 pub mod sources;
@@ -35,10 +37,12 @@ pub mod sources;
 pub struct BucketSubscription {
     /// The source bucket's name.
     pub remote: String,
-    /// The destination bucket.
+    /// The destination bucket. It takes local keys, and lists only this subscription's.
     pub bucket: Arc<dyn Bucket>,
+    pub keys: KeyMap,
     pub author: PublicKey,
     pub deletes: Deletes,
+    pub commit_markers: Option<KeyPatterns>,
     /// The operator has confirmed the held deletes.
     pub confirmed: Notify,
     /// The local copies of the author's catalogs.
@@ -62,6 +66,8 @@ pub struct BucketSubscription {
 /// The worker's state, as it last published it.
 #[derive(Debug, Default)]
 struct Snapshot {
+    /// See [`rhio_policy::slots`].
+    slot: usize,
     stored: Count,
     holds_deletes: bool,
     /// The newest catalog, and which of its entries are complete.
@@ -71,23 +77,20 @@ struct Snapshot {
 }
 
 impl BucketSubscription {
-    pub fn new(
-        remote: String,
-        bucket: Arc<dyn Bucket>,
-        author: PublicKey,
-        deletes: Deletes,
-        stop: CancellationToken,
-    ) -> Self {
-        let local = bucket.name();
+    pub fn new(entry: &SubscribeBucket, bucket: Arc<dyn Bucket>, author: PublicKey, stop: CancellationToken) -> Self {
+        let keys = KeyMap::of(entry);
+        let (remote, local) = keys.ends(&entry.remote_bucket, bucket.name());
         let id = format!("subscription:bucket:{remote}:{local}:{}", author.short());
-        let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %local, peer = %author, peer_name = Empty);
+        let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %bucket.name(), peer = %author, peer_name = Empty);
         let name = format!("subscription to bucket '{remote}' from {} into bucket '{local}'", author.short());
         let status = EntryStatus::new(id, name, span);
         Self {
-            remote,
+            remote: entry.remote_bucket.clone(),
             bucket,
+            keys,
             author,
-            deletes,
+            deletes: entry.deletes,
+            commit_markers: entry.commit_markers.clone(),
             confirmed: Notify::new(),
             held: LogReplicas::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
@@ -101,6 +104,32 @@ impl BucketSubscription {
             stop,
             snapshot: Mutex::default(),
         }
+    }
+
+    /// Whether it can keep running for this entry, provided that the author is the same.
+    pub fn is(&self, entry: &SubscribeBucket) -> bool {
+        self.remote == entry.remote_bucket
+            && self.bucket.name() == entry.local_bucket
+            && self.keys == KeyMap::of(entry)
+            && self.deletes == entry.deletes
+            && self.commit_markers == entry.commit_markers
+    }
+
+    /// The plan before the first catalog entry.
+    pub fn plan(&self) -> Plan {
+        let markers = markers::commit_markers(self.commit_markers.as_ref());
+        Plan::new(self.deletes).with_prefix(&self.keys.prefix).with_markers(markers)
+    }
+
+    /// The destination bucket, with the prefix of its local keys.
+    pub fn destination(&self) -> String {
+        self.keys.destination(self.bucket.name())
+    }
+
+    /// Whether it replicates every key. Only then is it offered to other readers: advertisements cannot name a prefix,
+    /// so they would wait for objects that it never gets.
+    pub fn is_full_replica(&self) -> bool {
+        self.keys.prefix.is_empty()
     }
 
     fn snapshot(&self) -> MutexGuard<'_, Snapshot> {
@@ -173,9 +202,23 @@ impl BucketSubscription {
         }
     }
 
-    /// Names the subscription in the state stream: 16 hex digits.
+    pub fn set_slot(&self, slot: usize) {
+        self.snapshot().slot = slot;
+    }
+
+    /// Names the subscription in the state stream, once its worker has claimed a slot.
     pub fn id(&self) -> String {
-        blake3::hash(format!("bucket {}", self.bucket.name()).as_bytes()).to_hex()[..16].to_owned()
+        let slot = self.snapshot().slot;
+        self.slot_id(slot)
+    }
+
+    /// Names a slot of its bucket and local prefix: 16 hex digits.
+    pub fn slot_id(&self, slot: usize) -> String {
+        let name = match (self.bucket.name(), self.keys.local_prefix.as_str(), slot) {
+            (bucket, "", 0) => format!("bucket {bucket}"),
+            (bucket, local_prefix, slot) => format!("bucket {bucket}/{slot}/{local_prefix}"),
+        };
+        blake3::hash(name.as_bytes()).to_hex()[..16].to_owned()
     }
 }
 

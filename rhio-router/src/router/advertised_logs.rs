@@ -51,7 +51,7 @@ impl claiming::Shelf for AdvertisedLogs {
         let others = if self.forwards { self.messages.subscriptions() } else { Vec::new() };
         let others = others.iter().flat_map(|of| of.held.all().into_iter().map(|copy| (of.author, copy)));
         let others = others.filter_map(|(author, copy)| held(author, copy.log, *copy.end().borrow()));
-        let buckets = if self.forwards { self.objects.subscriptions() } else { Vec::new() };
+        let buckets = if self.forwards { self.objects.full_replicas() } else { Vec::new() };
         others.chain(buckets.iter().flat_map(|of| objects(of))).chain(own).collect()
     }
 
@@ -62,7 +62,9 @@ impl claiming::Shelf for AdvertisedLogs {
     }
 
     fn serves(&self, author: &PublicKey) -> bool {
-        self.forwards && self.follows(author)
+        self.forwards
+            && (self.messages.subscriptions().iter().any(|subscription| subscription.author == *author)
+                || self.objects.full_replicas().iter().any(|subscription| subscription.author == *author))
     }
 
     fn may_know(&self, peer: &PublicKey, author: &PublicKey, log: LogId) -> bool {

@@ -3,6 +3,7 @@
 use tracing::error_span;
 
 use super::names::Blocked;
+use crate::objects::subscription::keys::KeyMap;
 use crate::status::EntryStatus;
 
 /// Stands in for a subscription until it can start.
@@ -24,10 +25,11 @@ impl Placeholder {
                 (EntryStatus::new(id, name, span), &entry.name)
             }
             Blocked::Bucket(entry) => {
-                let (remote, bucket, author) = (&entry.remote_bucket, &entry.local_bucket, &entry.author);
-                let id = format!("subscription:bucket:{remote}:{bucket}:{author}");
+                let (bucket, author) = (&entry.local_bucket, &entry.author);
+                let (remote, local) = KeyMap::of(entry).ends(&entry.remote_bucket, bucket);
+                let id = format!("subscription:bucket:{remote}:{local}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %bucket, peer_name = %author);
-                let name = format!("subscription to bucket '{remote}' from {author} into bucket '{bucket}'");
+                let name = format!("subscription to bucket '{remote}' from {author} into bucket '{local}'");
                 (EntryStatus::new(id, name, span), &entry.name)
             }
         };

@@ -1,6 +1,5 @@
 //! Operators' commands.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
@@ -11,7 +10,6 @@ use super::membership::Membership;
 use super::reply::Reply;
 use super::subscription_commands;
 use crate::objects::import::file::{self, FileImport};
-use crate::objects::subscription::BucketSubscription;
 use crate::settings::Settings;
 use crate::status::command_error::CommandError;
 
@@ -31,7 +29,7 @@ pub enum Command {
     Resume(String),
     /// Re-fetches what their destination lacks.
     Resync(String),
-    /// Applies the deletes that are held for this local bucket.
+    /// Applies the deletes that are held for this local bucket, `bucket/prefix`, or subscription name or id.
     ConfirmDeletes(String),
     /// Creates a single-use token with which another node joins this one.
     Invite {
@@ -69,7 +67,7 @@ pub async fn run(
         Command::Pause(name) => in_time(subscription_commands::pause(layers, &name)).await.map(Reply::Text),
         Command::Resume(name) => in_time(subscription_commands::resume(layers, &name)).await.map(Reply::Text),
         Command::Resync(name) => in_time(subscription_commands::resync(layers, &name)).await.map(Reply::Text),
-        Command::ConfirmDeletes(bucket) => confirm_deletes(&*find(layers, &bucket)?).map(Reply::Text),
+        Command::ConfirmDeletes(name) => subscription_commands::confirm_deletes(layers, &name).map(Reply::Text),
         Command::Invite { name, ttl, endpoints } => in_time(membership.invite(&name, ttl, endpoints)).await,
         Command::Join { token, name } => in_time(membership.join(&token, &name)).await,
         Command::RemovePeer(target) => in_time(membership.remove(&target)).await,
@@ -80,19 +78,4 @@ pub async fn run(
 async fn in_time<T>(command: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
     let late = |_| Err(CommandError::new(503, "the command timed out and may have taken effect; it is safe to repeat"));
     tokio::time::timeout(TIMEOUT, command).await.unwrap_or_else(late)
-}
-
-fn find(layers: &Layers, bucket: &str) -> Result<Arc<BucketSubscription>, CommandError> {
-    let found = layers.objects.registry.subscriptions().into_iter().find(|found| found.bucket.name() == bucket);
-    let reason = || format!("no subscription writes to bucket '{bucket}'; give the name of a local destination bucket");
-    found.ok_or_else(|| CommandError::new(404, reason()))
-}
-
-fn confirm_deletes(subscription: &BucketSubscription) -> Result<String, CommandError> {
-    let bucket = subscription.bucket.name();
-    if !subscription.holds_deletes() {
-        return Err(CommandError::new(409, format!("no deletes are held for bucket '{bucket}'")));
-    }
-    subscription.confirmed.notify_one();
-    Ok(format!("applying the held deletes to bucket '{bucket}'"))
 }

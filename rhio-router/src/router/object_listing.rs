@@ -20,7 +20,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ObjectInfo {
     /// The local bucket.
     pub bucket: String,
-    /// Its key.
+    /// Its local key; the author's if that would be too long.
     pub key: ObjectKey,
     /// `None` when its author cannot read it.
     pub hash: Option<BlobHash>,
@@ -90,7 +90,7 @@ async fn subscribed_page(subscription: &BucketSubscription, from: usize, max: us
     let objects = page.into_iter().map(|listed| ObjectInfo {
         bucket: subscription.bucket.name().to_owned(),
         failure: subscription.failures.get(listed.key.as_str()).filter(|_| !listed.here),
-        key: listed.key,
+        key: subscription.keys.local(&listed.key).unwrap_or(listed.key),
         hash: listed.hash,
         size: listed.size,
         author: subscription.author,

@@ -15,6 +15,7 @@ use crate::messages::publication::Publication;
 use crate::messages::subscription::Subscription;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::subscription::keys::KeyMap;
 use crate::replication::grant_issuer;
 use crate::runtime::supervisor::{Job, Supervised, reconcile};
 use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket};
@@ -33,8 +34,8 @@ pub fn apply(
     reconcile_messages(&layers.messages, tasks, gate, desired);
     // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not mistaken for
     // local ones.
-    let destinations = configured.subscribe.s3_buckets.iter().map(|entry| entry.local_bucket.clone());
-    layers.objects.store.set_destinations(destinations.collect());
+    let destination = |entry: &SubscribeBucket| (entry.local_bucket.clone(), KeyMap::of(entry).scope());
+    layers.objects.store.set_destinations(configured.subscribe.s3_buckets.iter().map(destination).collect());
     reconcile_objects(&layers.objects, tasks, gate, desired);
     tasks.spawn_cancellable(end_unpublished(layers.clone()));
 }
@@ -135,11 +136,17 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     cx.registry.set_publications(reconcile(
         &cx.registry.publications(),
         published,
-        |running, entry| running.bucket.name() == entry.bucket,
+        |running, entry| {
+            running.bucket.name() == entry.bucket
+                && running.filter == entry.filter
+                && running.commit_markers == entry.commit_markers
+        },
         update,
         |entry| {
-            let (bucket, readers) = (cx.store.bucket(&entry.bucket)?, readers(desired, entry.allow.as_deref()));
-            let (publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
+            let bucket = cx.store.bucket_in(&entry.bucket, &entry.filter.prefix)?;
+            let readers = readers(desired, entry.allow.as_deref());
+            let (mut publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
+            (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
             update(&publication, entry);
             let publication = Arc::new(publication);
             let worker = objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
@@ -155,23 +162,12 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
         subscribed,
-        |running, entry| {
-            running.remote == entry.remote_bucket
-                && running.bucket.name() == entry.local_bucket
-                && Some(running.author) == entry.author.resolve(&desired.nodes)
-                && running.deletes == entry.deletes
-        },
+        |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
         update,
         |entry| {
-            let (bucket, remote) = (cx.store.bucket(&entry.local_bucket)?, entry.remote_bucket.clone());
-            let stop = tasks.stop.child_token();
-            let subscription = Arc::new(BucketSubscription::new(
-                remote,
-                bucket,
-                entry.author.resolve(&desired.nodes)?,
-                entry.deletes,
-                stop,
-            ));
+            let bucket = cx.store.bucket_in(&entry.local_bucket, &KeyMap::of(entry).scope())?;
+            let author = entry.author.resolve(&desired.nodes)?;
+            let subscription = Arc::new(BucketSubscription::new(entry, bucket, author, tasks.stop.child_token()));
             update(&subscription, entry);
             tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             Some(subscription)

@@ -22,6 +22,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfers::Transfer;
 use crate::replication::context::Context;
 use crate::replication::readership::Reader;
+use crate::settings::KeyFilter;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{Count, LogEnd, Report};
 
@@ -71,6 +72,8 @@ pub struct PublicationStatus {
     pub source: String,
     /// The local stream or bucket.
     pub local: String,
+    /// The published keys of a bucket.
+    pub filter: KeyFilter,
     /// State and counters.
     pub report: Report,
     /// The durable end of its log.
@@ -104,6 +107,10 @@ pub struct SubscriptionStatus {
     pub source: String,
     /// The destination stream or bucket.
     pub local: String,
+    /// The prefix of the author's keys that it replicates; empty for none.
+    pub prefix: String,
+    /// What it prepends to them.
+    pub local_prefix: String,
     /// Who publishes it; `None` while the peer that it names has not joined.
     pub author: Option<PublicKey>,
     /// The author's local name.
@@ -194,6 +201,7 @@ fn stream_publication(publication: &Publication) -> PublicationStatus {
         kind: Kind::Messages,
         source: publication.filter.to_string(),
         local: publication.stream.clone(),
+        filter: KeyFilter::default(),
         report: publication.status.report(),
         end: progress.map(|(log, progress)| LogEnd {
             log,
@@ -224,6 +232,7 @@ fn bucket_publication(cx: &Context, publication: &BucketPublication) -> Publicat
         kind: Kind::Objects,
         source: bucket.to_owned(),
         local: bucket.to_owned(),
+        filter: publication.filter.clone(),
         report: publication.status.report(),
         end: view.as_ref().map(|view| LogEnd {
             log: view.log,
@@ -246,12 +255,18 @@ fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> Subscrip
         Blocked::Subject(entry) => (Kind::Messages, entry.subject.as_str(), &entry.stream, &entry.author),
         Blocked::Bucket(entry) => (Kind::Objects, entry.remote_bucket.as_str(), &entry.local_bucket, &entry.author),
     };
+    let (prefix, local_prefix) = match entry {
+        Blocked::Subject(_) => Default::default(),
+        Blocked::Bucket(entry) => (entry.prefix.clone(), entry.local_prefix.clone()),
+    };
     SubscriptionStatus {
         id: status.id().to_owned(),
         label: status.label(),
         kind,
         source: source.to_owned(),
         local: local.clone(),
+        prefix,
+        local_prefix,
         author: None,
         author_name: Some(author.to_string()),
         provider: None,
@@ -274,6 +289,8 @@ fn stream_subscription(cx: &Context, subscription: &Subscription) -> Subscriptio
         kind: Kind::Messages,
         source: subscription.filter.to_string(),
         local: subscription.stream.clone(),
+        prefix: String::new(),
+        local_prefix: String::new(),
         author: Some(subscription.author),
         author_name: cx.links.name(&subscription.author),
         provider: subscription.provider(),
@@ -296,6 +313,8 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> Subsc
         kind: Kind::Objects,
         source: subscription.remote.clone(),
         local: subscription.bucket.name().to_owned(),
+        prefix: subscription.keys.prefix.clone(),
+        local_prefix: subscription.keys.local_prefix.clone(),
         author: Some(subscription.author),
         author_name: cx.links.name(&subscription.author),
         provider: subscription.provider(),

@@ -42,12 +42,12 @@ impl Target {
     }
 }
 
-/// The subscription with this id or name; else all that write to this bucket; else all that write to this stream.
+/// The subscription with this id, name or `bucket/prefix`; else all that write to this bucket; else all that write to this stream.
 fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
     let rank = |target: &Target| match target.parts() {
         (status, ..) if status.id() == name || status.label().as_deref() == Some(name) => Some(0),
         (.., local) if local == name => Some(if matches!(target, Target::Bucket(_)) { 1 } else { 2 }),
-        _ => None,
+        _ => matches!(target, Target::Bucket(entry) if entry.destination() == name).then_some(0),
     };
     let streams = layers.messages.registry.subscriptions().into_iter().map(Target::Stream);
     let mut all: Vec<_> =
@@ -124,7 +124,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
 }
 
 async fn resync_bucket(subscription: &BucketSubscription) -> String {
-    let bucket = subscription.bucket.name();
+    let bucket = subscription.destination();
     let when = if subscription.control.is_paused() { " after `rhio resume`" } else { "" };
     match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
         Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
@@ -135,5 +135,39 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
             "{missing} objects are missing from bucket '{bucket}' or differ; re-fetching them{when}, except where another writer's object has the key"
         ),
         None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched{when}"),
+    }
+}
+
+/// Applies the held deletes of one subscription. A bucket's name wins over a subscription's.
+pub fn confirm_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let mut found = layers.objects.registry.subscriptions();
+    if found.iter().any(|entry| entry.bucket.name() == name) {
+        found.retain(|entry| entry.bucket.name() == name);
+    } else {
+        found.retain(|entry| {
+            entry.destination() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
+        });
+    }
+    let bucket = match &found[..] {
+        [] => {
+            let reason =
+                format!("no subscription writes to bucket '{name}'; give the name of a local destination bucket");
+            return Err(CommandError::new(404, reason));
+        }
+        [only] => only.destination(),
+        _ => name.to_owned(),
+    };
+    found.retain(|entry| entry.holds_deletes());
+    match &found[..] {
+        [] => Err(CommandError::new(409, format!("no deletes are held for bucket '{bucket}'"))),
+        [only] => {
+            only.confirmed.notify_one();
+            Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
+        }
+        several => {
+            let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.destination())).collect();
+            let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
+            Err(CommandError::new(409, reason))
+        }
     }
 }

@@ -181,7 +181,7 @@ impl Node {
         // A section that is added has nothing to break, and one that is removed nothing to test.
         if self.applied.config.s3.is_some() && new.config.s3.is_some() {
             let names = revision::buckets(&new.config);
-            s3::test(&buckets, &names, &self.healthy(names.clone(), Subject::Bucket)).await?;
+            s3::test(&buckets, &new.config, &self.healthy(names, Subject::Bucket)).await?;
         }
         Ok(if change == Change::Credentials { Step::Rotate } else { Step::Replace(buckets) })
     }

@@ -6,26 +6,32 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use rhio_router::{Buckets, Diagnostic};
 
+use crate::config::Config;
+
 /// Timeout for all buckets together.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests in flight.
 const MAX_IN_FLIGHT: usize = 32;
 
-/// Settings work if they reach every `required` bucket, and at least one of `names`.
+/// Settings work if they reach every entry's prefix in a `required` bucket, and at least one entry's.
 ///
 /// # Errors
 /// Why they do not.
-pub async fn test(buckets: &Buckets, names: &BTreeSet<String>, required: &BTreeSet<String>) -> Result<(), String> {
+pub async fn test(buckets: &Buckets, config: &Config, required: &BTreeSet<String>) -> Result<(), String> {
+    let published = config.publish.s3_buckets.iter().map(|entry| (entry.bucket.clone(), entry.filter.prefix.clone()));
+    let subscribed = config.subscribe.s3_buckets.iter();
+    let subscribed = subscribed.map(|entry| (entry.local_bucket.clone(), entry.local_prefix.clone() + &entry.prefix));
+    let scopes: BTreeSet<_> = published.chain(subscribed).collect();
     let deadline = tokio::time::Instant::now() + TIMEOUT;
-    let check = async |name: &String| {
-        let listed = async { buckets.find(name)?.check().await.map_err(|error| Diagnostic::from(&error)) };
+    let check = async |(name, prefix): &(String, String)| {
+        let listed = async { buckets.find_in(name, prefix)?.check().await.map_err(|error| Diagnostic::from(&error)) };
         let error = match tokio::time::timeout_at(deadline, listed).await {
             Ok(outcome) => outcome.err()?.to_string(),
             Err(_) => format!("bucket '{name}': timed out after {} s", TIMEOUT.as_secs()),
         };
         Some((required.contains(name), error))
     };
-    let outcomes: Vec<_> = stream::iter(names).map(check).buffered(MAX_IN_FLIGHT).collect().await;
+    let outcomes: Vec<_> = stream::iter(&scopes).map(check).buffered(MAX_IN_FLIGHT).collect().await;
     let all_failed = outcomes.iter().all(Option::is_some);
     let blocking = outcomes.into_iter().flatten().find(|(is_required, _)| *is_required || all_failed);
     blocking.map_or(Ok(()), |(_, error)| Err(error))

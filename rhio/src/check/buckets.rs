@@ -9,6 +9,7 @@ use std::time::Duration;
 use rhio_blobs::bucket::s3::S3Server;
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_policy::bucket::{BucketCapabilities, Observations};
+use rhio_policy::keys::KeyFilter;
 use tokio::task::JoinError;
 use tokio::time::timeout;
 
@@ -31,19 +32,40 @@ enum Use {
     Subscribe,
 }
 
-impl Use {
-    fn about(self) -> &'static str {
-        match self {
-            Self::Publish => "source",
-            Self::Subscribe => "destination",
-        }
+/// A publication's or a subscription's part of a local bucket.
+struct Entry {
+    used: Use,
+    name: Option<String>,
+    bucket: String,
+    /// Its local keys.
+    keys: KeyFilter,
+}
+
+impl Entry {
+    /// How its line begins.
+    fn about(&self) -> String {
+        let name = self.name.as_ref().map(|name| format!(" of entry '{name}'")).unwrap_or_default();
+        let prefix = Some(&self.keys.prefix).filter(|prefix| !prefix.is_empty());
+        let prefix = prefix.map(|prefix| format!(" under prefix '{prefix}'")).unwrap_or_default();
+        let role = if self.used == Use::Publish { "source" } else { "destination" };
+        format!("{role}{name}{prefix}")
     }
 }
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     let config = &world.config;
-    let published = config.publish.s3_buckets.iter().map(|entry| (Use::Publish, entry.bucket.clone()));
-    let subscribed = config.subscribe.s3_buckets.iter().map(|entry| (Use::Subscribe, entry.local_bucket.clone()));
+    let published = config.publish.s3_buckets.iter().map(|entry| Entry {
+        used: Use::Publish,
+        name: entry.name.clone(),
+        bucket: entry.bucket.clone(),
+        keys: entry.filter.clone(),
+    });
+    let subscribed = config.subscribe.s3_buckets.iter().map(|entry| Entry {
+        used: Use::Subscribe,
+        name: entry.name.clone(),
+        bucket: entry.local_bucket.clone(),
+        keys: KeyFilter { prefix: entry.local_prefix.clone() + &entry.prefix, ..KeyFilter::default() },
+    });
     let entries: Vec<_> = published.chain(subscribed).collect();
     // One server, with the connections that its buckets share.
     let server = config.s3.as_ref().and_then(|s3| match &s3.endpoint {
@@ -52,36 +74,34 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
         }
         S3Endpoint::Folder(_) => None,
     });
-    for (used, name) in entries {
+    for entry in entries {
+        let (used, about) = (entry.used, entry.about());
         let check = if used == Use::Publish { "publish_bucket" } else { "subscribe_bucket" };
-        let item = Item::named(check, "bucket", &name);
+        let item = Item::named(check, "bucket", &entry.bucket);
         match (&config.s3, &server) {
             (Some(S3 { endpoint: S3Endpoint::Folder(root), .. }), _) => {
-                let (root, bucket, world) = (root.clone(), name.clone(), Arc::clone(world));
-                let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used));
+                let (root, bucket, world) = (root.clone(), entry.bucket.clone(), Arc::clone(world));
+                let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used, &about));
                 plan.add(item, async move {
                     let bug =
                         |error: JoinError| CheckResult::fail(error.to_string(), "this is a bug; please report it");
                     let unlimited = BucketCapabilities { max_put: u64::MAX, max_copy: u64::MAX, ..Default::default() };
-                    with_writes(checking.await.unwrap_or_else(bug), &world, &name, used, unlimited).await
+                    with_writes(checking.await.unwrap_or_else(bug), &world, &entry, unlimited).await
                 });
             }
             (Some(s3), Some(Ok(server))) => {
                 let (server, s3, world) = (server.clone(), s3.clone(), Arc::clone(world));
                 plan.add(item, async move {
-                    let result = on_server(&server, &s3, &name, used).await;
-                    with_writes(result, &world, &name, used, BucketCapabilities::default()).await
+                    let result = on_server(&server, &s3, &entry).await;
+                    with_writes(result, &world, &entry, BucketCapabilities::default()).await
                 });
             }
             (Some(_), Some(Err(reason))) => {
-                plan.known(item, CheckResult::fail(format!("{}: {reason}", used.about()), "correct the 's3' section"));
+                plan.known(item, CheckResult::fail(format!("{about}: {reason}"), "correct the 's3' section"));
             }
             _ => plan.known(
                 item,
-                CheckResult::fail(
-                    format!("{}, but the configuration has no 's3'", used.about()),
-                    "add the section 's3'",
-                ),
+                CheckResult::fail(format!("{about}, but the configuration has no 's3'"), "add the section 's3'"),
             ),
         }
     }
@@ -101,13 +121,13 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 async fn with_writes(
     mut result: CheckResult,
     world: &World,
-    bucket: &str,
-    used: Use,
+    entry: &Entry,
     unprobed: BucketCapabilities,
 ) -> CheckResult {
-    if used == Use::Subscribe && result.outcome == Outcome::Ok {
+    if entry.used == Use::Subscribe && result.outcome == Outcome::Ok {
         let mut running = world.daemon().await.into_iter().flat_map(|status| &status.subscriptions);
-        let detected = running.find(|entry| entry.bucket.as_deref() == Some(bucket));
+        let detected =
+            running.find(|one| one.bucket.as_ref() == Some(&entry.bucket) && one.local_scope() == entry.keys.prefix);
         let writes = detected.and_then(|entry| entry.write_strategy.clone());
         let writes = writes.unwrap_or_else(|| format!("{}; {unprobed}", unprobed.strategy(Observations::default())));
         result.detail = format!("{}; write not tested (writes: {writes})", result.detail);
@@ -115,18 +135,19 @@ async fn with_writes(
     result
 }
 
-async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckResult {
-    let about = used.about();
+async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
+    let (about, name) = (entry.about(), &entry.bucket);
     let S3Endpoint::Server(endpoint) = &s3.endpoint else { return CheckResult::skipped("s3.endpoint is a directory") };
     let bucket = match server.bucket(name) {
-        Ok(bucket) => bucket,
+        Ok(bucket) => bucket.with_prefix(&entry.keys.prefix),
         Err(error) => return CheckResult::fail(format!("{about}: {error}"), "correct the name"),
     };
     let answer = timeout(LIST, bucket.list(None)).await;
     match answer {
         Ok(Ok(page)) => {
             let more = if page.next.is_some() { " or more" } else { "" };
-            let number = counted(page.objects.len() as u64, "object");
+            let objects = page.objects.iter().filter(|object| entry.keys.admits(object.key.as_str()));
+            let number = counted(objects.count() as u64, "object");
             let unsigned = if matches!(server.signed_with().await, Ok(None)) { " without credentials" } else { "" };
             CheckResult::ok(format!("{about}, on {endpoint}: can be listed{unsigned} ({number}{more})"))
         }
@@ -150,9 +171,9 @@ async fn on_server(server: &S3Server, s3: &S3, name: &str, used: Use) -> CheckRe
 }
 
 /// Looks at a folder without opening it as the daemon does: that would tidy up what a running daemon works with.
-fn folder(root: &Path, name: &str, used: Use) -> CheckResult {
+fn folder(root: &Path, name: &str, used: Use, about: &str) -> CheckResult {
     let path = root.join(name);
-    let (about, shown) = (used.about(), path.display());
+    let shown = path.display();
     match fs::metadata(&path) {
         Ok(found) if !found.is_dir() => {
             return CheckResult::fail(
@@ -160,7 +181,7 @@ fn folder(root: &Path, name: &str, used: Use) -> CheckResult {
                 "replace it with a directory, or correct the bucket name",
             );
         }
-        Ok(found) if found.permissions().readonly() && used == Use::Subscribe => {
+        Ok(found) if used == Use::Subscribe && (found.permissions().readonly() || is_read_only(&path)) => {
             return CheckResult::fail(format!("{about}: {shown} is read-only"), "grant rhio's user write access");
         }
         Ok(_) => {}
@@ -180,6 +201,11 @@ fn folder(root: &Path, name: &str, used: Use) -> CheckResult {
     }
 }
 
+/// Whether the mount or the owner forbids writes, which the mode bits do not show.
+fn is_read_only(path: &Path) -> bool {
+    rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_err()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,9 +215,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("in")).unwrap();
         fs::write(root.path().join("file"), "x").unwrap();
-        assert_eq!(folder(root.path(), "in", Use::Subscribe).outcome, Outcome::Ok);
-        assert_eq!(folder(root.path(), "file", Use::Publish).outcome, Outcome::Fail);
-        let missing = folder(root.path(), "out", Use::Publish);
+        assert_eq!(folder(root.path(), "in", Use::Subscribe, "destination").outcome, Outcome::Ok);
+        assert_eq!(folder(root.path(), "file", Use::Publish, "source").outcome, Outcome::Fail);
+        let missing = folder(root.path(), "out", Use::Publish, "source");
         assert!(missing.outcome == Outcome::Fail && missing.detail.ends_with("does not exist"), "{missing:?}");
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 2, "no folder of rhio's was made");
     }

@@ -20,10 +20,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// When the request is invalid, the node is starting or busy, or the command fails.
 pub async fn execute(overview: &Overview, request: &Request, via: &'static str) -> Result<Outcome, CommandError> {
-    let command = match request.decode()? {
-        Command::ConfirmDeletes(name) => Command::ConfirmDeletes(destination_bucket(overview, name)),
-        command => command,
-    };
+    let command = request.decode()?;
     let starting =
         || CommandError::new(503, "the node is starting or waiting for NATS; see `rhio status` and try again");
     let router = overview.running().ok_or_else(starting)?.router;
@@ -62,16 +59,6 @@ fn target(command: &Command) -> &str {
         | Command::Join { name, .. } => name,
         _ => "",
     }
-}
-
-/// The local bucket of the subscription with this name or id. A local bucket's own name wins.
-fn destination_bucket(overview: &Overview, name: String) -> String {
-    let entries = overview.subscriptions();
-    if entries.iter().any(|entry| entry.bucket.as_ref() == Some(&name)) {
-        return name;
-    }
-    let found = entries.into_iter().find(|entry| entry.id == name || entry.label.as_ref() == Some(&name));
-    found.and_then(|entry| entry.bucket).unwrap_or(name)
 }
 
 fn outcome(reply: Reply, name: String) -> Outcome {

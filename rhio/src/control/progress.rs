@@ -24,8 +24,12 @@ impl Progress {
             });
         }
         let (objects, bytes) = (entry.lag.objects?, entry.lag.bytes?);
-        let is_ours =
-            |one: &&Transfer| one.direction == Direction::Receive && Some(&one.bucket) == entry.bucket.as_ref();
+        let scope = entry.local_scope();
+        let is_ours = |one: &&Transfer| {
+            one.direction == Direction::Receive
+                && Some(&one.bucket) == entry.bucket.as_ref()
+                && one.key.starts_with(&scope)
+        };
         let received = transfers.iter().filter(is_ours).map(|one| one.done).sum::<u64>().min(bytes);
         Some(Self { done: stored.saturating_add(received), backlog: objects.saturating_add(bytes - received) })
     }

@@ -3,6 +3,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::vec::IntoIter;
 
+use crate::catalog::progress::Progress;
 use crate::catalog::tests::{author, put_entry, signer};
 use crate::catalog::{Catalog, CatalogEntry};
 use crate::id::OpSeq;
@@ -220,5 +221,41 @@ fn a_copy_that_is_no_chain_is_fetched_again() {
         node.logs.borrow_mut()[0].1.remove(lacking);
         fetch();
         assert_eq!(load(&node).plan.landed(), 3);
+    }
+}
+
+#[test]
+fn a_changed_prefix_makes_only_the_newly_wanted_objects_pending() {
+    let delete = CatalogEntry::Delete(crate::object::ObjectKey::new("b/gone").unwrap());
+    let entries = [put_entry("a/1"), put_entry("a/x/2"), put_entry("b/1"), put_entry("b/gone"), delete, put_entry("c")];
+    let (state, operations) = signed(1, &[&entries, &[CatalogEntry::Complete]]);
+    let node = Node::default();
+    let load = |prefix| now(Followed::load_with(&node, || Plan::new(Deletes::Follow).with_prefix(prefix), 0));
+    let mut held = load("a/");
+    now(held.hear(&node, Some(state), false));
+    operations.into_iter().for_each(|operation| held.receive(operation).unwrap());
+    store(&node, &mut held, 1);
+    assert_eq!(held.lag(), Some(Total { items: 2, bytes: 2 }));
+    finish(&node, &mut held);
+    let stored = node.logs.borrow()[0].2.clone().unwrap();
+    assert!(Progress::decode(stored).is_err(), "older releases must not trust it");
+
+    for (prefix, here, pending) in [("a/", 2, &[][..]), ("a/x/", 1, &[]), ("b/", 0, &["b/1"]), ("", 2, &["b/1", "c"])] {
+        let mut plan = load(prefix).plan;
+        assert_eq!(plan.landed(), here, "{prefix}");
+        let tasks: Vec<_> = std::iter::from_fn(|| plan.next(1_000_000)).map(|task| task.key().to_string()).collect();
+        assert_eq!(tasks, pending, "{prefix}");
+    }
+}
+
+#[test]
+fn a_checkpoint_may_contain_the_delimiter() {
+    let mut progress = Progress::default();
+    (0..255).for_each(|entry| progress.insert(entry));
+    progress.receive(510);
+    assert_eq!(progress.encode().iter().filter(|byte| **byte == 0xFF).count(), 2);
+    for prefix in ["", "ÿ/"] {
+        let decoded = Checkpoint::decode(&Checkpoint::encode(prefix, &progress)).unwrap();
+        assert_eq!((decoded.covers(""), decoded.progress), (prefix.is_empty(), progress.clone()));
     }
 }

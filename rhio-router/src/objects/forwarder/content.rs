@@ -8,6 +8,7 @@ use rhio_core::wire::Interest;
 use crate::objects::context::Context;
 use crate::objects::publication::Location;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::writer::adoption;
 
 /// How long it may take to find out where something is.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -18,17 +19,17 @@ pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option
         if !may_have(cx, reader, &subscription) {
             continue;
         }
-        if let Ok(Some(location)) = tokio::time::timeout(PATIENCE, find(&subscription, hash)).await {
+        if let Ok(Some(location)) = tokio::time::timeout(PATIENCE, find(cx, &subscription, hash)).await {
             return Some(location);
         }
     }
     None
 }
 
-/// Whether another node may have, at present, what was brought into a local bucket.
-pub fn lends(cx: &Context, reader: &PublicKey, bucket: &str) -> bool {
-    let subscriptions = cx.registry.subscriptions();
-    subscriptions.iter().any(|one| one.bucket.name() == bucket && may_have(cx, reader, one))
+/// Whether the reader still has access to the replicated object at this location.
+pub fn admits(cx: &Context, reader: &PublicKey, Location { bucket, key, .. }: &Location) -> bool {
+    let owns = |one: &BucketSubscription| one.bucket.name() == bucket.name() && one.keys.remote(key.as_str()).is_some();
+    cx.registry.subscriptions().iter().any(|one| owns(one) && may_have(cx, reader, one))
 }
 
 fn may_have(cx: &Context, reader: &PublicKey, subscription: &BucketSubscription) -> bool {
@@ -37,9 +38,10 @@ fn may_have(cx: &Context, reader: &PublicKey, subscription: &BucketSubscription)
         && !cx.replication.grants.governing(subscription.author, &interest, reader).is_empty()
 }
 
-async fn find(subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {
-    let key = subscription.queries.find(*hash).await?;
-    let object = subscription.bucket.head(&key).await.ok()??;
+async fn find(cx: &Context, subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {
+    let key = subscription.keys.local(&subscription.queries.find(*hash).await?).ok()?;
+    let mut object = subscription.bucket.head(&key).await.ok()??;
+    adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
     // What somebody has put in its place is not the author's.
     let origin = object.own_origin()?;
     let is_right = origin.hash == hash.to_string() && origin.author == subscription.author.to_string();

@@ -24,24 +24,28 @@ struct Arrival<'a> {
     author: String,
     /// The author's bucket.
     remote_bucket: &'a str,
+    /// The author's key.
+    remote_key: &'a str,
     /// When it was stored, RFC 3339.
     time: String,
 }
 
 /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that was found
-/// missing and is restored gets a new id, although its catalog entry is the same.
+/// missing and is restored gets a new id, although its catalog entry is the same. `put` has the local key.
 pub(crate) async fn publish(destination: &Destination, put: &Put, wanted: WantedContent) -> Result<(), WriteError> {
     let subscription = &destination.subscription;
+    let (key, local_prefix) = (put.key.as_str(), &subscription.keys.local_prefix);
     let arrival = Arrival {
         bucket: subscription.bucket.name(),
-        key: put.key.as_str(),
+        key,
         size: put.size,
         hash: put.hash.to_string(),
         author: subscription.author.to_string(),
         remote_bucket: &subscription.remote,
+        remote_key: key.strip_prefix(local_prefix).unwrap_or(key),
         time: events::now(),
     };
     let missing_at = destination.missing_at.load(Ordering::Relaxed);
-    let id = format!("{} {} {} {missing_at}", arrival.bucket, wanted.log, wanted.entry);
+    let id = format!("{} {} {} {missing_at}", subscription.destination(), wanted.log, wanted.entry);
     Ok(events::tell(&destination.cx, SUBJECT, &id, &arrival).await?)
 }

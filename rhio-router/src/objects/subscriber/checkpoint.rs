@@ -10,6 +10,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::OperationError;
 use rhio_core::record::Position;
 use rhio_core::seal::Tail;
+use rhio_policy::slots;
 use tracing::warn;
 
 use super::error::SubscribeError;
@@ -20,6 +21,7 @@ use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
 use crate::status::{Count, LogEnd};
 
+use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{LogSubject, Note};
 
 /// The local copy of the catalog, and the plan that follows from it.
@@ -31,11 +33,14 @@ pub(crate) struct StoredCatalogs<'a> {
     subscription: &'a BucketSubscription,
     /// Names the subscription in the state stream.
     id: String,
+    /// It has never run. Other subscriptions' logs must not make it look like a restart, after which every delete in the
+    /// catalog's history counts as pending.
+    is_new: bool,
 }
 
 impl<'a> StoredCatalogs<'a> {
     pub(crate) fn new(cx: &'a Context, subscription: &'a BucketSubscription) -> Self {
-        Self { cx, subscription, id: subscription.id() }
+        Self { cx, subscription, id: subscription.id(), is_new: false }
     }
 
     /// The subject of a log's copy.
@@ -58,6 +63,9 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
     type Note = Note;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, SubscribeError> {
+        if self.is_new {
+            return Ok(Vec::new());
+        }
         let subscription = self.subscription;
         Ok(self.cx.state.bucket_logs(subscription.author, &subscription.remote).await?)
     }
@@ -90,10 +98,44 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
     }
 }
 
+/// Selects the subscription's [slot](slots) in the state stream. Returns whether it is a new one.
+async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
+    let Destination { cx, subscription, .. } = destination;
+    let (bucket, keys) = (subscription.bucket.name(), &subscription.keys);
+    let _claiming = cx.registry.slots.lock().await;
+    let (note, stored) = cx.state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
+    // A subscription with neither prefix has no record.
+    let implicit = || keys.local_prefix.is_empty().then(String::new).into_iter().collect();
+    let mut prefixes: Vec<String> = stored.unwrap_or_else(implicit);
+    let scope = |prefix: &str| format!("{}{prefix}", keys.local_prefix);
+    let slot = slots::choose(&prefixes, &keys.prefix, |prefix| {
+        cx.store.has_destination(bucket, |other| slots::overlap(other, &scope(prefix)))
+    });
+    subscription.set_slot(slot);
+    let is_new = slot == prefixes.len();
+    match prefixes.get_mut(slot) {
+        Some(prefix) if *prefix == keys.prefix => return Ok(false),
+        Some(prefix) => {
+            // Only the previous scope can tell that the bucket was re-created since the checkpoint.
+            let previous = scope(&std::mem::replace(prefix, keys.prefix.clone()));
+            if let Some(previous) = cx.store.bucket_in(bucket, &previous)
+                && previous.is_anew().await
+            {
+                reset(destination).await?;
+            }
+        }
+        None => prefixes.push(keys.prefix.clone()),
+    }
+    cx.state.write_record(note, &prefixes).await?;
+    Ok(is_new)
+}
+
 /// Recovers the catalog and its checkpoint, and advertises the catalog to peers.
-pub async fn load(cx: &Context, subscription: &BucketSubscription) -> Result<FollowedBucket, SubscribeError> {
-    let stored = StoredCatalogs::new(cx, subscription);
-    let catalog = FollowedBucket::load(&stored, subscription.deletes, now_millis()).await?;
+pub async fn load(destination: &Destination) -> Result<FollowedBucket, SubscribeError> {
+    let Destination { cx, subscription, .. } = destination;
+    let is_new = claim_slot(destination).await?;
+    let stored = StoredCatalogs { is_new, ..StoredCatalogs::new(cx, subscription) };
+    let catalog = FollowedBucket::load_with(&stored, || subscription.plan(), now_millis()).await?;
     let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
     cx.state.drop_other_landings(&stored.id, &logs).await?;
     catalog.copies().for_each(|copy| stored.advertise(copy));

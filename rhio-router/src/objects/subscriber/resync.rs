@@ -68,7 +68,11 @@ impl<'a> Comparison<'a> {
                 self.list(None, RETRY_DELAY)
             }
             Event::Page(Ok(page)) => {
-                page.objects.iter().for_each(|object| catalog.plan.see(&object.key, object.size, &object.etag.0));
+                for object in &page.objects {
+                    if let Some(key) = subscription.keys.remote(object.key.as_str()) {
+                        catalog.plan.see(&key, object.size, &object.etag.0);
+                    }
+                }
                 if page.next.is_some() { self.list(page.next, Duration::ZERO) } else { self.finish(catalog) }
             }
         };

@@ -19,6 +19,7 @@ use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
+use super::author_listing::AuthorListing;
 use super::checkpoint::{FollowedBucket, StoredCatalogs, show};
 use super::error::{STALL_TIMEOUT, SubscribeError};
 use super::missing::{self, AuthorBacklog};
@@ -88,6 +89,7 @@ pub struct Session<'a> {
     stall: IdleTimeout,
     lag_logged: Instant,
     author_backlog: AuthorBacklog,
+    author_listing: AuthorListing,
     compared: Compared,
 }
 
@@ -108,6 +110,7 @@ impl<'a> Session<'a> {
             stall: IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT),
             lag_logged: now,
             author_backlog: AuthorBacklog::default(),
+            author_listing: AuthorListing::default(),
             compared: Compared::default(),
         }
     }
@@ -302,7 +305,7 @@ impl<'a> Session<'a> {
                  nats request rhio.deletes '{}'",
                 held.count,
                 held.of,
-                subscription.bucket.name()
+                subscription.destination()
             );
             subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
         } else if self.catalog.listed().is_some() {
@@ -335,6 +338,9 @@ impl<'a> Session<'a> {
     fn show_lag(&mut self) {
         let BucketSubscription { status, failures, .. } = self.subscription;
         show(self.subscription, &mut self.catalog);
+        if self.provider.is_replica() || self.catalog.listed().is_some() {
+            self.author_listing.update(failures, self.catalog.listed().filter(|_| !self.provider.is_replica()));
+        }
         if self.provider.is_replica() {
             // A replica does not know how far the author is.
             self.author_backlog.update(failures, 0);

@@ -6,11 +6,11 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::id::PublicKey;
 use rhio_core::wire::{CloseCode, Interest};
+use rhio_policy::polling;
 
 use super::checkpoint::{FollowedBucket, load, reset, show};
 use super::error::SubscribeError;
@@ -29,9 +29,6 @@ use crate::replication::source_selection::Provider;
 use crate::runtime::supervisor::{self, Job, Supervised};
 use crate::status::diagnostic::Diagnostic;
 
-/// The shortest interval between checks that the destination bucket exists.
-const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Runs one subscription until it is stopped.
 pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Job {
     Box::pin(async move {
@@ -42,13 +39,15 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Job {
 }
 
 /// Waits until the bucket is deleted or re-created.
-async fn deleted(bucket: &dyn Bucket, interval: Duration) -> BucketError {
+async fn deleted(cx: &Context, bucket: &dyn Bucket) -> BucketError {
     loop {
-        tokio::time::sleep(interval.max(MIN_CHECK_INTERVAL)).await;
+        tokio::time::sleep(polling::check_interval(cx.poll_interval)).await;
         if bucket.is_anew().await {
             return BucketError::Missing(bucket.name().to_owned());
         }
-        if let Err(error @ BucketError::Missing(_)) = bucket.check().await {
+        if !cx.store.buckets().is_listed_within(bucket.name(), polling::max_check_age(cx.poll_interval))
+            && let Err(error @ BucketError::Missing(_)) = bucket.check().await
+        {
             return error;
         }
     }
@@ -85,7 +84,7 @@ impl LogConsumer for BucketSubscriber {
 
     async fn prepare(&self) -> Result<FollowedBucket, SubscribeError> {
         let (subscription, destination, bucket) = (&self.subscription, &self.destination, self.destination.bucket());
-        let mut catalog = load(&destination.cx, subscription).await?;
+        let mut catalog = load(destination).await?;
         if let Err(error) = bucket.check().await {
             if matches!(error, BucketError::Missing(_)) {
                 reset(destination).await?;
@@ -126,7 +125,7 @@ impl LogConsumer for BucketSubscriber {
         let outcome = tokio::select! {
             outcome = session.run(watch) => outcome,
             never = replicas::keep(cx, subscription, provider) => match never {},
-            error = deleted(&*subscription.bucket, cx.poll_interval) => Err(error.into()),
+            error = deleted(cx, &*subscription.bucket) => Err(error.into()),
         };
         session.close().await;
         outcome

@@ -37,7 +37,7 @@ pub struct MultipartCheckpoint {
     version: u8,
     /// The local bucket.
     pub bucket: String,
-    /// The object.
+    /// The local key.
     pub key: String,
     /// The content.
     pub hash: BlobHash,
@@ -126,9 +126,9 @@ impl CheckpointedUpload {
     ) -> Result<Self, WriteError> {
         let (slot, stored) = cx.state.upload(&name(bucket.name(), &put.key)).await?;
         if let Some(record) = stored.and_then(|bytes| read(&bytes)) {
-            let part = capabilities::of(bucket).part_size(put.size);
+            let can_complete = capabilities::of(bucket).allows_part_size(put.size, record.part);
             match &record.id {
-                Some(id) if record.is_of(put) && record.part == part => {
+                Some(id) if record.is_of(put) && can_complete => {
                     let upload = Upload { key: put.key.clone(), id: id.clone() };
                     return Ok(Self { slot, record, upload, resumed: true, unsaved: 0 });
                 }
@@ -167,7 +167,7 @@ impl CheckpointedUpload {
         let key = ObjectKey::new(record.key.clone()).map_err(|error| BucketError::Unsuitable(error.to_string()))?;
         write(cx, &mut slot, &record).await?;
         failpoint::hit("upload-intended");
-        let upload = bucket.begin(&key, labels).await?;
+        let upload = bucket.begin_sized(&key, labels, record.part).await?;
         failpoint::hit("upload-begun");
         record.id = Some(upload.id.clone());
         write(cx, &mut slot, &record).await?;
@@ -264,7 +264,8 @@ pub(crate) async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) ->
 /// Aborts the uploads that no worker will resume, such as those of imports that a crash interrupted.
 pub async fn abort_orphans(cx: &Context) {
     let is_resumable = |record: &MultipartCheckpoint| {
-        record.is_running_import(cx) || (!record.is_import() && cx.store.is_destination(&record.bucket))
+        let is_subscribed = cx.store.has_destination(&record.bucket, |prefix| record.key.starts_with(prefix));
+        record.is_running_import(cx) || (!record.is_import() && is_subscribed)
     };
     retry("failed to abort incomplete multipart uploads", MAX_ABORT_BACKOFF, || sweep(cx, is_resumable)).await;
 }

@@ -111,6 +111,12 @@ pub struct Publication {
     pub stream: Option<String>,
     /// The bucket; `null` for subjects.
     pub bucket: Option<String>,
+    /// Only keys that start with this are published; `null` unless the entry has a `prefix`.
+    #[serde(default)]
+    pub prefix: Option<String>,
+    /// Patterns of keys that are not published.
+    #[serde(default)]
+    pub exclude: Vec<String>,
     /// Its state.
     pub state: EntryState,
     /// The blocking error; `null` unless the state is `waiting`.
@@ -204,6 +210,12 @@ pub struct Subscription {
     /// The subject filter in the local stream; `null` unless the entry has a `local_subject`.
     #[serde(default)]
     pub local_subject: Option<String>,
+    /// Only the author's keys that start with this are replicated; `null` unless the entry has a `prefix`.
+    #[serde(default)]
+    pub prefix: Option<String>,
+    /// Precedes the author's key in the local bucket; `null` unless the entry has a `local_prefix`.
+    #[serde(default)]
+    pub local_prefix: Option<String>,
     /// The author's public key; empty while the entry names a peer that has not joined.
     pub author: String,
     /// The author's name; `null` without one.
@@ -286,6 +298,17 @@ pub struct Subscription {
 }
 
 impl Subscription {
+    /// What all of its local keys start with.
+    pub fn local_scope(&self) -> String {
+        self.local_prefix.iter().chain(&self.prefix).map(String::as_str).collect()
+    }
+
+    /// The local bucket, followed by `/` and the [scope](Self::local_scope) if there is one.
+    pub fn bucket_path(&self) -> Option<String> {
+        let (bucket, scope) = (self.bucket.as_ref()?, self.local_scope());
+        Some(if scope.is_empty() { bucket.clone() } else { format!("{bucket}/{scope}") })
+    }
+
     /// The author's name, or the start of its key.
     pub fn author_title(&self) -> &str {
         super::peers::title(self.author_name.as_deref(), &self.author)

@@ -179,7 +179,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         Column::text("LAG"),
     ];
     let row = |entry: &Subscription| {
-        let into = match (&entry.bucket, &entry.stream) {
+        let into = match (entry.bucket_path(), &entry.stream) {
             (Some(bucket), _) => format!("bucket {bucket}"),
             (None, stream) => format!("stream {}", stream.as_deref().unwrap_or("?")),
         };
@@ -198,7 +198,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         without_told(&mut notes, &entry.obstacles);
         notes.extend(source(entry));
         notes.extend(progress(entry));
-        if let (true, Some(bucket)) = (entry.held_deletes, &entry.bucket) {
+        if let (true, Some(bucket)) = (entry.held_deletes, entry.bucket_path()) {
+            let bucket = if bucket.contains('/') { format!("'{}'", bucket.replace('\'', r"'\''")) } else { bucket };
             notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
             notes.push((Tone::Plain, format!("→ rhio confirm-deletes {bucket}")));
         }

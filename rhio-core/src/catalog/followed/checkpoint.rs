@@ -1,0 +1,62 @@
+//! The stored form of a subscription's progress.
+//!
+//! Entries outside the subscription's prefix count as settled, so the progress is stored with that prefix: `0xFF`, the
+//! prefix, `0xFF`, the [`Progress`]. Without a prefix it is the progress alone. A release that predates prefixes takes
+//! the first form for an unknown version, and checks every object.
+
+use bytes::Bytes;
+
+use crate::catalog::CatalogEntry;
+use crate::catalog::progress::Progress;
+use crate::catalog::resume::Commits;
+
+/// Never occurs in UTF-8.
+const DELIMITER: u8 = 0xFF;
+
+#[derive(Debug, Default)]
+pub(super) struct Checkpoint {
+    prefix: String,
+    pub progress: Progress,
+}
+
+impl Checkpoint {
+    pub fn encode(prefix: &str, progress: &Progress) -> Bytes {
+        if prefix.is_empty() {
+            return progress.encode();
+        }
+        [&[DELIMITER], prefix.as_bytes(), &[DELIMITER], &progress.encode()].concat().into()
+    }
+
+    pub fn decode(bytes: &Bytes) -> Option<Self> {
+        let (prefix, progress) = match bytes.splitn(3, |byte| *byte == DELIMITER).collect::<Vec<_>>()[..] {
+            [[], prefix, progress] => (std::str::from_utf8(prefix).ok()?, bytes.slice_ref(progress)),
+            _ => ("", bytes.clone()),
+        };
+        Some(Self { prefix: prefix.to_owned(), progress: Progress::decode(progress).ok()? })
+    }
+
+    /// Whether it accounts for every key with this prefix.
+    pub fn covers(&self, prefix: &str) -> bool {
+        prefix.starts_with(&self.prefix)
+    }
+
+    /// Unsettles the objects that it has skipped. Their deletes stay settled, because nothing was stored to delete.
+    pub async fn widen<C: Commits>(&mut self, mut commits: C) -> Result<(), C::Error> {
+        while let Some((_, operations)) = commits.next().await? {
+            for operation in &operations {
+                for (index, entry) in (operation.before().items..).zip(operation.entries()) {
+                    let key = match entry {
+                        CatalogEntry::Put(put) => &put.key,
+                        CatalogEntry::Unread(unread) if unread.place().is_none() => &unread.key,
+                        _ => continue,
+                    };
+                    if !key.as_str().starts_with(&self.prefix) {
+                        self.progress.remove(index);
+                    }
+                }
+            }
+        }
+        self.prefix.clear();
+        Ok(())
+    }
+}

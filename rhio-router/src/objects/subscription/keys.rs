@@ -1,0 +1,55 @@
+//! Maps the author's keys to local ones.
+
+use rhio_blobs::bucket::BucketError;
+use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
+
+use crate::settings::SubscribeBucket;
+
+/// Which of the author's keys a subscription wants, and where it stores them. The plan and the list of failures use the
+/// author's keys. Everything that touches the destination bucket uses local keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyMap {
+    pub prefix: String,
+    pub local_prefix: String,
+}
+
+impl KeyMap {
+    pub fn of(entry: &SubscribeBucket) -> Self {
+        Self { prefix: entry.prefix.clone(), local_prefix: entry.local_prefix.clone() }
+    }
+
+    pub fn wants(&self, key: &ObjectKey) -> bool {
+        key.as_str().starts_with(&self.prefix)
+    }
+
+    /// What all of its local keys start with.
+    pub fn scope(&self) -> String {
+        format!("{}{}", self.local_prefix, self.prefix)
+    }
+
+    /// `bucket/scope`, or the bucket alone without a scope.
+    pub fn destination(&self, bucket: &str) -> String {
+        path(bucket, &self.scope())
+    }
+
+    /// The source and the destination, as they appear in a subscription's id.
+    pub fn ends(&self, remote: &str, local: &str) -> (String, String) {
+        (path(remote, &self.prefix), self.destination(local))
+    }
+
+    /// # Errors
+    /// When the local key would be too long.
+    pub fn local(&self, key: &ObjectKey) -> Result<ObjectKey, BucketError> {
+        let too_long = |_| BucketError::Unsuitable(format!("with 'local_prefix', its key exceeds {MAX_KEY_LEN} bytes"));
+        ObjectKey::new(format!("{}{key}", self.local_prefix)).map_err(too_long)
+    }
+
+    /// The author's key for a local one; `None` outside the scope.
+    pub fn remote(&self, local: &str) -> Option<ObjectKey> {
+        ObjectKey::new(local.strip_prefix(&self.local_prefix)?).ok().filter(|key| self.wants(key))
+    }
+}
+
+fn path(bucket: &str, prefix: &str) -> String {
+    if prefix.is_empty() { bucket.to_owned() } else { format!("{bucket}/{prefix}") }
+}
