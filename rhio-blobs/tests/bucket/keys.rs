@@ -126,13 +126,8 @@ async fn awkward_keys_are_stored_or_refused(place: &Place) {
         assert_eq!(get(&*place.bucket, name).await.unwrap(), b"untouched", "{name:?}");
     }
     // Nothing of what it took to find that out is left.
-    // A listing has no word for some control characters: servers put others in their place.
-    let sayable = |name: &str| !name.contains(['\u{1}', '\u{fffd}']);
-    stored.retain(|name| sayable(name));
     stored.sort_unstable();
-    let mut listed = keys(&*place.bucket).await;
-    listed.retain(|name| sayable(name));
-    assert_eq!(listed, stored);
+    assert_eq!(keys(&*place.bucket).await, stored);
     for name in [".", "..", "../outside", "a/./b", "a/../b", "./.", "a/.."] {
         let written = place.bucket.put(&key(name), content("x"), &Labels::default(), &Condition::None).await;
         assert!(matches!(written, Err(BucketError::Unsuitable(_))), "{name:?} {written:?}");

@@ -3,10 +3,11 @@
 use std::ops::Range;
 
 use data_encoding::HEXLOWER;
-use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderMap, LAST_MODIFIED};
+use reqwest::StatusCode;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, DATE, ETAG, HeaderMap, HeaderName, LAST_MODIFIED};
 use rhio_core::object::{AUTHOR_ATTRIBUTE, Attributes, HASH_ATTRIBUTE, MAX_ETAG_LEN, MTIME_ATTRIBUTE, ObjectKey};
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
+use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use crate::bucket::{Etag, Labels, Object, Origin};
 
@@ -20,26 +21,42 @@ const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const OWN_KEY: &str = "x-amz-server-side-encryption-customer-algorithm";
 /// How many tags an object has, if any.
 const TAGS: &str = "x-amz-tagging-count";
+/// Starts the version of an object without an ETag, which is derived from its size and time.
+const DERIVED: &str = "rhio:";
+/// Ends a derived version while another write could get the same time, so that the object is read again afterwards.
+const UNSETTLED: &str = ":new";
+/// Times have whole seconds.
+const SETTLE_MS: u64 = 2000;
 
-/// The object that an answer is about, which was asked for under this key.
+/// The object that a response describes, which was requested under this key.
 pub(super) fn object(key: &ObjectKey, headers: &HeaderMap) -> Result<Object, String> {
-    let text = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-    let size = text(CONTENT_LENGTH).and_then(|len| len.parse().ok());
-    let modified = text(LAST_MODIFIED).and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
+    object_with(key, headers, None, None)
+}
+
+/// The same, with a size and time for a response that lacks them.
+pub(super) fn object_with(
+    key: &ObjectKey,
+    headers: &HeaderMap,
+    listed_size: Option<u64>,
+    listed_time: Option<u64>,
+) -> Result<Object, String> {
+    let size = size(headers).or(listed_size).ok_or("the server's response has no valid object size")?;
+    let modified = time(headers, LAST_MODIFIED).or(listed_time);
+    let modified = modified.ok_or("the server's response has no valid Last-Modified header")?;
     let pairs = headers
         .iter()
         .filter_map(|(name, value)| Some((name.as_str().to_owned(), String::from_utf8(value.as_bytes().into()).ok()?)));
     let attributes = Attributes::keep(pairs);
     let noted = noted(headers);
-    let etag = etag(headers).ok_or("the server's response has no valid ETag header")?;
+    let etag = etag(headers).unwrap_or_else(|| derived(headers, size, modified));
     let meant = noted.as_ref().map(|noted| noted.attributes);
     Ok(Object {
-        size: size.ok_or("the server's response has no valid object size")?,
+        size,
         is_encrypted: headers.contains_key(OWN_KEY)
             || headers.get(ENCRYPTION).is_some_and(|how| how.as_bytes().starts_with(b"aws:kms")),
-        is_as_written: noted.as_ref().and_then(|noted| noted.is_called(&etag)),
+        is_as_written: noted.as_ref().filter(|_| !is_derived(&etag)).and_then(|noted| noted.is_called(&etag)),
         etag,
-        modified: modified.map(millis).ok_or("the server's response has no valid Last-Modified header")?,
+        modified,
         origin: origin(headers, meant.unwrap_or_else(|| attributes.digest())),
         is_elsewhere: noted.is_some_and(|noted| noted.key != key_sum(key)),
         attributes,
@@ -115,11 +132,78 @@ pub(super) fn unquoted(text: &str) -> Option<Etag> {
     good.then(|| Etag(text.to_owned()))
 }
 
-/// Whether an answer has this range.
-pub(super) fn is_range(headers: &HeaderMap, range: &Range<u64>) -> bool {
-    let value = headers.get(CONTENT_RANGE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let wanted = format!("{}-{}", range.start, range.end.saturating_sub(1));
-    value.strip_prefix("bytes ").and_then(|rest| rest.split_once('/')).is_some_and(|(got, _)| got.trim() == wanted)
+fn derived(headers: &HeaderMap, size: u64, modified: u64) -> Etag {
+    Etag(format!("{DERIVED}{size}:{modified}{}", if is_settled(headers, modified) { "" } else { UNSETTLED }))
+}
+
+/// Whether a version is unknown to the server, which sent no ETag.
+pub(super) fn is_derived(version: &Etag) -> bool {
+    version.0.starts_with(DERIVED)
+}
+
+/// Whether a write after this response gets a later time than `modified`.
+pub(super) fn is_settled(headers: &HeaderMap, modified: u64) -> bool {
+    time(headers, DATE).unwrap_or_else(|| millis(OffsetDateTime::now_utc())) >= modified.saturating_add(SETTLE_MS)
+}
+
+pub(super) fn is_same_version(a: &Etag, b: &Etag) -> bool {
+    a == b || is_derived(a) && a.0.trim_end_matches(UNSETTLED) == b.0.trim_end_matches(UNSETTLED)
+}
+
+/// Whether a response is about this version.
+pub(super) fn has_version(headers: &HeaderMap, version: &Etag) -> bool {
+    let found = match is_derived(version) {
+        true => size(headers).zip(time(headers, LAST_MODIFIED)).map(|(size, time)| derived(headers, size, time)),
+        false => etag(headers),
+    };
+    found.is_some_and(|found| is_same_version(&found, version))
+}
+
+/// Whether a response's body is this range. `rclone serve s3` sends ranges with status 200.
+pub(super) fn has_range(status: StatusCode, headers: &HeaderMap, range: &Range<u64>) -> bool {
+    let is_named = match content_range(headers) {
+        Some((sent, _)) => sent == *range,
+        None => status == StatusCode::OK && range.start == 0,
+    };
+    is_named && content_length(headers).is_none_or(|len| len == range.end - range.start)
+}
+
+/// The range of a response's body, and the object's size.
+pub(super) fn content_range(headers: &HeaderMap) -> Option<(Range<u64>, Option<u64>)> {
+    let value = headers.get(CONTENT_RANGE)?.to_str().ok()?;
+    let (range, size) = value.trim_start_matches("bytes").trim_start_matches([' ', '=']).split_once('/')?;
+    let (first, last) = range.trim().split_once('-')?;
+    let range = first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?;
+    (!range.is_empty()).then(|| (range, size.trim().parse().ok()))
+}
+
+pub(super) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// The size of the whole object.
+pub(super) fn size(headers: &HeaderMap) -> Option<u64> {
+    content_range(headers).map_or_else(|| content_length(headers), |(_, size)| size)
+}
+
+fn time(headers: &HeaderMap, name: HeaderName) -> Option<u64> {
+    timestamp(headers.get(name)?.to_str().ok()?).map(whole_seconds)
+}
+
+/// Headers have whole seconds, while MinIO and others list milliseconds. An object's two times must be equal.
+pub(super) fn whole_seconds(millis: u64) -> u64 {
+    millis / 1000 * 1000
+}
+
+/// Milliseconds since the Unix epoch. Like botocore, it takes either format anywhere, and UTC for a missing zone.
+pub(super) fn timestamp(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let time = OffsetDateTime::parse(text, &Rfc3339).or_else(|_| OffsetDateTime::parse(text, &Rfc2822)).or_else(|_| {
+        let local = text.trim_end_matches("UTC").trim_end();
+        OffsetDateTime::parse(&format!("{local}Z"), &Rfc3339)
+            .or_else(|_| OffsetDateTime::parse(&format!("{local} GMT"), &Rfc2822))
+    });
+    time.ok().map(millis)
 }
 
 /// Headers that say what rhio notes with an object under this key. The time is none of its attributes, which are compared by
@@ -162,14 +246,44 @@ mod tests {
     #[test]
     fn a_range_is_the_one_asked_for() {
         let headers = |text: &'static str| HeaderMap::from_iter([(CONTENT_RANGE, text.parse().unwrap())]);
-        assert!(is_range(&headers("bytes 5-9/20"), &(5..10)));
-        assert!(is_range(&headers("bytes 5-9/*"), &(5..10)));
-        assert!(!is_range(&headers("bytes 5-8/20"), &(5..10)));
-        assert!(!is_range(&HeaderMap::new(), &(5..10)));
+        for status in [StatusCode::OK, StatusCode::PARTIAL_CONTENT] {
+            for text in ["bytes 5-9/20", "bytes 5-9/*", "bytes=5-9/20"] {
+                assert!(has_range(status, &headers(text), &(5..10)), "{text}");
+            }
+            for text in ["bytes 5-8/20", "bytes 9-5/20", "bytes 5-18446744073709551615/20", ""] {
+                assert!(!has_range(status, &headers(text), &(5..10)), "{text}");
+            }
+        }
+        assert!(!has_range(StatusCode::OK, &headers("bytes 5-9/20"), &(0..5)));
     }
 
     #[test]
-    fn an_object_needs_size_version_and_time() {
+    fn times_are_read_in_the_formats_that_servers_use() {
+        for text in [
+            "Tue, 15 Nov 1994 12:45:26 GMT",
+            "Tue, 15 Nov 1994 12:45:26 UTC",
+            "1994-11-15T13:45:26+01:00",
+            "1994-11-15T12:45:26",
+        ] {
+            assert_eq!(timestamp(text), Some(784_903_526_000), "{text}");
+        }
+        assert_eq!(timestamp("yesterday"), None);
+    }
+
+    #[test]
+    fn a_derived_version_changes_once_its_second_is_over() {
+        let at = |date: &str| {
+            let pairs = [(CONTENT_LENGTH, "3"), (LAST_MODIFIED, "Tue, 15 Nov 1994 12:45:26 GMT"), (DATE, date)];
+            HeaderMap::from_iter(pairs.map(|(name, value)| (name, value.parse().unwrap())))
+        };
+        let [early, late, later] = ["27", "28", "59"].map(|second| at(&format!("Tue, 15 Nov 1994 12:45:{second} GMT")));
+        let version = |headers| object(&ObjectKey::new("k").unwrap(), headers).unwrap().etag;
+        assert!(version(&early) != version(&late) && version(&late) == version(&later));
+        assert!(has_version(&later, &version(&early)), "the first version can still be read");
+    }
+
+    #[test]
+    fn an_object_needs_size_and_time() {
         let (key, mut headers) = (ObjectKey::new("k").unwrap(), HeaderMap::new());
         headers.insert(CONTENT_LENGTH, "3".parse().unwrap());
         headers.insert(ETAG, "\"e\"".parse().unwrap());

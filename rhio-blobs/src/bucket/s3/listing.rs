@@ -1,108 +1,153 @@
-//! Listings that come to an end.
+//! Decides how a listing continues, and makes sure that it ends.
 //!
-//! A server may answer with pages that it has given before, for ever. So what asks for the next page also says what the
-//! listing has shown: how many pages there were, and how one of them began. That one is replaced by the newest whenever
-//! their number has doubled, so that a circle of any length is noticed.
+//! If a continuation token is missing, repeated or leads to an earlier page, the listing continues with `start-after`. If that
+//! repeats a page too, it fails. To notice a cycle of any length, the cursor remembers how one page began, and replaces that by
+//! the newest whenever the number of pages has doubled.
 
-use crate::bucket::Page;
+use serde::{Deserialize, Serialize};
 
-/// Most pages without any object that come one after the other. Where much was deleted there may be some.
-const MOST_EMPTY: u32 = 10_000;
+use super::xml::{ListPage, Spelling};
 
-/// How far a listing is.
-#[derive(Debug, Default)]
-pub(super) struct Course {
+/// The most consecutive pages without an entry. There may be some where much was deleted.
+const MAX_EMPTY_PAGES: u32 = 10_000;
+
+/// The position of a listing.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Cursor {
     pages: u64,
-    /// Pages without an object since the last one that had some.
+    /// Consecutive pages without an entry.
     empty: u32,
-    /// How one of the pages began.
+    /// The hash of how one page began.
     mark: String,
+    last_key: Option<String>,
+    token: Option<String>,
+    distrusts_tokens: bool,
 }
 
-impl Course {
-    /// Reads what [`Course::next`] has made: how far the listing is, and what the server wants to be told.
-    pub(super) fn read(text: &str) -> Option<(Self, &str)> {
-        let mut parts = text.splitn(4, '-');
-        let (pages, empty) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        Some((Self { pages, empty, mark: parts.next()?.to_owned() }, parts.next()?))
+impl Cursor {
+    pub(super) fn decode(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
     }
 
-    /// What asks for the page after this one; `None` at the end.
+    pub(super) fn encode(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    pub(super) fn distrusts_tokens(&self) -> bool {
+        self.distrusts_tokens
+    }
+
+    /// The parameter that requests the page at this position.
+    pub(super) fn query(&self) -> Option<(&'static str, &str)> {
+        let token = self.token.as_deref().map(|token| ("continuation-token", token));
+        token.or(self.last_key.as_deref().map(|key| ("start-after", key)))
+    }
+
+    /// The position after this page; `None` at the end.
     ///
     /// # Errors
-    /// When there is no end.
-    pub(super) fn next(self, page: &Page) -> Result<Option<String>, &'static str> {
-        let Some(token) = &page.next else { return Ok(None) };
-        // No key comes twice in a listing, whatever its order. A server may make up a new token each time.
-        let begin = page.objects.first().map_or((None, &**token), |object| (Some(&object.key), ""));
-        let begin = blake3::hash(format!("{begin:?}").as_bytes()).to_hex()[..16].to_owned();
-        if begin == self.mark {
-            return Err("the server's listing does not advance: it repeats an earlier page");
+    /// When the listing cannot continue, or has no end.
+    pub(super) fn advance(mut self, page: &ListPage) -> Result<Option<Self>, &'static str> {
+        const REPEATS: &str = "the server's listing does not advance: it repeats an earlier page";
+        if !page.is_truncated {
+            return Ok(None);
         }
-        let empty = if page.objects.is_empty() { self.empty + 1 } else { 0 };
-        if empty > MOST_EMPTY {
+        self.empty = if page.entries.is_empty() { self.empty + 1 } else { 0 };
+        if self.empty > MAX_EMPTY_PAGES {
             return Err("the server's listing returned too many consecutive empty pages");
         }
-        let pages = self.pages + 1;
-        let mark = if pages.is_power_of_two() { begin } else { self.mark };
-        Ok(Some(format!("{pages}-{empty}-{mark}-{token}")))
+        // No key comes twice in a listing, whatever its order. A server may make up a new token each time.
+        let begin = page.entries.first().map_or((None, page.token.as_ref()), |entry| (Some(&entry.name), None));
+        let begin = blake3::hash(format!("{begin:?}").as_bytes()).to_hex()[..16].to_owned();
+        let repeats = begin == self.mark;
+        if repeats && self.distrusts_tokens {
+            return Err(REPEATS);
+        }
+        self.pages += 1;
+        if self.pages.is_power_of_two() {
+            self.mark = begin;
+        }
+        let last = page.entries.iter().rfind(|entry| entry.spelling == Spelling::Exact && !entry.name.is_empty());
+        if let Some(last) = last {
+            self.last_key = Some(last.name.clone());
+        }
+        let is_usable = !repeats && page.token.is_some() && page.token != self.token;
+        if is_usable && (!self.distrusts_tokens || last.is_none()) {
+            return Ok(Some(Self { token: page.token.clone(), ..self }));
+        }
+        if self.last_key.is_none() || self.distrusts_tokens && last.is_none() {
+            return Err(match page.token {
+                Some(_) => REPEATS,
+                None => "the server's listing is truncated but has no continuation token",
+            });
+        }
+        if !self.distrusts_tokens {
+            // The pages that follow may have been seen in the cycle.
+            (self.pages, self.mark) = (0, String::new());
+        }
+        Ok(Some(Self { token: None, distrusts_tokens: true, ..self }))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rhio_core::object::ObjectKey;
+    use std::collections::BTreeSet;
 
+    use super::super::xml::Entry;
     use super::*;
-    use crate::bucket::{Etag, Listed};
 
-    /// Asks for pages until there is no next one, or an error, or too many. `server` says which object follows after a token, if
-    /// any, and the next token.
-    fn pages(most: usize, server: impl Fn(usize, &str) -> (Option<usize>, Option<String>)) -> Result<usize, usize> {
-        let mut from: Option<String> = None;
-        for number in 1..=most {
-            let (course, token) = from.as_deref().map_or_else(Default::default, |from| Course::read(from).unwrap());
-            let (object, next) = server(number, token);
-            let listed = |object: usize| Listed {
-                key: ObjectKey::new(format!("k{object}")).unwrap(),
-                size: 1,
-                etag: Etag("e".into()),
-                modified: 0,
-            };
-            let page = Page { objects: object.map(listed).into_iter().collect(), next, ..Page::default() };
-            match course.next(&page) {
-                Ok(Some(next)) => from = Some(next),
-                Ok(None) => return Ok(number),
-                Err(_) => return Err(number),
+    /// Lists to the end. `server` gets the request's number and parameter, and returns a key, if any, and a token. The key `end`
+    /// ends the listing.
+    fn list(
+        max_pages: usize,
+        end: usize,
+        server: impl Fn(usize, Option<(&str, &str)>) -> (Option<usize>, Option<String>),
+    ) -> Result<BTreeSet<usize>, &'static str> {
+        let (mut cursor, mut keys) = (Cursor::default(), BTreeSet::new());
+        for number in 1..=max_pages {
+            let (key, token) = server(number, cursor.query());
+            keys.extend(key);
+            let entries = key.map(|key| Entry { name: key.to_string(), ..Entry::default() }).into_iter().collect();
+            match cursor.advance(&ListPage { entries, is_truncated: key != Some(end), token })? {
+                Some(next) => cursor = Cursor::decode(&next.encode()).unwrap(),
+                None => return Ok(keys),
             }
         }
-        panic!("it goes on after {most} pages")
+        panic!("no end after {max_pages} pages")
     }
 
     #[test]
-    fn a_circle_of_any_length_is_noticed_soon() {
+    fn a_cycle_of_any_length_is_left_with_start_after_or_fails() {
         for (before, round) in [(0, 1), (1, 1), (0, 2), (1, 2), (3, 5), (100, 1), (7, 64), (1000, 999)] {
             let at = |page: usize| if page < before { page } else { before + (page - before) % round };
-            // Page after page, each named by the token that leads to it; with objects, and without any.
-            let of = |token: &str| token.parse::<usize>().unwrap_or(0);
-            let most = 3 * (before + round) + 1;
-            assert!(pages(most, |_, token| (Some(of(token)), Some(at(of(token) + 1).to_string()))).is_err());
-            assert!(pages(most, |_, token| (None, Some(at(of(token) + 1).to_string()))).is_err());
-            // Each token is new.
-            assert!(pages(most, |number, _| (Some(at(number - 1)), Some(format!("new-{number}")))).is_err());
+            let by_token = |query: Option<(&str, &str)>| match query {
+                Some(("continuation-token", token)) => token.parse().unwrap(),
+                _ => 0,
+            };
+            let (max, end) = (6 * (before + round) + 10, before + round + 3);
+            let listed = list(max, end, |_, query| match query {
+                Some(("start-after", key)) => (Some(key.parse::<usize>().unwrap() + 1), Some("0".into())),
+                _ => (Some(by_token(query)), Some(at(by_token(query) + 1).to_string())),
+            });
+            assert_eq!(listed, Ok((0..=end).collect()));
+            // These servers ignore `start-after`: with keys, without any, and with a new token each time.
+            let next = |query: Option<(&str, &str)>| Some(at(by_token(query) + 1).to_string());
+            assert!(list(max, end, |_, query| (Some(by_token(query)), next(query))).is_err());
+            assert!(list(max, end, |_, query| (None, next(query))).is_err());
+            assert!(list(2 * max, end, |number, _| (Some(at(number - 1)), Some(format!("new-{number}")))).is_err());
         }
-        let without_end = pages(MOST_EMPTY as usize + 2, |number, _| (None, Some(number.to_string())));
-        assert_eq!(without_end, Err(MOST_EMPTY as usize + 1));
+        let endless = list(MAX_EMPTY_PAGES as usize + 1, 0, |number, _| (None, Some(number.to_string())));
+        assert!(endless.unwrap_err().contains("empty pages"));
     }
 
     #[test]
-    fn a_long_listing_comes_to_its_end() {
-        let odd = |number: usize| format!("-{number}-\u{e9}=/");
-        let listed = pages(5000, |number, token| {
-            assert!(number == 1 || token == odd(number - 1));
-            // Some pages have nothing.
-            ((number % 7 > 0).then_some(number), (number < 4000).then(|| odd(number)))
+    fn a_long_listing_follows_its_tokens() {
+        let token = |number: usize| format!("-{number}-\u{e9}=/\"");
+        let listed = list(4000, 4000, |number, query| {
+            assert!(number == 1 || query == Some(("continuation-token", &token(number - 1))));
+            // Some pages are empty.
+            ((number % 7 > 0).then_some(number), Some(token(number)))
         });
-        assert_eq!(listed, Ok(4000));
+        assert_eq!(listed.unwrap().len(), 4000 - 4000 / 7);
     }
 }

@@ -4,32 +4,81 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 use quick_xml::de::from_str;
-use quick_xml::escape::escape;
-use rhio_core::object::ObjectKey;
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::headers::{millis, unquoted};
-use super::request::can_be_asked_for;
-use crate::bucket::{Etag, Listed, Page, Part, Skipped, Unfit};
+use super::headers::{timestamp, unquoted, whole_seconds};
+use crate::bucket::{Etag, Part};
+
+/// What a server that ignores `encoding-type`, such as versitygw, lists in place of a character that XML 1.0 forbids.
+pub(super) const MASK: char = char::REPLACEMENT_CHARACTER;
+
+/// The characters that [`MASK`] may stand for, the likeliest first.
+pub(super) fn maskable() -> impl DoubleEndedIterator<Item = char> {
+    let controls = ('\u{1}'..='\u{1f}').filter(|c| !matches!(c, '\t' | '\n' | '\r' | '\u{1b}'));
+    [MASK, '\u{1b}'].into_iter().chain(controls).chain(['\u{fffe}', '\u{ffff}'])
+}
+
+/// How an entry's name relates to its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Spelling {
+    #[default]
+    Exact,
+    /// It contains [`MASK`].
+    Masked,
+    /// The key is not UTF-8.
+    Invalid,
+}
+
+/// An object as the server lists it. Servers omit or garble any of the fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) spelling: Spelling,
+    pub(super) size: Option<u64>,
+    pub(super) etag: Option<Etag>,
+    pub(super) modified: Option<u64>,
+}
+
+impl Entry {
+    /// Whether the server would list this key under the entry's name.
+    pub(super) fn is_key(&self, key: &str) -> bool {
+        match self.spelling {
+            Spelling::Exact => self.name == key,
+            Spelling::Masked => {
+                self.name.chars().eq(key.chars().map(|c| maskable().find(|m| *m == c).map_or(c, |_| MASK)))
+            }
+            Spelling::Invalid => false,
+        }
+    }
+}
+
+/// One response to ListObjectsV2.
+#[derive(Debug)]
+pub(super) struct ListPage {
+    pub(super) entries: Vec<Entry>,
+    pub(super) is_truncated: bool,
+    /// `None` if it is missing or masked.
+    pub(super) token: Option<String>,
+}
 
 #[derive(Deserialize)]
 struct ListBucketResult {
-    // What tells a complete listing from any other document: never taken for granted.
-    #[serde(rename = "IsTruncated")]
-    truncated: bool,
-    #[serde(rename = "NextContinuationToken")]
-    next: Option<String>,
-    #[serde(rename = "EncodingType")]
-    encoding: Option<String>,
+    #[serde(rename = "IsTruncated", default)]
+    truncated: String,
+    #[serde(rename = "KeyCount")]
+    count: Option<String>,
+    #[serde(rename = "NextContinuationToken", default)]
+    next: String,
+    #[serde(rename = "EncodingType", default)]
+    encoding: String,
     #[serde(rename = "Contents", default)]
     objects: Vec<Contents>,
 }
 
 #[derive(Deserialize)]
 struct Contents {
-    // Servers leave some of these out, or write something else. That is no matter of the other objects.
     #[serde(rename = "Key", default)]
     key: String,
     #[serde(rename = "Size", default)]
@@ -40,54 +89,32 @@ struct Contents {
     modified: String,
 }
 
-impl Contents {
-    fn listed(&self, encoding: Option<&str>) -> Result<Listed, Skipped> {
-        let name = decoded(&self.key, encoding);
-        let unfit = |why| Skipped::new(name.as_deref().unwrap_or(&self.key), why);
-        let unreadable = |what| unfit(Unfit::Unreadable(format!("the server's listing has no valid {what} for it")));
-        // Without a version it can't be told whether it has changed.
-        let etag = unquoted(&self.etag).ok_or_else(|| unfit(Unfit::Version))?;
-        let key = name.as_deref().and_then(|name| ObjectKey::new(name).ok());
-        let key = key.filter(|key| can_be_asked_for(key.as_str())).ok_or_else(|| unfit(Unfit::Name))?;
-        let size = self.size.trim().parse().map_err(|_| unreadable("Size"))?;
-        // An object's own answer has whole seconds (a date of HTTP), while MinIO and others list milliseconds. The two
-        // must be the same, or the object would look changed in every listing.
-        let modified = time_of(&self.modified).ok_or_else(|| unreadable("LastModified"))? / 1000 * 1000;
-        Ok(Listed { key, size, etag, modified })
-    }
-}
-
-/// One page of a listing. A server that does not encode names may write one that is no text, which is no matter of the
-/// others.
-pub(super) fn page_of(answer: &[u8]) -> Result<Page, String> {
-    let text = String::from_utf8_lossy(answer);
-    let mut page = page(&text)?;
-    if let Cow::Owned(_) = text {
-        let is_odd = |name: &str| name.contains(char::REPLACEMENT_CHARACTER);
-        if page.next.as_deref().is_some_and(is_odd) {
-            // Who asks so for the rest gets something else.
-            return Err("cannot continue the listing: the server's continuation token is not valid text".to_owned());
-        }
-        let odd = page.objects.extract_if(.., |object| is_odd(object.key.as_str()));
-        page.skipped.extend(odd.map(|object| Skipped::new(object.key.as_str(), Unfit::Name)));
-    }
-    Ok(page)
-}
-
-fn page(text: &str) -> Result<Page, String> {
-    let result: ListBucketResult = parse(text, "ListBucketResult")?;
-    let mut page = Page { objects: Vec::with_capacity(result.objects.len()), ..Page::default() };
-    for object in result.objects {
-        match object.listed(result.encoding.as_deref()) {
-            Ok(listed) => page.objects.push(listed),
-            Err(skipped) => page.skipped.push(skipped),
-        }
-    }
-    if result.truncated {
-        let next = result.next.filter(|next| !next.is_empty());
-        page.next = Some(next.ok_or("the server's listing is truncated but has no continuation token")?);
-    }
-    Ok(page)
+pub(super) fn list_page(body: &[u8]) -> Result<ListPage, String> {
+    // A name that is not UTF-8 must not hide the others.
+    let text = String::from_utf8_lossy(body);
+    let result: ListBucketResult = parse(&text, "ListBucketResult")?;
+    let has_fields = result.count.is_some() || !result.next.is_empty() || !result.objects.is_empty();
+    // Another document must not pass for an empty listing.
+    let is_truncated = boolean(&result.truncated).or(has_fields.then_some(!result.next.is_empty()));
+    let is_truncated = is_truncated.ok_or("the server's listing has no IsTruncated, KeyCount or Contents")?;
+    let is_encoded = result.encoding.trim() == "url";
+    let entry = |object: Contents| {
+        let (name, spelling) = match is_encoded.then(|| url_decoded(&object.key)) {
+            _ if object.key.contains(MASK) && matches!(text, Cow::Owned(_)) => (object.key, Spelling::Invalid),
+            Some(Some(name)) => (name, Spelling::Exact),
+            Some(None) => (object.key, Spelling::Invalid),
+            None if object.key.contains(MASK) => (object.key, Spelling::Masked),
+            None => (object.key, Spelling::Exact),
+        };
+        let (size, modified) = (object.size.trim().parse().ok(), timestamp(&object.modified).map(whole_seconds));
+        Entry { name, spelling, size, etag: unquoted(&object.etag), modified }
+    };
+    let entries = result.objects.into_iter().map(entry).collect();
+    Ok(ListPage {
+        entries,
+        is_truncated,
+        token: Some(result.next).filter(|next| !next.is_empty() && !next.contains(MASK)),
+    })
 }
 
 #[derive(Deserialize)]
@@ -103,10 +130,10 @@ pub(super) fn upload_id(text: &str) -> Result<String, String> {
 
 #[derive(Deserialize)]
 struct ListPartsResult {
-    #[serde(rename = "IsTruncated")]
-    truncated: bool,
-    #[serde(rename = "NextPartNumberMarker")]
-    next: Option<u32>,
+    #[serde(rename = "IsTruncated", default)]
+    truncated: String,
+    #[serde(rename = "NextPartNumberMarker", default)]
+    next: String,
     #[serde(rename = "Part", default)]
     parts: Vec<ListedPart>,
 }
@@ -132,11 +159,11 @@ pub(super) fn parts(text: &str) -> Result<(Vec<Written>, Option<u32>), String> {
     let mut parts = Vec::with_capacity(result.parts.len());
     for part in result.parts {
         let etag = unquoted(&part.etag).ok_or("the server's ListParts response has a part without an ETag")?;
-        let modified = part.modified.as_deref().and_then(time_of).unwrap_or(0);
+        let modified = part.modified.as_deref().and_then(timestamp).unwrap_or(0);
         parts.push((Part { number: part.number, size: part.size, etag }, modified));
     }
-    let next = result.next.filter(|next| *next > 0);
-    match result.truncated {
+    let next = result.next.trim().parse().ok().filter(|next| *next > 0);
+    match boolean(&result.truncated).unwrap_or(false) {
         true => {
             Ok((parts, Some(next.ok_or("the server's ListParts response is truncated but has no next part marker")?)))
         }
@@ -147,7 +174,7 @@ pub(super) fn parts(text: &str) -> Result<(Vec<Written>, Option<u32>), String> {
 #[derive(Deserialize)]
 struct ListMultipartUploadsResult {
     #[serde(rename = "IsTruncated", default)]
-    truncated: bool,
+    truncated: String,
     #[serde(rename = "NextKeyMarker")]
     next_key: Option<String>,
     #[serde(rename = "NextUploadIdMarker")]
@@ -178,19 +205,19 @@ pub(super) struct Uploads {
 /// One page of uploads.
 pub(super) fn uploads(text: &str) -> Result<Uploads, String> {
     let result: ListMultipartUploadsResult = parse(text, "ListMultipartUploadsResult")?;
-    let begun = |upload: &UploadOf| upload.begun.as_deref().and_then(time_of).unwrap_or(0);
+    let begun = |upload: &UploadOf| upload.begun.as_deref().and_then(timestamp).unwrap_or(0);
     let uploads = result.uploads.into_iter().map(|upload| {
         let begun = begun(&upload);
         (upload.key, upload.id, begun)
     });
-    let next = result.truncated.then_some((result.next_key, result.next_id));
+    let next = boolean(&result.truncated).unwrap_or(false).then_some((result.next_key, result.next_id));
     Ok(Uploads { uploads: uploads.collect(), next })
 }
 
 #[derive(Deserialize)]
 struct Tagging {
     #[serde(rename = "TagSet")]
-    set: TagSet,
+    set: Option<TagSet>,
 }
 
 #[derive(Deserialize)]
@@ -210,7 +237,10 @@ struct Tag {
 /// An object's tags, as names and values.
 pub(super) fn tags(text: &str) -> Result<Vec<(String, String)>, String> {
     let result: Tagging = parse(text, "Tagging")?;
-    Ok(result.set.tags.into_iter().map(|tag| (tag.name, tag.value)).collect())
+    if result.set.is_none() && root(text) != Some("Tagging") {
+        return Err(not(text, "Tagging"));
+    }
+    Ok(result.set.into_iter().flat_map(|set| set.tags).map(|tag| (tag.name, tag.value)).collect())
 }
 
 #[derive(Deserialize)]
@@ -305,19 +335,9 @@ pub(super) fn one_of_each(mut parts: Vec<Written>) -> Vec<Part> {
     of_each.collect()
 }
 
-/// What asks to make an object of parts.
-pub(super) fn completion(parts: &[Part]) -> String {
-    let mut text = String::from("<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
-    for part in parts {
-        let (number, etag) = (part.number, escape(&part.etag.0));
-        text.push_str(&format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>"));
-    }
-    text + "</CompleteMultipartUpload>"
-}
-
 fn parse<'a, T: Deserialize<'a>>(text: &'a str, name: &str) -> Result<T, String> {
-    // A page of a proxy's must not pass for an empty listing.
-    if root(text) != Some(name) {
+    // The SDKs ignore the root's name, and servers use others: AIStore has `ListObjectResult`.
+    if root(text).is_none_or(|root| ["Error", "ErrorResponse", "html"].iter().any(|no| root.eq_ignore_ascii_case(no))) {
         return Err(not(text, name));
     }
     from_str(text).map_err(|e| format!("failed to parse the server's {name} response: {e}"))
@@ -340,22 +360,27 @@ fn root(text: &str) -> Option<&str> {
     }
 }
 
-fn decoded<'a>(text: &'a str, encoding: Option<&str>) -> Option<Cow<'a, str>> {
-    if encoding != Some("url") {
-        return Some(Cow::Borrowed(text));
-    }
+fn url_decoded(text: &str) -> Option<String> {
     // Spaces are written as in forms, where a plus is encoded.
-    let text = text.replace('+', " ");
-    percent_decode_str(&text).decode_utf8().ok().map(|text| Cow::Owned(text.into_owned()))
+    percent_decode_str(&text.replace('+', " ")).decode_utf8().ok().map(Cow::into_owned)
 }
 
-fn time_of(text: &str) -> Option<u64> {
-    OffsetDateTime::parse(text.trim(), &Rfc3339).map(millis).ok()
+fn boolean(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::headers::millis;
     use super::*;
+
+    fn page(text: &str) -> Result<ListPage, String> {
+        list_page(text.as_bytes())
+    }
 
     fn listing(rest: &str) -> String {
         format!(
@@ -372,54 +397,59 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_is_read_and_odd_keys_are_told() {
-        let long = "a".repeat(1025);
-        let objects: String = ["a+b%2Bc", "%FF", "a/../b", &long].map(object).concat();
-        let text = listing(&format!("<EncodingType>url</EncodingType><IsTruncated>false</IsTruncated>{objects}"));
-        let page = page(&text).unwrap();
-        assert_eq!(page.objects.len(), 1);
-        assert_eq!(page.objects[0].key.as_str(), "a b+c");
-        assert_eq!((page.objects[0].size, page.objects[0].modified), (4, 1_606_855_391_000));
-        assert_eq!(page.objects[0].etag, Etag("e".into()));
-        assert_eq!(page.skipped.len(), 3);
-        assert_eq!(page.next, None);
+    fn keys_are_decoded_if_the_server_has_encoded_them() {
+        let names = |encoding: &str, keys: &[&str]| {
+            let objects: String = keys.iter().copied().map(object).collect();
+            let page = page(&listing(&format!("<EncodingType>{encoding}</EncodingType>{objects}"))).unwrap();
+            page.entries.into_iter().map(|entry| (entry.name, entry.spelling)).collect::<Vec<_>>()
+        };
+        let (exact, invalid) = (|name: &str| (name.to_owned(), Spelling::Exact), ("%FF".into(), Spelling::Invalid));
+        assert_eq!(names("url", &["a+b%2Bc", "%EF%BF%BD", "%FF"]), [exact("a b+c"), exact("\u{fffd}"), invalid]);
+        let masked = ("a\u{fffd}".into(), Spelling::Masked);
+        assert_eq!(names("", &[" a+%2B ", "&#x1b;", "a\u{fffd}"]), [exact(" a+%2B "), exact("\u{1b}"), masked]);
     }
 
     #[test]
-    fn an_odd_object_is_told_and_the_others_are_listed() {
+    fn an_entry_may_lack_any_field() {
         let (etag, time) = ("<ETag>&quot;e&quot;</ETag>", "<LastModified>2020-12-01T20:43:11.794Z</LastModified>");
-        let without = |what| Unfit::Unreadable(format!("the server's listing has no valid {what} for it"));
-        let (size, change) = (without("Size"), without("LastModified"));
-        for (part, other, why) in [
-            (etag, "", Unfit::Version),
-            (etag, "<ETag>&quot;&quot;</ETag>", Unfit::Version),
-            (time, "", change.clone()),
-            (time, "<LastModified/>", change.clone()),
-            (time, "<LastModified>yesterday</LastModified>", change),
-            ("<Size>4</Size>", "", size.clone()),
-            ("<Size>4</Size>", "<Size>-1</Size>", size.clone()),
-            ("<Size>4</Size>", "<Size/>", size),
-            ("<Key>%C3%A9</Key>", "<Key>%C3%A9/..</Key>", Unfit::Name),
-            ("<Key>%C3%A9</Key>", "", Unfit::Name),
+        let whole = page(&listing(&object("k"))).unwrap().entries.remove(0);
+        assert_eq!(
+            (whole.size, &whole.etag, whole.modified),
+            (Some(4), &Some(Etag("e".into())), Some(1_606_855_391_000))
+        );
+        for (part, other, expected) in [
+            (etag, "", Entry { etag: None, ..whole.clone() }),
+            (etag, "<ETag>&quot;&quot;</ETag>", Entry { etag: None, ..whole.clone() }),
+            (time, "", Entry { modified: None, ..whole.clone() }),
+            (time, "<LastModified>yesterday</LastModified>", Entry { modified: None, ..whole.clone() }),
+            ("<Size>4</Size>", "<Size>-1</Size>", Entry { size: None, ..whole.clone() }),
+            ("<Size>4</Size>", "<Size/>", Entry { size: None, ..whole.clone() }),
+            ("<Key>k</Key>", "", Entry { name: String::new(), ..whole.clone() }),
         ] {
-            let odd = object("%C3%A9").replace(part, other);
-            let objects = [object("a"), odd, object("b")].concat();
-            let text = format!("<EncodingType>url</EncodingType><IsTruncated>false</IsTruncated>{objects}");
-            let page = page(&listing(&text)).unwrap();
-            assert_eq!(page.objects.iter().map(|object| object.key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
-            let name = match other {
-                "" if part.contains("Key") => "",
-                _ if part.contains("Key") => "\u{e9}/..",
-                _ => "\u{e9}",
-            };
-            assert_eq!(page.skipped, [Skipped::new(name, why)], "{other}");
+            let text = listing(&(object("k").replace(part, other) + &object("k")));
+            assert_eq!(page(&text).unwrap().entries, [expected, whole.clone()], "{other}");
         }
+    }
+
+    #[test]
+    fn other_root_names_and_missing_optional_fields_are_accepted() {
+        assert!(!page("<ListObjectResult><IsTruncated>False</IsTruncated></ListObjectResult>").unwrap().is_truncated);
+        assert!(!page(&listing("<KeyCount>0</KeyCount>")).unwrap().is_truncated);
+        assert!(page(&listing("<NextContinuationToken>t</NextContinuationToken>")).unwrap().is_truncated);
+        assert_eq!(
+            upload_id("<InitiateMultipartUpload><UploadId>u</UploadId></InitiateMultipartUpload>").unwrap(),
+            "u"
+        );
+        assert_eq!(parts("<ListPartsOutput><NextPartNumberMarker/></ListPartsOutput>"), Ok((Vec::new(), None)));
+        assert_eq!(tags("<Tagging/>"), Ok(Vec::new()));
+        assert_eq!(tags("<Output><TagSet><Tag><Key>a</Key></Tag></TagSet></Output>").unwrap().len(), 1);
+        assert!(tags("<Other/>").is_err() && uploads("<html/>").is_err() && page("<Other/>").is_err());
     }
 
     #[test]
     fn a_listing_that_was_cut_off_is_none() {
         let text = listing(&format!("<IsTruncated>false</IsTruncated>{}{}", object("a"), object("b")));
-        assert_eq!(page(&text).unwrap().objects.len(), 2);
+        assert_eq!(page(&text).unwrap().entries.len(), 2);
         for end in 0..text.len() {
             assert!(page(&text[..end]).is_err(), "{}", &text[..end]);
         }
@@ -432,13 +462,12 @@ mod tests {
             "<html><body>sign in</body></html>".into(),
             "<Error><Code>x</Code></Error>".into(),
             listing(""),
-            listing("<IsTruncated>true</IsTruncated>"),
             listing("<IsTruncated>false</IsTruncated>").replace("</ListBucketResult>", ""),
         ] {
             assert!(page(&text).is_err(), "{text}");
         }
         let more = listing("<IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken>");
-        assert_eq!(page(&more).unwrap().next.as_deref(), Some("t"));
+        assert_eq!(page(&more).unwrap().token.as_deref(), Some("t"));
     }
 
     #[test]
