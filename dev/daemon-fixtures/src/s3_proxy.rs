@@ -1,15 +1,21 @@
 //! A way to a real S3 server that can fail or lie: it refuses, delays or breaks off some requests, keeps something else
 //! than it was sent, confirms what it has not done, and passes on all others.
 
+mod provider;
+mod response;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use md5::Digest as _;
-use testkit::{Bucket, Cluster};
+use testkit::{Bucket, Cluster, Headers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+
+pub use provider::Provider;
+pub use response::Response;
 
 /// A request, as far as it decides about its fate.
 #[derive(Clone, Debug)]
@@ -22,9 +28,40 @@ pub struct Asked {
     pub ranged: bool,
     /// It says what its content is before that comes.
     pub summed: bool,
+    /// Names are in lower case.
+    pub headers: Headers,
+    /// The size of the body.
+    pub len: u64,
+    /// The body of a POST; empty for other methods.
+    pub document: String,
 }
 
 impl Asked {
+    /// The value of a header, by its name in lower case.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).map(String::as_str)
+    }
+
+    /// Whether the query has this parameter, with or without a value.
+    pub fn has(&self, name: &str) -> bool {
+        self.query.split('&').any(|pair| pair.split('=').next() == Some(name))
+    }
+
+    /// The decoded value of a query parameter.
+    pub fn param(&self, name: &str) -> Option<String> {
+        self.value(name).map(decoded)
+    }
+
+    /// Whether it is a CreateMultipartUpload.
+    pub fn is_creation(&self) -> bool {
+        self.method == "POST" && self.has("uploads")
+    }
+
+    /// Whether it is a CopyObject or an UploadPartCopy.
+    pub fn is_copy(&self) -> bool {
+        self.is_write() && self.headers.contains_key("x-amz-copy-source")
+    }
+
     /// Whether it stores an object or a part of one.
     pub fn is_write(&self) -> bool {
         self.method == "PUT"
@@ -56,6 +93,23 @@ impl Asked {
     }
 }
 
+fn decoded(text: &str) -> String {
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// Changes to a request and to its response: see [`Fate::edit`].
+#[derive(Clone)]
+pub struct Edit {
+    request: Arc<dyn Fn(&mut Asked) + Send + Sync>,
+    response: Arc<dyn Fn(&mut Response) + Send + Sync>,
+}
+
+impl std::fmt::Debug for Edit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Edit")
+    }
+}
+
 /// What becomes of a request.
 #[derive(Clone, Debug)]
 pub enum Fate {
@@ -83,6 +137,10 @@ pub enum Fate {
     Mute,
     /// The server is asked twice, one after the other; its second answer is passed on.
     Twice,
+    /// The proxy sends this response; the server is not asked.
+    Respond(Response),
+    /// The request or the server's response is changed on its way.
+    Edit(Edit),
 }
 
 /// What is kept of a request that broke off.
@@ -121,9 +179,26 @@ impl Other {
 impl Fate {
     /// A refusal as S3 words it.
     pub fn refusal(status: u16, code: &str) -> Self {
-        let code =
-            format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>As the test wants.</Message></Error>");
-        Self::Answer(status, code)
+        Self::Answer(status, Response::error(status, code).text())
+    }
+
+    /// The server's response is changed.
+    pub fn rewrite(response: impl Fn(&mut Response) + Send + Sync + 'static) -> Self {
+        Self::edit(|_| {}, response)
+    }
+
+    /// The server gets the request without these headers.
+    pub fn without(headers: &'static [&'static str]) -> Self {
+        Self::edit(|asked| asked.headers.retain(|name, _| !headers.contains(&name.as_str())), |_| {})
+    }
+
+    /// The request's path, query, headers or document are changed, and then the response. A changed request is signed
+    /// again with the test servers' credentials.
+    pub fn edit(
+        request: impl Fn(&mut Asked) + Send + Sync + 'static,
+        response: impl Fn(&mut Response) + Send + Sync + 'static,
+    ) -> Self {
+        Self::Edit(Edit { request: Arc::new(request), response: Arc::new(response) })
     }
 }
 
@@ -186,9 +261,24 @@ impl S3Proxy {
         proxy
     }
 
+    /// Its URL.
+    pub fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
+    /// Every request so far, in order of arrival.
+    pub fn requests(&self) -> Vec<Asked> {
+        self.state.seen.lock().expect("a lock").clone()
+    }
+
     /// From now on this decides.
     pub fn set(&self, rule: impl Fn(&Asked) -> Fate + Send + 'static) {
         *self.state.rule.lock().expect("a lock") = Box::new(rule);
+    }
+
+    /// From now on the server behaves like this provider.
+    pub fn emulate(&self, provider: Provider) {
+        self.set(provider.rule());
     }
 
     /// From now on everything is passed on.
@@ -239,22 +329,49 @@ impl Request {
         let first = lines.next().unwrap_or_default().to_owned();
         let kept = lines.filter(|line| !line.to_ascii_lowercase().starts_with("connection:"));
         let headers: Vec<String> = kept.map(str::to_owned).collect();
-        let length = headers
-            .iter()
-            .find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length:")?.trim().parse().ok());
-        let missing = length.unwrap_or(0u64).saturating_sub(body.len() as u64);
+        let named = response::parse_headers(headers.iter().map(String::as_str));
+        let len = named.get("content-length").and_then(|len| len.parse().ok()).unwrap_or(0u64);
+        let missing = len.saturating_sub(body.len() as u64);
         let mut words = first.split(' ');
         let method = words.next().unwrap_or_default().to_owned();
         let target = words.next().unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let ranged = headers.iter().any(|line| line.to_ascii_lowercase().starts_with("range:"));
-        let is_sum = |line: &String| {
-            let line = line.to_ascii_lowercase();
-            line.starts_with("content-md5:") || line.starts_with("x-amz-checksum-")
-        };
-        let summed = headers.iter().any(is_sum);
-        let asked = Asked { method, path: path.to_owned(), query: query.to_owned(), ranged, summed };
-        Ok(Some(Self { asked, first, headers, body, missing }))
+        let ranged = named.contains_key("range");
+        let summed = named.keys().any(|name| name == "content-md5" || name.starts_with("x-amz-checksum-"));
+        let (path, query) = (path.to_owned(), query.to_owned());
+        let asked = Asked { method, path, query, ranged, summed, headers: named, len, document: String::new() };
+        let mut request = Self { asked, first, headers, body, missing };
+        if request.asked.method == "POST" {
+            request.take(client, missing).await?;
+            request.asked.document = String::from_utf8_lossy(&request.body).into_owned();
+        }
+        Ok(Some(request))
+    }
+
+    /// Applies a change to a request that is here as a whole. The client's signature does not survive one.
+    fn edit(&mut self, target: &str, change: &dyn Fn(&mut Asked)) {
+        let mut new = self.asked.clone();
+        change(&mut new);
+        let old = &self.asked;
+        if (&new.path, &new.query, &new.headers, &new.document) == (&old.path, &old.query, &old.headers, &old.document)
+        {
+            return;
+        }
+        if new.document != old.document {
+            self.body = new.document.into_bytes();
+        }
+        let replaced = ["authorization", "content-length", "host", "x-amz-content-sha256", "x-amz-date"];
+        new.headers.retain(|name, _| !replaced.contains(&name.as_str()));
+        let headers: Vec<_> = new.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let pairs = new.query.split('&').filter(|pair| !pair.is_empty());
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let query: Vec<_> = pairs.map(|(name, value)| (name, decoded(value))).collect();
+        let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let path = new.path.trim_start_matches('/');
+        let signed = Bucket::presign(&format!("http://{target}"), &new.method, path, &query, &headers);
+        self.first = format!("{} {signed} HTTP/1.1", new.method);
+        self.headers = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+        self.headers.extend([format!("host: {target}"), format!("content-length: {}", self.body.len())]);
     }
 
     fn len(&self) -> usize {
@@ -308,6 +425,19 @@ async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
             let length = document.len();
             let body = if request.asked.method == "HEAD" { String::new() } else { document };
             answer(&mut client, &format!("{status} Test"), &format!("Content-Length: {length}"), &body).await
+        }
+        Fate::Respond(response) => {
+            tokio::io::copy(&mut (&mut client).take(missing), &mut tokio::io::sink()).await?;
+            client.write_all(&response.encode(&request.asked.method)).await?;
+            client.shutdown().await
+        }
+        Fate::Edit(edit) => {
+            request.take(&mut client, missing).await?;
+            request.edit(&state.target, &*edit.request);
+            let mut response = Response::parse(&ask(state, &request).await?).ok_or(std::io::ErrorKind::InvalidData)?;
+            (edit.response)(&mut response);
+            client.write_all(&response.encode(&request.asked.method)).await?;
+            client.shutdown().await
         }
         Fate::Delay(delay) => {
             tokio::time::sleep(delay).await;

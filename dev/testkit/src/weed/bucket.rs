@@ -238,6 +238,18 @@ impl Bucket {
         answer.headers().get("etag").expect("a part has an etag").to_str().expect("an etag is text").to_owned()
     }
 
+    /// The path and query of a presigned request. `path` is encoded and starts with the bucket; `query` is not encoded.
+    pub fn presign(
+        endpoint: &str,
+        method: &str,
+        path: &str,
+        query: &[(&str, &str)],
+        headers: &[(&str, &str)],
+    ) -> String {
+        let url = signed(endpoint, path, &method.parse().expect("an HTTP method"), query, headers);
+        format!("{}?{}", url.path(), url.query().unwrap_or_default())
+    }
+
     /// A signed request. `key` of `None` is the bucket itself; queries are sorted by name.
     fn request(
         &self,
