@@ -26,7 +26,7 @@ test: ## Runs the tests that need no root, browser or further servers; installs 
 	@scripts/test default $(if $(MINIO),extra)
 
 .PHONY: test-extra
-test-extra: ## Runs only the tests that need root, a browser, MinIO or NATS clusters
+test-extra: ## Runs only the tests that need root, a browser, further S3 servers or NATS clusters
 	@scripts/test extra
 
 .PHONY: test-all

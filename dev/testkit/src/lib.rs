@@ -1,4 +1,4 @@
-//! What rhio's tests and its demo stand on: real `nats-server`, SeaweedFS, versitygw and MinIO processes, real rhio
+//! What rhio's tests and its demo stand on: real `nats-server`, SeaweedFS and other S3 server processes, real rhio
 //! processes, and a checker that compares what one cluster published with what another one holds.
 //!
 //! Everything listens on 127.0.0.1, keeps its data in a temporary folder, and goes away with its owner, also

@@ -1,26 +1,28 @@
-//! Real S3 servers of one's own beside SeaweedFS: MinIO, and versitygw, which keeps objects as files.
+//! Real S3 servers of one's own beside SeaweedFS: MinIO, Garage, versitygw and rclone, and nginx in front of one.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
 use tempfile::TempDir;
 
 use crate::eventually::Poll;
 use crate::ports::PortLease;
-use crate::process::{Process, find, print_tail, tail};
+use crate::process::{Process, find, print_tail};
 use crate::weed::{ACCESS_KEY, Bucket, REGION, SECRET_KEY, list_buckets};
 
 /// How long one may take to answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// How the servers of the extra tests are installed.
+const EXTRA: &str = "`make test-all` installs it";
 
 /// A server on 127.0.0.1 with its data in a temporary folder. It takes the same credentials as
 /// [`WeedServer`](crate::WeedServer), and only the region that rhio names by default. It is killed when dropped.
 #[derive(Debug)]
 pub struct ObjectServer {
     name: &'static str,
+    binary: PathBuf,
     folder: TempDir,
     port: PortLease,
     // Ends with this.
@@ -48,7 +50,7 @@ impl ObjectServer {
                 .arg(folder.join("data"));
             command
         };
-        Self::start("minio", "RHIO_TEST_MINIO", "`make test-all` installs it", command).await
+        Self::spawn("minio", "RHIO_TEST_MINIO", EXTRA, command).ready().await
     }
 
     /// Starts a versitygw. `options` are further ones of its posix backend, such as `--data-integrity-etag`.
@@ -90,41 +92,120 @@ impl ObjectServer {
             command.arg(data.map_or_else(|| folder.join("data"), Path::to_path_buf));
             command
         };
-        Self::start("versitygw", "RHIO_TEST_VERSITYGW", "`make servers` builds it", command).await
+        Self::spawn("versitygw", "RHIO_TEST_VERSITYGW", "`make servers` builds it", command).ready().await
     }
 
-    async fn start(
+    /// Starts a single Garage node.
+    pub async fn garage() -> Self {
+        let rpc = PortLease::take();
+        let command = |binary: &Path, folder: &Path, address: String| {
+            let config = format!(
+                "metadata_dir = 'meta'\ndata_dir = 'data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
+                 rpc_bind_addr = '127.0.0.1:{port}'\nrpc_public_addr = '127.0.0.1:{port}'\nrpc_secret = '{SECRET_KEY}'\n\
+                 [s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\n",
+                port = rpc.port()
+            );
+            fs::write(folder.join("garage.toml"), config).expect("the configuration can be written");
+            let mut command = Command::new(binary);
+            command.args(["--config", "garage.toml", "server"]);
+            command
+        };
+        let mut server = Self::spawn("garage", "RHIO_TEST_GARAGE", EXTRA, command);
+        let mut poll = Poll::new(READY_WITHIN);
+        while let Err(reason) = server.try_garage_cli(&["status"]).await {
+            server.keep_waiting(&mut poll, &reason).await;
+        }
+        let node = server.garage_cli(&["node", "id", "--quiet"]).await;
+        let (node, _) = node.split_once('@').expect("a node ID and an address");
+        server.garage_cli(&["layout", "assign", "--zone", "test", "--capacity", "1G", node]).await;
+        server.garage_cli(&["layout", "apply", "--version", "1"]).await;
+        server.garage_cli(&["key", "import", "--yes", ACCESS_KEY, SECRET_KEY]).await;
+        server.garage_cli(&["key", "allow", "--create-bucket", ACCESS_KEY]).await;
+        server.ready().await
+    }
+
+    /// Runs a `garage` command against this Garage, and returns its output.
+    pub async fn garage_cli(&self, arguments: &[&str]) -> String {
+        self.try_garage_cli(arguments).await.unwrap_or_else(|e| panic!("garage {arguments:?}: {e}"))
+    }
+
+    async fn try_garage_cli(&self, arguments: &[&str]) -> Result<String, String> {
+        let mut command = tokio::process::Command::new(&self.binary);
+        command.current_dir(self.folder.path()).args(["--config", "garage.toml"]).args(arguments).kill_on_drop(true);
+        let output = tokio::time::timeout(READY_WITHIN, command.output()).await.map_err(|e| e.to_string())?;
+        let output = output.map_err(|e| e.to_string())?;
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    }
+
+    /// Starts `rclone serve s3` on a folder.
+    pub async fn rclone() -> Self {
+        let command = |binary: &Path, folder: &Path, address: String| {
+            fs::create_dir(folder.join("data")).expect("a folder can be made");
+            let mut command = Command::new(binary);
+            command
+                .args(["serve", "s3", "--config", "rclone.conf", "--cache-dir", "cache", "--addr", &address])
+                .args(["--auth-key", &format!("{ACCESS_KEY},{SECRET_KEY}")])
+                .arg(folder.join("data"));
+            command
+        };
+        Self::spawn("rclone", "RHIO_TEST_RCLONE", EXTRA, command).ready().await
+    }
+
+    /// Starts nginx as a reverse proxy for the S3 server at `upstream`. `directives` go into its `server` block.
+    pub async fn nginx(upstream: &str, directives: &str) -> Self {
+        let command = |binary: &Path, folder: &Path, address: String| {
+            let temporary = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"];
+            let temporary = temporary.map(|kind| format!("{kind}_temp_path {kind};")).concat();
+            // Without a master process no worker outlives it. The Host header is signed.
+            let config = format!(
+                "daemon off; master_process off; pid pid; error_log stderr; events {{}}\n\
+                 http {{ access_log off; {temporary} server {{ listen {address}; {directives}\n\
+                 location / {{ proxy_pass {upstream}; proxy_http_version 1.1; proxy_set_header Host $http_host; }} }} }}\n"
+            );
+            fs::write(folder.join("nginx.conf"), config).expect("the configuration can be written");
+            let mut command = Command::new(binary);
+            command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(folder);
+            command
+        };
+        Self::spawn("nginx", "RHIO_TEST_NGINX", EXTRA, command).ready().await
+    }
+
+    fn spawn(
         name: &'static str,
         variable: &str,
         source: &str,
         command: impl FnOnce(&Path, &Path, String) -> Command,
     ) -> Self {
-        Self::try_start(name, variable, source, command).await.unwrap_or_else(|e| panic!("{e:#}"))
+        let binary = find(name, variable, source).unwrap_or_else(|e| panic!("{e:#}"));
+        let folder = TempDir::with_prefix(format!("rhio-{name}-")).expect("a temporary folder");
+        let port = PortLease::take();
+        let mut command = command(&binary, folder.path(), format!("127.0.0.1:{}", port.port()));
+        command.current_dir(folder.path());
+        let process = Process::spawn(command, &folder.path().join("log"), &folder);
+        let process = process.unwrap_or_else(|e| panic!("cannot start {name}: {e}"));
+        Self { name, binary, folder, port, process }
     }
 
-    async fn try_start(
-        name: &'static str,
-        variable: &str,
-        source: &str,
-        command: impl FnOnce(&Path, &Path, String) -> Command,
-    ) -> anyhow::Result<Self> {
-        let folder = TempDir::with_prefix(format!("rhio-{name}-")).context("cannot create a temporary folder")?;
-        let port = PortLease::take();
-        let mut command = command(&find(name, variable, source)?, folder.path(), format!("127.0.0.1:{}", port.port()));
-        command.current_dir(folder.path());
-        let log = folder.path().join("log");
-        let process = Process::spawn(command, &log, &folder).with_context(|| format!("cannot start {name}"))?;
-        let mut server = Self { name, folder, port, process };
-        let endpoint = server.endpoint();
+    /// Waits until it serves S3 requests.
+    async fn ready(mut self) -> Self {
+        let endpoint = self.endpoint();
         let mut poll = Poll::new(READY_WITHIN);
         while let Err(reason) = list_buckets(&endpoint).await {
-            if let Some(status) = server.process.ended() {
-                bail!("{name} ended at its start ({status}):\n{}", tail(&log, 20));
-            }
-            ensure!(!poll.is_over(), "{name} is not ready at {endpoint} ({reason}):\n{}", tail(&log, 20));
-            poll.pause().await;
+            self.keep_waiting(&mut poll, &reason).await;
         }
-        Ok(server)
+        self
+    }
+
+    /// Pauses before the next readiness check. Panics if the server has exited or the time is over.
+    async fn keep_waiting(&mut self, poll: &mut Poll, reason: &str) {
+        if let Some(status) = self.process.ended() {
+            panic!("{} ended at its start ({status})", self.name);
+        }
+        assert!(!poll.is_over(), "{} is not ready at {} ({reason})", self.name, self.endpoint());
+        poll.pause().await;
     }
 
     /// `http://127.0.0.1:<port>`: what `s3.endpoint` says. Buckets are folders of it (path style).

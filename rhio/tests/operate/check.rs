@@ -230,7 +230,8 @@ async fn buckets_missing_and_servers_away() {
     cluster.create_bucket("there").await;
     cluster.rhio.rewrite_config(|config| {
         config.publish_buckets = vec![PublishBucket { bucket: "there".into(), allow: None }];
-        config.s3.as_mut().expect("a section").credentials = Some(("rhio-test".into(), "wrong-secret".into()));
+        config.s3.as_mut().expect("a section").credentials =
+            Some((testkit::S3_ACCESS_KEY.into(), "wrong-secret".into()));
     });
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));

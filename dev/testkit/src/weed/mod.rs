@@ -25,12 +25,12 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 /// Another program may bind a leased port before we do. That many are tried.
 const PORTS_TRIED: usize = 3;
-/// What it accepts; a constant, since it listens on 127.0.0.1 only.
-pub const ACCESS_KEY: &str = "rhio-test";
+/// What it accepts; a constant, since it listens on 127.0.0.1 only. Garage requires this format of both keys.
+pub const ACCESS_KEY: &str = "GK7e577e577e577e577e577e57";
 /// The region that requests name: what rhio names where the configuration does not. SeaweedFS takes any.
 pub(crate) const REGION: &str = "eu-central-1";
 /// The other half.
-pub const SECRET_KEY: &str = "rhio-test-secret";
+pub const SECRET_KEY: &str = "7e577e577e577e577e577e577e577e577e577e577e577e577e577e577e577e57";
 
 /// The `weed` to use: what `RHIO_TEST_WEED` names, else one on PATH, else the one that `make servers` installs.
 pub fn find_weed() -> anyhow::Result<PathBuf> {
