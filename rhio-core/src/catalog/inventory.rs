@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use super::keyed::Keyed;
 use super::known::{Known, Pool, Tag};
+use super::scope::ScopeMark;
 use crate::log::total::Total;
 
 use super::{CatalogEntry, Put};
@@ -76,6 +77,8 @@ pub struct Inventory {
     pool: Pool,
     bytes: u64,
     complete: bool,
+    /// Deletes that the epoch began with. The next one would repeat them.
+    tombstones: u64,
     /// Objects that older epochs knew, until this one has said everything.
     expected: usize,
     /// Number of the last listing that was begun; it wraps.
@@ -115,13 +118,18 @@ impl Inventory {
                 }
             }
             CatalogEntry::Delete(key) => {
+                self.tombstones += u64::from(!self.complete && !self.holds(key));
                 self.unread.remove(key);
                 self.forget(key);
             }
-            CatalogEntry::Unread(unread) => {
-                self.forget(&unread.key);
-                self.unread.insert(unread.key.clone(), self.generation);
-            }
+            CatalogEntry::Unread(unread) => match ScopeMark::of(entry) {
+                Some(ScopeMark::Begin(_)) => {}
+                Some(ScopeMark::End(_)) => self.apply(&CatalogEntry::Complete),
+                None => {
+                    self.forget(&unread.key);
+                    self.unread.insert(unread.key.clone(), self.generation);
+                }
+            },
             CatalogEntry::Complete => (self.complete, self.expected) = (true, 0),
         }
     }
@@ -306,14 +314,14 @@ impl Inventory {
         self.bytes
     }
 
-    /// Whether the log has said [`CatalogEntry::Complete`].
+    /// Whether the log has said [`CatalogEntry::Complete`], or [`ScopeMark::End`] in its place.
     pub fn is_complete(&self) -> bool {
         self.complete
     }
 
     /// Whether a log that has said so much is so much longer than what is left of it that a new one is worth while.
     pub fn worth_new_epoch(&self, said: &Total) -> bool {
-        said.items > (self.len() as u64).saturating_mul(2).saturating_add(SMALL_LOG)
+        said.items.saturating_sub(self.tombstones) > (self.len() as u64).saturating_mul(2).saturating_add(SMALL_LOG)
     }
 }
 

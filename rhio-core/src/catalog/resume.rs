@@ -2,7 +2,6 @@
 //! says everything again. What older ones say is read all the same: hashes come from there where the bucket still has
 //! the same version, so that nothing need be read twice.
 
-use super::CatalogEntry;
 use super::inventory::Inventory;
 use crate::id::{LogId, PublicKey};
 use crate::log::chain::Chain;
@@ -49,7 +48,7 @@ pub struct CatalogEnd {
     pub total: Total,
     /// Sequence number of its last commit in the state stream; 0 for none.
     pub state_seq: u64,
-    /// It has said [`CatalogEntry::Complete`].
+    /// It [is complete](Inventory::is_complete).
     pub complete: bool,
 }
 
@@ -113,6 +112,7 @@ pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Res
             inventory.expect(remembered.len());
             return Ok(Resumed { descriptor, end, inventory, remembered, older, begun: false });
         }
+        drop(inventory);
         read(catalogs, &descriptor, &mut remembered).await?;
         older.push(descriptor);
     }
@@ -136,10 +136,8 @@ async fn read<C: Catalogs>(
     while let Some((seq, operations)) = commits.next().await? {
         for operation in operations {
             is_whole &= chain.accept(&operation).is_ok();
-            for entry in operation.entries() {
-                inventory.apply(entry);
-                end.complete |= *entry == CatalogEntry::Complete;
-            }
+            operation.entries().iter().for_each(|entry| inventory.apply(entry));
+            end.complete = inventory.is_complete();
             (end.total, end.head) = (operation.after(), Some(operation.head()));
         }
         end.state_seq = seq;

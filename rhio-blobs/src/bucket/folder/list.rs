@@ -1,6 +1,7 @@
 //! Listing a bucket, page by page, without ever holding more than a page and the folders on the way to it.
 
 use std::collections::VecDeque;
+use std::ffi::OsStr;
 use std::fs::{self, FileType, ReadDir};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,7 +14,7 @@ use rhio_core::text::visible;
 
 use super::Place;
 use super::files::{etag, is_absent, modified};
-use super::names::{Name, Prefix};
+use super::names::{Name, Prefix, path_of};
 use super::write::unique;
 use crate::bucket::{BucketError, Listed, Page, Skipped, Unfit};
 
@@ -38,11 +39,11 @@ struct Walk {
 
 impl Place {
     pub(super) fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
+        let mut page = Page::default();
         let mut walk = match from {
-            None => self.begin_walk()?,
+            None => self.begin_walk(&mut page)?,
             Some(token) => self.resume_walk(token)?,
         };
-        let mut page = Page::default();
         // What is hidden is among what is skipped.
         while page.objects.len() + page.skipped.len() < PAGE {
             if !self.step(&mut walk, &mut page)? {
@@ -63,10 +64,49 @@ impl Place {
         Ok((found.dev(), found.ino()))
     }
 
-    fn begin_walk(&self) -> Result<Walk, BucketError> {
+    /// Starts in the deepest folder that the prefix names.
+    fn begin_walk(&self, page: &mut Page) -> Result<Walk, BucketError> {
         let inode = self.inode()?;
-        let folder = fs::read_dir(self.folder()).map_err(|e| self.error("list the bucket", &e))?;
-        Ok(Walk { bucket: self.name.clone(), inode, folders: vec![(folder, Prefix::default())] })
+        let start = match self.prefix.rsplit_once('/') {
+            Some((key, _)) => self.open_folder(key, page).map(|folder| (folder, Prefix::below(key))),
+            None => {
+                let folder = fs::read_dir(self.folder()).map_err(|e| self.error("list the bucket", &e))?;
+                Some((folder, Prefix::default()))
+            }
+        };
+        Ok(Walk { bucket: self.name.clone(), inode, folders: start.into_iter().collect() })
+    }
+
+    /// Opens the folder with this key, following no link. Whatever is in the way hides it.
+    fn open_folder(&self, key: &str, page: &mut Page) -> Option<ReadDir> {
+        let mut obstructed = |path: &Path, why| {
+            page.hidden.push(key.to_owned());
+            skip(page, path.strip_prefix(self.folder()).unwrap_or(path), why);
+            None
+        };
+        let mut path = self.folder();
+        for name in &path_of(key) {
+            path.push(name);
+            // Errors show when the folder is opened.
+            if let Some(what) = fs::symlink_metadata(&path).ok().and_then(|found| special(found.file_type())) {
+                return obstructed(&path, Unfit::Kind(what));
+            }
+        }
+        match fs::read_dir(&path) {
+            Ok(folder) => Some(folder),
+            Err(e) if is_absent(&e) => None,
+            Err(e) => obstructed(&path, unreadable(&e)),
+        }
+    }
+
+    /// Whether a name in one of the walk's folders is outside the prefix, with everything below it.
+    fn is_outside(&self, folder: &Prefix, name: &OsStr) -> bool {
+        !self.prefix.is_empty()
+            && match folder.name(name) {
+                Some(Name::Whole(key)) => !key.starts_with(&self.prefix),
+                Some(Name::Cut(_)) => false,
+                None => ![folder.name_of().as_bytes(), name.as_bytes()].concat().starts_with(self.prefix.as_bytes()),
+            }
     }
 
     fn resume_walk(&self, token: &str) -> Result<Walk, BucketError> {
@@ -115,6 +155,9 @@ impl Place {
             }
         };
         let path = entry.path();
+        if self.is_state(&path) || self.is_outside(prefix, &entry.file_name()) {
+            return Ok(true);
+        }
         let below_bucket = path.strip_prefix(self.folder()).unwrap_or(&path);
         let kind = match entry.file_type() {
             Ok(kind) => kind,

@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::vec::IntoIter;
 
-use crate::catalog::Catalog;
 use crate::catalog::inventory::Ended;
 use crate::catalog::tests::{author, put_entry, signer};
+use crate::catalog::{Catalog, CatalogEntry};
 use crate::log::writer::Writer;
 
 use super::*;

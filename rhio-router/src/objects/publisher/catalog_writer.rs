@@ -2,16 +2,18 @@
 //!
 //! An operation leaves the node only after the state stream has acknowledged it (see [`rhio_core::log::writer`]), and each append
 //! is conditional on the previous one. If the log's end is in doubt, because NATS restarted or a subscriber has more, a new epoch
-//! announces every object again. It reuses the old log's hashes for unchanged objects.
+//! announces every object again, and so it does when the filter has changed. It reuses the old log's hashes for unchanged objects.
 
 use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rhio_core::catalog::Put;
 use rhio_core::catalog::census::Census;
-use rhio_core::catalog::resume::{Resumed, WantedCatalog, resume};
+use rhio_core::catalog::inventory::Inventory;
+use rhio_core::catalog::resume::{Resumed, WantedCatalog};
+use rhio_core::catalog::scope::ScopeMark;
+use rhio_core::catalog::{Catalog, CatalogEntry, Put};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::writer::Writer;
@@ -20,7 +22,8 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use super::epochs::OwnCatalogs;
+use super::epochs::{self, Recovered};
+use super::scope_marks::ScopeMarks;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
 use crate::runtime::clock::now_micros;
@@ -60,6 +63,13 @@ enum State {
     Appending(BoxFuture<'static, Result<u64, StateError>>),
 }
 
+/// Where an operation's entries come from.
+#[derive(Clone, Copy)]
+enum Source {
+    Census,
+    Marks,
+}
+
 pub struct CatalogWriter<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
@@ -72,7 +82,13 @@ pub struct CatalogWriter<'a> {
     state_seq: u64,
     /// They are deleted once this epoch is complete.
     old_epochs: Vec<LogDescriptor>,
-    /// Imports that are acknowledged when the log has this many durable entries.
+    /// `None` without a filter.
+    marks: Option<ScopeMarks>,
+    /// Of the last operation that was signed.
+    source: Source,
+    /// Entries taken from the census.
+    taken: u64,
+    /// Imports that are acknowledged when this many of the census's entries are durable.
     waiters: VecDeque<(u64, oneshot::Sender<()>)>,
 }
 
@@ -87,8 +103,12 @@ impl<'a> CatalogWriter<'a> {
         let (server, bucket, span) = (cx.keeper(), publication.bucket.name(), publication.status.span());
         let doubted = recovery == Recovery::NewEpoch;
         let wanted = WantedCatalog { author: cx.me, bucket, doubted, now: now_micros() / 1000 };
-        let Resumed { descriptor, end, inventory, remembered, older, begun } =
-            resume(&OwnCatalogs { cx, bucket, server: &server }, wanted).await?;
+        // Free it first: recovery builds another one of the same size.
+        *publication.inventory_mut() = Inventory::default();
+        let Recovered { resumed, marks, oldest_epoch } =
+            epochs::recover(cx, &server, &publication.filter, wanted).await?;
+        let Resumed { descriptor, end, inventory, remembered, older, begun } = resumed;
+        publication.oldest_epoch.get_or_init(|| oldest_epoch);
         let log = descriptor.id();
         if begun {
             info!(parent: span, code = "catalog_started", log = %log.short(), "started a new catalog of the bucket");
@@ -108,6 +128,9 @@ impl<'a> CatalogWriter<'a> {
             view: View { subject: cx.state.own(log), descriptor, log, head: end.head, total: end.total, pending: None },
             state_seq: end.state_seq,
             old_epochs: older,
+            marks,
+            source: Source::Census,
+            taken: 0,
             waiters: VecDeque::new(),
         };
         writer.check_server()?;
@@ -122,20 +145,41 @@ impl<'a> CatalogWriter<'a> {
 
     /// Adds an imported object. `done` is signalled once its entry is durable.
     pub fn announce(&mut self, census: &mut Census, put: Put, done: oneshot::Sender<()>) {
-        let queued = census.announce(put) + self.log.staged().map_or(0, |staged| staged.entries().len());
-        self.waiters.push_back((self.view.total.items + queued as u64, done));
+        if self.publication.filter.admits(put.key.as_str()) {
+            self.waiters.push_back((self.taken + census.announce(put) as u64, done));
+        }
+    }
+
+    /// The entries of the next operation. All earlier ones must be committed.
+    fn next_entries(&mut self, census: &mut Census) -> Option<(Source, Catalog)> {
+        loop {
+            if let Some(marks) = &mut self.marks
+                && let Some(entries) = marks.take(&self.publication.inventory(), census.remembered())
+            {
+                return Some((Source::Marks, entries));
+            }
+            let changes = census.take()?;
+            self.taken += changes.entries().len() as u64;
+            let changes = match &mut self.marks {
+                Some(marks) => marks.intercept(changes),
+                None => Some(changes),
+            };
+            if let Some(changes) = changes {
+                return Some((Source::Census, changes));
+            }
+        }
     }
 
     /// Signs and appends the collected changes, unless an append is in flight.
     pub fn flush(&mut self, census: &mut Census) {
         if matches!(self.state, State::Idle)
-            && let Some(changes) = census.take()
+            && let Some((source, changes)) = self.next_entries(census)
             && let Some(operation) = self.log.stage(changes, now_micros())
         {
             let (commit, expected) = (Commit::own(operation.raw().clone()), self.state_seq);
             let (state, View { descriptor, subject, .. }) = (Arc::clone(&self.cx.state), self.view.clone());
             let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
-            self.state = State::Appending(Box::pin(append));
+            (self.state, self.source) = (State::Appending(Box::pin(append)), source);
         }
     }
 
@@ -157,13 +201,19 @@ impl<'a> CatalogWriter<'a> {
         failpoint::hit("catalog-stored");
         let Some(operation) = self.log.appended() else { return Ok(()) };
         let (publication, entries) = (self.publication, operation.entries());
-        let is_complete = census.said(&mut publication.inventory_mut(), entries);
+        let is_end = |entry| matches!(ScopeMark::of(entry), Some(ScopeMark::End(_)));
+        let changes = match self.source {
+            Source::Census => entries,
+            Source::Marks if entries.iter().any(is_end) => &[CatalogEntry::Complete],
+            Source::Marks => &[],
+        };
+        let is_complete = census.said(&mut publication.inventory_mut(), changes);
         entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.given(key));
         (self.view.total, self.view.head) = (self.log.total(), self.log.head());
         let bytes = operation.body().content.amount().bytes;
         publication.status.progress(Count { messages: entries.len() as u64, bytes });
         publication.status.sealed_operation();
-        while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.view.total.items) {
+        while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.taken) {
             let _ = done.send(());
         }
         if is_complete {
@@ -186,7 +236,7 @@ impl<'a> CatalogWriter<'a> {
 
     /// Shows subscribers what is durable. `pending` counts the changes that are not.
     pub fn show(&mut self, pending: Option<u64>) {
-        self.view.pending = pending;
+        self.view.pending = pending.map(|pending| pending + self.marks.as_ref().map_or(0, ScopeMarks::pending));
         self.publication.show(&self.view);
     }
 }

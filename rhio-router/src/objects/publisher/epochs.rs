@@ -1,25 +1,124 @@
 //! Finds this node's catalogs of a bucket in the state stream, and starts new epochs.
+//!
+//! An epoch is written under one filter. A catalog that was written under another one is never continued.
 
-use rhio_core::catalog::resume::Catalogs;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use rhio_core::catalog::CatalogEntry;
+use rhio_core::catalog::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
+use rhio_core::catalog::scope::ScopeMark;
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
 use rhio_nats::state::StateError;
+use rhio_policy::keys::KeyFilter;
 
+use super::filter;
+use super::scope_marks::{ScopeMarks, Tombstones};
 use crate::objects::catalog_reader::CommitReader;
 use crate::objects::context::Context;
 
+/// The catalog to write.
+pub(super) struct Recovered {
+    /// Of older epochs it remembers only what the filter admits.
+    pub resumed: Resumed,
+    /// `None` without a filter.
+    pub marks: Option<ScopeMarks>,
+    /// Epochs before this one may name keys that are not published.
+    pub oldest_epoch: u64,
+}
+
+/// Continues the newest catalog, or starts an epoch. `server` is the NATS server run at the start of recovery.
+pub(super) async fn recover(
+    cx: &Context,
+    server: &str,
+    filter: &KeyFilter,
+    wanted: WantedCatalog<'_>,
+) -> Result<Recovered, StateError> {
+    let scope = filter::scope(filter, cx.key.as_bytes());
+    let history = Mutex::new(History { filter: filter.clone(), scope, ..History::default() });
+    let catalogs = OwnCatalogs { cx, bucket: wanted.bucket, server, history: &history };
+    let mut resumed = resume(&catalogs, wanted).await?;
+    if history.lock().unwrap_or_else(PoisonError::into_inner).other_scope.contains(&resumed.descriptor.epoch) {
+        drop(resumed);
+        resumed = resume(&catalogs, WantedCatalog { doubted: true, ..wanted }).await?;
+    }
+    let History { scope, other_scope, tombstones, .. } = history.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let Some(scope) = scope else { return Ok(Recovered { resumed, marks: None, oldest_epoch: 0 }) };
+
+    let Resumed { descriptor, end, inventory, remembered, older, .. } = &mut resumed;
+    let outside: Vec<_> = remembered.keys().filter(|key| !filter::may_name(filter, key.as_str())).cloned().collect();
+    outside.into_iter().for_each(|key| remembered.apply(&CatalogEntry::Delete(key)));
+    inventory.expect(remembered.len());
+    let same_scope = older.iter().rev().take_while(|log| !other_scope.contains(&log.epoch));
+    let oldest_epoch = same_scope.last().unwrap_or(descriptor).epoch;
+    let tombstones = if end.complete { Tombstones::default() } else { tombstones };
+    let marks = Some(ScopeMarks::new(scope, tombstones, end.head.is_none()));
+    Ok(Recovered { resumed, marks, oldest_epoch })
+}
+
+/// What the stored catalogs mean for the current filter.
+#[derive(Default)]
+struct History {
+    filter: KeyFilter,
+    scope: Option<String>,
+    /// The epochs that were not written under this filter.
+    other_scope: BTreeSet<u64>,
+    tombstones: Tombstones,
+}
+
+impl History {
+    fn observe(&mut self, epoch: u64, operation: &Operation) {
+        for (index, entry) in (operation.before().items..).zip(operation.entries()) {
+            let mark = ScopeMark::of(entry);
+            let key = entry.key().filter(|_| mark.is_none());
+            let is_outside = key.is_some_and(|key| !filter::may_name(&self.filter, key.as_str()));
+            if is_outside || (index == 0 && mark != self.scope.as_deref().map(ScopeMark::Begin)) {
+                self.other_scope.insert(epoch);
+            }
+            if let CatalogEntry::Delete(key) = entry
+                && !is_outside
+                && self.scope.is_some()
+            {
+                self.tombstones.insert(key.clone());
+            }
+        }
+    }
+}
+
 /// This node's catalogs of a bucket.
-pub(super) struct OwnCatalogs<'a> {
-    pub cx: &'a Context,
-    pub bucket: &'a str,
-    /// The NATS server run at the start of recovery.
-    pub server: &'a str,
+struct OwnCatalogs<'a> {
+    cx: &'a Context,
+    bucket: &'a str,
+    server: &'a str,
+    history: &'a Mutex<History>,
+}
+
+/// Reads a catalog, and adds it to the history.
+struct OwnCommits<'a> {
+    reader: CommitReader<'a>,
+    epoch: u64,
+    history: &'a Mutex<History>,
+}
+
+impl Commits for OwnCommits<'_> {
+    type Error = StateError;
+
+    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
+        let commit = self.reader.next().await?;
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        for operation in commit.iter().flat_map(|(_, operations)| operations) {
+            history.observe(self.epoch, operation);
+        }
+        Ok(commit)
+    }
 }
 
 impl<'a> Catalogs for OwnCatalogs<'a> {
     type Error = StateError;
-    type Commits = CommitReader<'a>;
+    type Commits = OwnCommits<'a>;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, StateError> {
         self.cx.state.bucket_logs(self.cx.me, self.bucket).await
@@ -29,9 +128,10 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
         Ok(self.cx.state.noted_server(log).await?.is_some_and(|(noted, _)| noted == self.server))
     }
 
-    async fn read(&self, log: &LogDescriptor) -> Result<CommitReader<'a>, StateError> {
+    async fn read(&self, log: &LogDescriptor) -> Result<Self::Commits, StateError> {
         let state = &self.cx.state;
-        CommitReader::begin(state, log.id(), &state.own(log.id())).await
+        let reader = CommitReader::begin(state, log.id(), &state.own(log.id())).await?;
+        Ok(OwnCommits { reader, epoch: log.epoch, history: self.history })
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), StateError> {

@@ -1,11 +1,12 @@
 //! Writes the charter of a bucket: who may read it, until when others may forward it, and which catalog counts.
 //!
 //! A new epoch of a catalog says everything again. Until it has, the one before is what others can go by, so the charter
-//! names that one.
+//! names that one, unless it was written under another filter.
 
 use std::sync::Arc;
 
 use rhio_core::charter::{LogTerms, Offer, SignedCharter, Trimmed};
+use rhio_policy::keys::KeyFilter;
 
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
@@ -22,6 +23,12 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> Job {
     })
 }
 
+/// Whether an epoch is known to name only keys that are published.
+fn may_forward(publication: &BucketPublication, log: &LogTerms) -> bool {
+    publication.filter == KeyFilter::default()
+        || publication.oldest_epoch.get().is_some_and(|oldest| log.epoch >= *oldest)
+}
+
 async fn keep(cx: &Context, publication: &BucketPublication) {
     cx.replication.grants.loaded().await;
     let offer = Offer::Bucket(publication.bucket.name().to_owned());
@@ -35,9 +42,11 @@ async fn keep(cx: &Context, publication: &BucketPublication) {
         // While the catalog can't be written, what was said last stands, but for who may read.
         let has_changed = |charter: &Arc<SignedCharter>| !charter.said().admission.is_of(&readers);
         let is_news = epoch.is_some() || before.as_ref().is_some_and(has_changed);
-        let before = before.map(|charter| charter.said().logs.clone()).filter(|logs| !logs.is_empty());
+        let before = before.map(|charter| charter.said().logs.clone());
+        let before = before.filter(|logs| !logs.is_empty() && logs.iter().all(|log| may_forward(publication, log)));
         let now = |epoch| vec![LogTerms { epoch, created: 0, closed: None, trimmed: Trimmed::default() }];
-        if let Some(logs) = before.or_else(|| epoch.map(now)).filter(|_| is_news) {
+        if is_news {
+            let logs = before.or_else(|| epoch.map(now)).unwrap_or_default();
             issuer.issue(&cx.replication, Terms { readers, logs });
         }
         tokio::select! {

@@ -1,0 +1,45 @@
+//! Applies a publication's `prefix` and `exclude`.
+
+use rhio_blobs::bucket::{Listed, Page};
+use rhio_policy::keys::KeyFilter;
+
+/// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
+/// and whose names the prefix gives away anyway.
+pub(super) fn may_name(filter: &KeyFilter, key: &str) -> bool {
+    filter.admits(key) || (key.ends_with('/') && filter.prefix.starts_with(key))
+}
+
+/// An excluded object of a page that has no published one. It shows that the bucket is there, so that the last published
+/// object can be deleted.
+pub(super) fn witness(filter: &KeyFilter, page: &Page) -> Option<Listed> {
+    let has_published = page.objects.iter().any(|listed| filter.admits(listed.key.as_str()));
+    page.objects.first().filter(|_| !has_published).cloned()
+}
+
+/// Removes what is not published from a listing page.
+pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
+    page.objects.retain(|listed| filter.admits(listed.key.as_str()));
+    let (hidden, unpublished): (Vec<_>, Vec<_>) =
+        page.hidden.into_iter().partition(|name| may_name(filter, &format!("{name}/")));
+    page.hidden = hidden;
+    // These names may be abbreviated, so the prefix is left to the bucket. They never leave the node.
+    page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));
+    page
+}
+
+/// The id of a filter in [scope marks](rhio_core::catalog::scope); `None` for one that admits every key. It is keyed,
+/// so that readers cannot guess the patterns.
+pub(super) fn scope(filter: &KeyFilter, secret: &[u8; 32]) -> Option<String> {
+    if *filter == KeyFilter::default() {
+        return None;
+    }
+    let mut patterns: Vec<&String> = filter.exclude.patterns().iter().collect();
+    patterns.sort_unstable();
+    patterns.dedup();
+    let mut hasher = blake3::Hasher::new_derive_key("rhio catalog scope 1");
+    hasher.update(secret);
+    for text in [&filter.prefix].into_iter().chain(patterns) {
+        hasher.update(&(text.len() as u64).to_be_bytes()).update(text.as_bytes());
+    }
+    Some(hasher.finalize().to_hex().to_string())
+}

@@ -1,0 +1,102 @@
+//! Turns the census's output into a filtered catalog: see [`rhio_core::catalog::scope`].
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rhio_core::catalog::inventory::Inventory;
+use rhio_core::catalog::scope::ScopeMark;
+use rhio_core::catalog::{Catalog, CatalogEntry};
+use rhio_core::object::ObjectKey;
+
+/// The most deletes of older epochs that a new one repeats, for subscribers that missed them.
+const MAX_TOMBSTONES: usize = 100_000;
+
+/// The most recently deleted keys.
+#[derive(Default)]
+pub(super) struct Tombstones {
+    /// Each with the position of its last delete.
+    keys: BTreeMap<ObjectKey, u64>,
+    position: u64,
+}
+
+impl Tombstones {
+    pub fn insert(&mut self, key: ObjectKey) {
+        self.position += 1;
+        self.keys.insert(key, self.position);
+        if self.keys.len() >= 2 * MAX_TOMBSTONES {
+            self.trim();
+        }
+    }
+
+    fn trim(&mut self) {
+        let Some(excess) = self.keys.len().checked_sub(MAX_TOMBSTONES) else { return };
+        let mut positions: Vec<u64> = self.keys.values().copied().collect();
+        let oldest = *positions.select_nth_unstable(excess).1;
+        self.keys.retain(|_, position| *position >= oldest);
+    }
+
+    /// Takes the keys, oldest first, except those that match `skip`.
+    fn take(&mut self, skip: impl Fn(&ObjectKey) -> bool) -> impl Iterator<Item = ObjectKey> {
+        self.keys.retain(|key, _| !skip(key));
+        self.trim();
+        let mut keys: Vec<_> = std::mem::take(&mut self.keys).into_iter().collect();
+        keys.sort_unstable_by_key(|(_, position)| *position);
+        keys.into_iter().map(|(key, _)| key)
+    }
+}
+
+/// The entries that a filtered catalog has besides those of the census.
+pub(super) struct ScopeMarks {
+    scope: String,
+    tombstones: Tombstones,
+    /// The census has completed the epoch, and the end mark is not queued yet.
+    is_ending: bool,
+    queue: VecDeque<CatalogEntry>,
+}
+
+impl ScopeMarks {
+    /// `is_empty`: the log has no entry yet.
+    pub fn new(scope: String, tombstones: Tombstones, is_empty: bool) -> Self {
+        let queue = is_empty.then(|| ScopeMark::Begin(&scope).entry()).into_iter().collect();
+        Self { scope, tombstones, is_ending: false, queue }
+    }
+
+    /// Removes [`CatalogEntry::Complete`] from the census's changes, and returns the rest.
+    pub fn intercept(&mut self, changes: Catalog) -> Option<Catalog> {
+        if !changes.entries().contains(&CatalogEntry::Complete) {
+            return Some(changes);
+        }
+        self.is_ending = true;
+        Catalog::new(changes.entries().iter().filter(|entry| **entry != CatalogEntry::Complete).cloned().collect()).ok()
+    }
+
+    /// The entries that go before any further changes. `inventory` must reflect all earlier changes, and `remembered` is
+    /// what older epochs had in this scope.
+    pub fn take(&mut self, inventory: &Inventory, remembered: &Inventory) -> Option<Catalog> {
+        if std::mem::take(&mut self.is_ending) {
+            let earlier = self.tombstones.take(|key| inventory.holds(key) || remembered.holds(key));
+            let gone = remembered.keys().filter(|key| !inventory.holds(key)).cloned();
+            self.queue.extend(earlier.chain(gone).map(CatalogEntry::Delete));
+            self.queue.push_back(ScopeMark::End(&self.scope).entry());
+        }
+        Catalog::take(&mut self.queue)
+    }
+
+    /// Entries that are queued.
+    pub fn pending(&self) -> u64 {
+        self.queue.len() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_tombstones_are_kept_in_order() {
+        let key = |number: usize| ObjectKey::new(number.to_string()).unwrap();
+        let (mut tombstones, count) = (Tombstones::default(), 2 * MAX_TOMBSTONES + 5);
+        (0..count).for_each(|number| tombstones.insert(key(number)));
+        assert_eq!(tombstones.keys.len(), MAX_TOMBSTONES + 5);
+        assert!(tombstones.take(|_| false).eq((count - MAX_TOMBSTONES..count).map(key)));
+    }
+}
