@@ -9,6 +9,7 @@
 //! waits for all that the first listing brought, and for every key of older epochs: gone for certain, or said again.
 //! What nobody can look at now is said again as it was.
 
+mod barriers;
 mod failures;
 mod missing;
 mod oddities;
@@ -16,6 +17,7 @@ mod recent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use barriers::Barriers;
 use failures::{Failure, Failures};
 use missing::{Missing, Next};
 use oddities::{Oddities, STILL};
@@ -149,6 +151,8 @@ pub struct Census {
     odd: Oddities,
     /// All of these are busy.
     missing: Missing,
+    /// Commit markers that wait for their data. They are busy too.
+    barriers: Barriers,
 }
 
 impl Census {
@@ -156,6 +160,11 @@ impl Census {
     /// been still for `settle` milliseconds.
     pub fn new(remembered: Inventory, complete: bool, settle: u64) -> Self {
         Self { settle, complete, remembered, ..Self::default() }
+    }
+
+    /// What older epochs knew, until this one is complete.
+    pub fn remembered(&self) -> &Inventory {
+        &self.remembered
     }
 
     /// A listing found an object. `held`: this node is writing it itself, and will [announce](Self::announce) it.
@@ -195,7 +204,7 @@ impl Census {
         let key = &seen.key;
         let waits = self.failing.get(key).is_some_and(|one| one.due > now_ms && one.seen.as_ref() == Some(&seen));
         let is_odd = !inventory.is_unread(key) && self.odd.is_sure(&seen, now_ms);
-        if is_odd {
+        if is_odd && !self.barriers.holds(key) {
             // The catalog has it: the mark need not wait for it.
             self.unsaid.remove(key);
         }
@@ -287,6 +296,7 @@ impl Census {
             self.find(key.clone());
         }
         self.follow_failures(inventory, now_ms);
+        self.review_all(inventory);
         if !std::mem::replace(&mut self.listed, true) && !self.complete {
             // What was read once and in vain is neither waiting to be read nor told of yet.
             let unread = self.failing.iter().filter(|(_, failure)| failure.is_untold() && failure.seen.is_some());
@@ -396,6 +406,7 @@ impl Census {
             self.free(&key);
             self.conclude(inventory, look, found, now_ms);
             self.follow_hint(&key);
+            self.review(inventory, &key, false);
         }
         match self.missing.next() {
             Next::Nothing => {}
@@ -420,10 +431,7 @@ impl Census {
                 if let Look::Read { seen, .. } = &look {
                     self.odd.compare(seen, (put.size, put.modified, &put.etag));
                 }
-                self.clear(&key);
-                if !inventory.says(&put) {
-                    self.say(CatalogEntry::Put(put));
-                }
+                self.accept(inventory, put);
             }
             LookResult::Foreign(etag) => {
                 let listed = match &look {
@@ -497,10 +505,7 @@ impl Census {
     fn overlook_time(&mut self, inventory: &Inventory, there: &Seen) {
         match self.known(inventory, there).map(|known| known.put(there.key.clone())) {
             Some(put) => {
-                self.clear(&there.key);
-                if !inventory.says(&put) {
-                    self.say(CatalogEntry::Put(put));
-                }
+                self.accept(inventory, put);
                 // Its attributes may be others all the same.
                 self.hint(there.key.clone());
             }
@@ -562,7 +567,7 @@ impl Census {
             && let Some(entry) = self.in_vain(look, reason)
         {
             failure.told = true;
-            self.waiting.push_back(entry);
+            self.submit(entry);
             self.busy.insert(key.clone());
         }
         self.failing.insert(key.clone(), failure);
@@ -582,6 +587,19 @@ impl Census {
         }
     }
 
+    /// An object was read, and is logged unless the log has it.
+    fn accept(&mut self, inventory: &Inventory, put: Put) {
+        let (key, was_unsaid) = (put.key.clone(), self.unsaid.contains(&put.key));
+        self.clear(&key);
+        if !inventory.says(&put) {
+            self.say(CatalogEntry::Put(put));
+        }
+        // The mark must not overtake a held marker: subscribers would delete it.
+        if was_unsaid && self.barriers.holds(&key) {
+            self.unsaid.insert(key);
+        }
+    }
+
     /// An object is as it should be.
     fn clear(&mut self, key: &ObjectKey) {
         self.unsaid.remove(key);
@@ -598,7 +616,7 @@ impl Census {
         if let Some(key) = entry.key() {
             self.occupy(key.clone());
         }
-        self.waiting.push_back(entry);
+        self.submit(entry);
     }
 
     /// Says that an object is gone, if the catalog has it.
@@ -614,7 +632,8 @@ impl Census {
 
     /// This node has put an object itself. Returns how many entries wait with it.
     pub fn announce(&mut self, put: Put) -> usize {
-        self.say(CatalogEntry::Put(put));
+        self.occupy(put.key.clone());
+        self.waiting.push_back(CatalogEntry::Put(put));
         self.waiting.len()
     }
 
@@ -634,7 +653,12 @@ impl Census {
             if let Some(key) = entry.key() {
                 self.free(key);
                 self.unsaid.remove(key);
+                if matches!(entry, CatalogEntry::Put(_)) && self.remembered.holds(key) {
+                    // Otherwise a new epoch would hold every object twice.
+                    self.remembered.apply(&CatalogEntry::Delete(key.clone()));
+                }
                 self.follow_hint(key);
+                self.review(inventory, key, true);
             }
         }
         let complete = entries.contains(&CatalogEntry::Complete);

@@ -78,7 +78,12 @@ impl<V> Keyed<V> {
 
     /// Values that may have this hash.
     pub fn candidates(&self, hash: &BlobHash) -> impl Iterator<Item = (&ObjectKey, &V)> {
-        same_prefix(&self.by_hash, hash_prefix(hash)).filter_map(|slot| self.get(slot))
+        self.candidate_slots(hash).filter_map(|slot| self.get(slot))
+    }
+
+    /// Their slots.
+    pub fn candidate_slots(&self, hash: &BlobHash) -> impl Iterator<Item = usize> + use<'_, V> {
+        same_prefix(&self.by_hash, hash_prefix(hash))
     }
 
     /// All from this slot on.
@@ -102,7 +107,7 @@ pub(super) fn key_prefix(key: &ObjectKey) -> u64 {
     prefix(blake3::hash(key.as_str().as_bytes()).as_bytes())
 }
 
-fn hash_prefix(hash: &BlobHash) -> u64 {
+pub(super) fn hash_prefix(hash: &BlobHash) -> u64 {
     prefix(hash.as_bytes())
 }
 

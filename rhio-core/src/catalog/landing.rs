@@ -15,7 +15,7 @@
 //! What the author cannot read is wanted all the same: it counts as missing, with the author's reason, and there is no task
 //! for it. The same object put again is a task, too: whoever deleted it here may want it back.
 //!
-//! An object that is settled takes about 210 bytes besides its key's text, one that waits about 410, with MD5 ETags and the
+//! An object that is settled takes about 210 bytes besides its key's text, one that waits about 350, with MD5 ETags and the
 //! same content type.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,16 +28,21 @@ use crate::id::BlobHash;
 use crate::object::ObjectKey;
 use check::Check;
 use nesting::Nesting;
+use order::Order;
 use queue::Queues;
 pub use refused::Refusal;
 use refused::{Reason, Refused};
+use renames::Renames;
 use state::{Object, Stock, Trust, What, Wish};
 
 mod check;
+mod folder_index;
 mod nesting;
+mod order;
 mod queue;
 mod receive;
 mod refused;
+mod renames;
 mod state;
 
 /// How long no delete must have arrived before the first is carried out, so that all of a mass delete are counted.
@@ -173,10 +178,26 @@ pub struct HeldBack {
     pub of: usize,
 }
 
+/// What is known to be missing from the entries that were received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Backlog {
+    /// The provider has more entries, or has not said how many.
+    Entries,
+    /// The author has changes that it has not logged yet.
+    Changes,
+    /// Nothing.
+    None,
+}
+
 /// One subscription's bucket.
 #[derive(Debug)]
 pub struct Plan {
     deletes: Deletes,
+    /// Only keys that start with this are wanted.
+    prefix: String,
+    /// The scope of each epoch that has one.
+    scopes: BTreeMap<u32, Box<str>>,
     objects: Keyed<Object>,
     nesting: Nesting,
     pool: Pool,
@@ -210,6 +231,17 @@ pub struct Plan {
     conflicts: BTreeSet<usize>,
     /// The local bucket is being compared with what should be there.
     check: Option<Check>,
+    order: Order,
+    renames: Renames,
+    /// Wishes that replace a version which has not arrived, by [`Wish::since`].
+    overdue: BTreeSet<(u64, usize)>,
+    backlog: Backlog,
+    /// Whether new entries were logged after the subscription began. `None` until a backlog is reported.
+    is_following: Option<bool>,
+    /// Objects that the author deleted before they arrived.
+    missed: Vec<ObjectKey>,
+    /// When entries were last received.
+    now: u64,
 }
 
 impl Plan {
@@ -217,6 +249,8 @@ impl Plan {
     pub fn new(deletes: Deletes) -> Self {
         Self {
             deletes,
+            prefix: String::new(),
+            scopes: BTreeMap::new(),
             objects: Keyed::default(),
             nesting: Nesting::default(),
             pool: Pool::default(),
@@ -237,7 +271,25 @@ impl Plan {
             unconfirmed: 0,
             conflicts: BTreeSet::new(),
             check: None,
+            order: Order::default(),
+            renames: Renames::default(),
+            overdue: BTreeSet::new(),
+            backlog: Backlog::None,
+            is_following: None,
+            missed: Vec::new(),
+            now: 0,
         }
+    }
+
+    /// Wants only the keys that start with `prefix`. Entries about other keys are settled on receipt.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: &str) -> Self {
+        prefix.clone_into(&mut self.prefix);
+        self
+    }
+
+    pub(super) fn prefix(&self) -> &str {
+        &self.prefix
     }
 
     /// A new epoch begins: nothing is said, what is here stays known. What the new log has not said again at its mark is
@@ -255,6 +307,7 @@ impl Plan {
             }
             old.tidy(slot);
         }
+        old.reset_order();
         let (next, progress, hidden) = (0, Progress::default(), BTreeSet::new());
         let (complete, deleting) = (None, None);
         Self { epoch: old.epoch.wrapping_add(1), next, progress, hidden, complete, deleting, ..old }
@@ -272,6 +325,7 @@ impl Plan {
     /// The stored copy of the log has been received; what is received from now on is new.
     pub fn start(&mut self) {
         self.replaying = false;
+        self.order.end_replay();
         // The copy has lost its end, and with it what may have been the reason why something counted as settled.
         if self.progress.truncate(self.next) {
             let presumed = self.objects.iter_from(0).filter(|(_, _, object)| object.is_presumed());
@@ -287,10 +341,26 @@ impl Plan {
         }
     }
 
+    /// Reports what the received entries lack. Deletes wait for further entries, which may copy their objects.
+    pub fn set_backlog(&mut self, backlog: Backlog) {
+        let was_following = self.is_following.unwrap_or(self.next > 0);
+        (self.backlog, self.is_following) = (backlog, Some(was_following || backlog != Backlog::Entries));
+    }
+
+    /// The objects that the author deleted before they arrived, since the last call. They are collected once
+    /// [`Plan::set_backlog`] is used, and not for the history that a new subscription starts with.
+    pub fn take_missed(&mut self) -> Vec<ObjectKey> {
+        std::mem::take(&mut self.missed)
+    }
+
     /// What to do next, if anything is due: fresh entries before those that have failed, and in the order of the log.
     pub fn next(&mut self, now_ms: u64) -> Option<Task> {
         if self.replaying {
             return None;
+        }
+        self.release_markers(now_ms);
+        if let Some(slot) = self.next_prefetch() {
+            return self.issue(slot);
         }
         let removes = self.deletes_held().is_none() && self.quiet_until().is_none_or(|until| until <= now_ms);
         let Queues { small, large, removals } = &mut self.queues;
@@ -312,7 +382,7 @@ impl Plan {
         let large = self.queues.large.due().filter(|_| self.large < MAX_LARGE);
         let removals = self.queues.removals.due().filter(|_| self.deletes_held().is_none());
         let removals = removals.map(|due| due.max(self.quiet_until().unwrap_or(0)));
-        [self.queues.small.due(), large, removals].into_iter().flatten().min()
+        [self.queues.small.due(), large, removals, self.markers_due()].into_iter().flatten().min()
     }
 
     /// Whether a task that is out is still wanted. One that is not had better stop, and must end all the same.
@@ -326,7 +396,7 @@ impl Plan {
     pub fn settle(&mut self, key: &ObjectKey, entry: u64, outcome: Outcome, now_ms: u64) {
         let Some((slot, flying)) = self.land_flying(key, entry) else { return };
         if !flying.wanted {
-            return self.free(slot, flying.here.filter(|_| outcome == Outcome::Done));
+            return self.free(slot, flying.is_deleted, flying.here.filter(|_| outcome == Outcome::Done));
         }
         self.mark_seen(slot);
         self.admit(slot, outcome == Outcome::Done);
@@ -341,6 +411,7 @@ impl Plan {
             self.retry(slot, due, |wish| (wish.conflict, wish.failures) = (true, failures.saturating_add(1)));
             self.conflicts.insert(slot);
         } else if self.is_put_again(slot) {
+            self.advance(slot);
             self.retry(slot, 0, |_| ());
         } else {
             self.settle_wish(slot);
@@ -361,7 +432,7 @@ impl Plan {
     pub fn fail(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
         let Some((slot, flying)) = self.land_flying(key, entry) else { return };
         if !flying.wanted {
-            return self.free(slot, None);
+            return self.free(slot, flying.is_deleted, None);
         }
         self.admit(slot, false);
         let failures = self.wish(slot).map_or(0, |wish| wish.failures);
@@ -374,7 +445,7 @@ impl Plan {
     pub fn put_off(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
         let Some((slot, flying)) = self.land_flying(key, entry) else { return };
         if !flying.wanted {
-            return self.free(slot, None);
+            return self.free(slot, flying.is_deleted, None);
         }
         self.admit(slot, false);
         self.retry(slot, now_ms.saturating_add(SOON_MS), |_| {});
@@ -409,9 +480,9 @@ impl Plan {
         }
     }
 
-    /// Every entry below this one is settled.
+    /// Every entry below this one is settled. One that was superseded counts only once a later version has arrived.
     pub fn settled_below(&self) -> u64 {
-        self.progress.low()
+        self.overdue.first().map_or(u64::MAX, |(since, _)| *since).min(self.progress.low())
     }
 
     /// What is lacking here, by what was received.
@@ -495,7 +566,8 @@ impl Plan {
     /// Until when no delete is carried out.
     fn quiet_until(&self) -> Option<u64> {
         let (first, last) = self.deleting?;
-        Some(last.saturating_add(QUIET_MS).min(first.saturating_add(LONGEST_QUIET_MS)))
+        let quiet = if self.backlog == Backlog::Entries { u64::MAX } else { last.saturating_add(QUIET_MS) };
+        Some(quiet.min(first.saturating_add(LONGEST_QUIET_MS)))
     }
 }
 

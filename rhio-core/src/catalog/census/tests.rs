@@ -4,6 +4,8 @@ use super::*;
 use crate::id::BlobHash;
 use crate::object::Attributes;
 
+mod barriers;
+
 const SETTLE: u64 = 2_000;
 
 fn key(name: &str) -> ObjectKey {

@@ -2,6 +2,7 @@
 
 use super::state::{Object, Trust, What, Wish};
 use super::{Deletes, Plan, QUIET_MS};
+use crate::catalog::scope::ScopeMark;
 use crate::catalog::{CatalogEntry, Known, Put, Unread};
 use crate::object::ObjectKey;
 
@@ -10,6 +11,7 @@ impl Plan {
     /// is the caller's duty to leave no gap: a log is a chain.
     pub fn receive(&mut self, first: u64, entries: &[CatalogEntry], now_ms: u64) {
         debug_assert!(first <= self.next, "entries are consecutive");
+        self.now = now_ms;
         for (index, entry) in (first..).zip(entries) {
             if index < self.next {
                 continue;
@@ -17,10 +19,22 @@ impl Plan {
             self.next = index.saturating_add(1);
             self.progress.receive(self.next);
             match entry {
+                CatalogEntry::Put(put) if !put.key.as_str().starts_with(&self.prefix) => self.progress.insert(index),
                 CatalogEntry::Put(put) => self.receive_put(index, put),
                 CatalogEntry::Delete(key) => self.receive_delete(index, key, now_ms),
-                CatalogEntry::Unread(unread) => self.receive_unread(index, unread),
-                CatalogEntry::Complete => self.receive_complete(index, now_ms),
+                CatalogEntry::Unread(unread) => match ScopeMark::of(entry) {
+                    Some(ScopeMark::Begin(scope)) => {
+                        self.scopes.insert(self.epoch, scope.into());
+                        self.progress.insert(index);
+                    }
+                    Some(ScopeMark::End(scope)) => self.receive_complete(index, Some(scope), now_ms),
+                    None if unread.key.as_str().starts_with(&self.prefix) => self.receive_unread(index, unread),
+                    None => {
+                        self.hidden.extend(unread.place().map(str::to_owned));
+                        self.progress.insert(index);
+                    }
+                },
+                CatalogEntry::Complete => self.receive_complete(index, None, now_ms),
             }
         }
     }
@@ -32,8 +46,8 @@ impl Plan {
 
     fn receive_put(&mut self, index: u64, put: &Put) {
         let wanted = Known::new(put, &mut self.pool);
-        let slot = self.slot_of(&put.key);
-        let tried = self.settle_wish(slot).is_some_and(|before| before.tried);
+        let (slot, wish) = self.replace_wish(&put.key, index, What::Put(wanted.clone()));
+        let is_marker = self.order.markers.contains(put.key.as_str());
         let (was_settled, replaying, epoch) = (self.was_settled(index), self.replaying, self.epoch);
         let Some(object) = self.objects.get_mut(slot) else { return };
         (object.said, object.entry) = (epoch, index);
@@ -50,25 +64,38 @@ impl Plan {
             self.set_here(slot, Some(wanted), Trust::Presumed);
             return self.tidy(slot);
         }
-        // What is under way just now is this: it may go on.
-        if !object.flying().is_some_and(|flying| flying.here.as_ref().is_some_and(is_like)) {
+        // What is under way just now is this: it may go on. A marker may stand for newer data.
+        if is_marker || !object.flying().is_some_and(|flying| flying.here.as_ref().is_some_and(is_like)) {
             object.disown();
         }
         // Where the same object is here for certain, a task that was out before the restart has not changed that.
         if self.restored && !(certain && object.here.as_ref().is_some_and(is_like)) {
-            self.doubt(slot, Some(wanted.clone()));
+            self.doubt(slot, Some(wanted));
         }
-        self.add_wish(slot, Wish { tried, ..Wish::new(index, What::Put(wanted)) });
+        self.add_wish(slot, wish);
     }
 
-    fn slot_of(&mut self, key: &ObjectKey) -> usize {
-        match self.objects.slot(key) {
-            Some(slot) => slot,
-            None => {
-                self.nesting.add(key);
-                self.objects.insert(key.clone(), Object::new(self.epoch))
+    /// Ends a key's wish, and makes its successor, which takes over what is still outstanding.
+    fn replace_wish(&mut self, key: &ObjectKey, index: u64, what: What) -> (usize, Wish) {
+        let known = self.objects.slot(key);
+        let is_repeated = known.and_then(|slot| self.objects.get(slot)).is_some_and(|(_, old)| old.said == self.epoch);
+        let slot = known.unwrap_or_else(|| {
+            self.nesting.add(key);
+            self.objects.insert(key.clone(), Object::new(self.epoch))
+        });
+        let mut wish = Wish::new(index, what);
+        let before = self.settle_wish(slot);
+        wish.tried = wish.is_put() && before.as_ref().is_some_and(|before| before.tried);
+        let replaced = before.filter(|before| !before.is_delete());
+        wish.position = self.position(key, index, replaced.as_ref(), is_repeated);
+        if let Some(replaced) = replaced {
+            let flying = self.objects.get(slot).and_then(|(_, object)| object.flying());
+            wish.since = replaced.since;
+            if flying.is_some_and(|flying| flying.entry != replaced.entry) {
+                wish.newer = replaced.newer;
             }
         }
+        (slot, wish)
     }
 
     /// Whether the log has told of a key above or below this one, as `d` is above `d/e`. It may be gone by now.
@@ -84,13 +111,14 @@ impl Plan {
             self.hidden.insert(place.to_owned());
             return self.progress.insert(index);
         }
-        let slot = self.slot_of(&unread.key);
-        self.settle_wish(slot);
+        let (slot, wish) =
+            self.replace_wish(&unread.key, index, What::Unread(unread.size, unread.reason.as_str().into()));
         let (was_settled, epoch) = (self.was_settled(index), self.epoch);
         let Some(object) = self.objects.get_mut(slot) else { return };
         object.said = epoch;
         if was_settled {
             // Something that comes later took its place.
+            self.order.replay_unread(&unread.key, index);
             return self.tidy(slot);
         }
         object.disown();
@@ -98,15 +126,28 @@ impl Plan {
         if object.trust == Trust::PresumedGone {
             self.set_trust(slot, Trust::Belief);
         }
-        self.add_wish(slot, Wish::new(index, What::Unread(unread.size, unread.reason.as_str().into())));
+        self.add_wish(slot, wish);
     }
 
     fn receive_delete(&mut self, index: u64, key: &ObjectKey, now_ms: u64) {
         let Some(slot) = self.objects.slot(key) else { return self.progress.insert(index) };
         let was_settled = self.was_settled(index);
+        // What the bucket has refused or an application has taken did not fail to arrive because of the delete.
+        let is_blocked = self.wish(slot).is_some_and(|wish| wish.conflict || wish.refused.is_some());
         let superseded = self.settle_wish(slot);
         if let Some(object) = self.objects.get_mut(slot) {
             object.said = self.epoch;
+            if let Some(Wish { what: What::Put(wanted), .. }) = &superseded
+                && self.is_following == Some(true)
+                && !is_blocked
+                && object.counts().is_none_or(|here| here.hash() != wanted.hash())
+            {
+                let has_content = |here: &Known| here.hash() == wanted.hash();
+                match object.flying_mut().filter(|flying| flying.here.as_ref().is_some_and(has_content)) {
+                    Some(flying) => flying.is_deleted = true,
+                    None => self.missed.push(key.clone()),
+                }
+            }
         }
         let mut wish = Wish::new(index, What::Delete);
         wish.confirmed = superseded.is_some_and(|old| !old.is_put() && old.confirmed);
@@ -115,7 +156,7 @@ impl Plan {
         }
     }
 
-    fn receive_complete(&mut self, index: u64, now_ms: u64) {
+    fn receive_complete(&mut self, index: u64, scope: Option<&str>, now_ms: u64) {
         // Only the first mark of a log says anything.
         if self.complete.is_some() {
             return self.progress.insert(index);
@@ -127,9 +168,14 @@ impl Plan {
         let unsaid: Vec<_> = self.objects.iter_from(0).filter_map(unsaid).collect();
         let mut removals = 0;
         for slot in unsaid {
-            if let Some(object) = self.objects.get_mut(slot) {
-                object.said = self.epoch;
+            let Some(object) = self.objects.get_mut(slot) else { continue };
+            let is_same_scope =
+                scope.is_none_or(|scope| self.scopes.get(&object.said).is_some_and(|its| **its == *scope));
+            if !is_same_scope {
+                self.forget(slot);
+                continue;
             }
+            object.said = self.epoch;
             let wish = Wish { implied: true, ..Wish::new(index, What::Delete) };
             removals += usize::from(self.delete(slot, wish, was_settled, now_ms));
         }
@@ -146,17 +192,30 @@ impl Plan {
         !self.hidden.is_empty() && (self.hidden.contains(key) || above.any(|name| self.hidden.contains(name)))
     }
 
+    /// The object stays in the bucket, and leaves the plan.
+    fn forget(&mut self, slot: usize) {
+        if let Some((key, object)) = self.objects.get(slot) {
+            self.nesting.keep(key);
+            if let Some(here) = object.counts().filter(|here| here.size() > 0) {
+                self.renames.keep(key, &here.hash());
+            }
+        }
+        if let Some(object) = self.objects.get_mut(slot) {
+            object.disown();
+        }
+        self.set_here(slot, None, Trust::Sure);
+        self.tidy(slot);
+    }
+
     /// The author has no object of a key any more. Returns whether anything is to be done about it.
     fn delete(&mut self, slot: usize, wish: Wish, was_settled: bool, now_ms: u64) -> bool {
-        if self.deletes == Deletes::Keep
-            && let Some((key, _)) = self.objects.get(slot)
-        {
-            self.nesting.keep(key);
+        if self.deletes == Deletes::Keep {
+            self.forget(slot);
+            return false;
         }
         let Some(object) = self.objects.get_mut(slot) else { return false };
         let flying = object.flying();
-        if self.deletes == Deletes::Keep || (object.here.is_none() && flying.is_none()) {
-            object.disown();
+        if object.here.is_none() && flying.is_none() {
             self.set_here(slot, None, Trust::Sure);
             self.tidy(slot);
             return false;

@@ -43,9 +43,13 @@ pub(super) struct Refused {
 impl Plan {
     /// The bucket has refused an object, and may refuse others for the same reason.
     pub fn refuse(&mut self, key: &ObjectKey, entry: u64, why: Refusal, now_ms: u64) {
+        // A marker that waits for its data cannot take a turn.
+        if self.objects.slot(key).and_then(|slot| self.wish(slot)).is_some_and(|wish| wish.is_gated) {
+            return self.fail(key, entry, now_ms);
+        }
         let Some((slot, flying)) = self.land_flying(key, entry) else { return };
         if !flying.wanted {
-            return self.free(slot, None);
+            return self.free(slot, flying.is_deleted, None);
         }
         if self.wish(slot).is_none() {
             // A new epoch has begun, which has not said it yet.

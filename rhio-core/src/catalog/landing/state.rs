@@ -1,5 +1,6 @@
 //! What is remembered of each key, and the sums that are kept along with it.
 
+use super::order::position_of;
 use super::refused::Refusal;
 use super::{Before, Deletes, Plan, SMALL, Task};
 use crate::catalog::{Known, Put};
@@ -36,13 +37,25 @@ pub struct Object {
 #[derive(Debug, Default)]
 struct Work {
     wish: Option<Wish>,
-    flying: Option<Flying>,
+    flying: Option<Box<Flying>>,
 }
 
 /// What the log says and is not settled.
 #[derive(Debug)]
 pub struct Wish {
     pub entry: u64,
+    /// The oldest entry for the key that has not arrived.
+    pub since: u64,
+    /// The first entry after that of the task in flight.
+    pub newer: u64,
+    /// Its place in the [order](super::order).
+    pub position: u64,
+    /// Markers can wait for it.
+    pub is_tracked: bool,
+    /// It is in no queue: a marker that waits for its data, or a delete that waits for a copy.
+    pub is_gated: bool,
+    /// It has waited for a copy.
+    pub was_paired: bool,
     pub what: What,
     pub due: u64,
     pub failures: u32,
@@ -66,8 +79,23 @@ pub enum What {
 
 impl Wish {
     pub fn new(entry: u64, what: What) -> Self {
-        let (tried, refused) = (false, None);
-        Self { entry, what, due: 0, failures: 0, conflict: false, tried, refused, confirmed: false, implied: false }
+        Self {
+            entry,
+            since: entry,
+            newer: entry,
+            position: position_of(entry),
+            is_tracked: false,
+            is_gated: false,
+            was_paired: false,
+            what,
+            due: 0,
+            failures: 0,
+            conflict: false,
+            tried: false,
+            refused: None,
+            confirmed: false,
+            implied: false,
+        }
     }
 
     pub fn is_put(&self) -> bool {
@@ -84,6 +112,8 @@ impl Wish {
 pub struct Flying {
     pub entry: u64,
     pub wanted: bool,
+    /// The author has deleted the object, so it is missed unless this task stores it.
+    pub is_deleted: bool,
     /// What it lands; `None` when it removes.
     pub here: Option<Known>,
 }
@@ -108,12 +138,16 @@ impl Object {
     }
 
     pub fn flying(&self) -> Option<&Flying> {
-        self.work.as_ref()?.flying.as_ref()
+        self.work.as_ref()?.flying.as_deref()
+    }
+
+    pub fn flying_mut(&mut self) -> Option<&mut Flying> {
+        self.work.as_mut()?.flying.as_deref_mut()
     }
 
     /// A task that is out is not wanted any more.
     pub fn disown(&mut self) {
-        if let Some(flying) = self.work.as_mut().and_then(|work| work.flying.as_mut()) {
+        if let Some(flying) = self.flying_mut() {
             flying.wanted = false;
         }
     }
@@ -200,9 +234,10 @@ impl Plan {
     }
 
     /// Adds a wish to a key that has none.
-    pub(super) fn add_wish(&mut self, slot: usize, wish: Wish) {
+    pub(super) fn add_wish(&mut self, slot: usize, mut wish: Wish) {
+        self.order_wish(slot, &mut wish);
         let Some(object) = self.objects.get_mut(slot) else { return };
-        let item = (wish.entry, slot);
+        self.overdue.extend((wish.since != wish.entry).then_some((wish.since, slot)));
         match &wish.what {
             What::Put(known) => {
                 self.lag.objects += 1;
@@ -217,11 +252,19 @@ impl Plan {
                 self.lag.bytes = self.lag.bytes.saturating_add(*size);
             }
         }
-        let work = object.work.get_or_insert_default();
-        if let (Some(queue), None) = (self.queues.of(&wish.what), &work.flying) {
-            queue.push(item);
+        object.work.get_or_insert_default().wish = Some(wish);
+        self.enqueue(slot);
+        self.pair(slot);
+    }
+
+    /// Queues a key's wish, unless it is gated or a task is in flight.
+    pub(super) fn enqueue(&mut self, slot: usize) {
+        let idle = self.objects.get(slot).filter(|(_, object)| object.flying().is_none());
+        if let Some(wish) = idle.and_then(|(_, object)| object.wish()).filter(|wish| !wish.is_gated)
+            && let Some(queue) = self.queues.of(&wish.what)
+        {
+            queue.push((wish.entry, slot));
         }
-        work.wish = Some(wish);
     }
 
     /// Takes a key's wish back.
@@ -231,8 +274,11 @@ impl Plan {
         if let Some(queue) = self.queues.of(&wish.what) {
             queue.remove(wish.due, (wish.entry, slot));
         }
+        self.unorder(slot, &wish);
+        self.overdue.remove(&(wish.since, slot));
         match &wish.what {
             What::Put(known) => {
+                self.unpair(slot, &known.hash());
                 self.lag.objects -= 1;
                 self.lag.bytes = self.lag.bytes.saturating_sub(known.size());
             }
@@ -295,8 +341,9 @@ impl Plan {
             queue.remove(due, (entry, slot));
         }
         self.doubt(slot, landing.clone());
+        self.track(slot);
         let work = self.objects.get_mut(slot)?.work.as_mut()?;
-        let flying = work.flying.insert(Flying { entry, wanted: true, here: landing });
+        let flying = work.flying.insert(Box::new(Flying { entry, wanted: true, is_deleted: false, here: landing }));
         self.large += usize::from(flying.is_large());
         Some(task)
     }
@@ -307,11 +354,19 @@ impl Plan {
         let work = self.objects.get_mut(slot)?.work.as_mut()?;
         let flying = work.flying.take_if(|flying| flying.entry == entry)?;
         self.large -= usize::from(flying.is_large());
-        Some((slot, flying))
+        self.order.end_prefetch(slot);
+        if let Some(here) = &flying.here {
+            self.unpair(slot, &here.hash());
+        }
+        Some((slot, *flying))
     }
 
     /// A task that was not wanted any more has ended, and may have landed something.
-    pub(super) fn free(&mut self, slot: usize, landed: Option<Known>) {
+    pub(super) fn free(&mut self, slot: usize, is_deleted: bool, landed: Option<Known>) {
+        match landed {
+            Some(_) => self.advance(slot),
+            None => self.missed.extend(self.objects.get(slot).filter(|_| is_deleted).map(|(key, _)| key.clone())),
+        }
         let Some(object) = self.objects.get_mut(slot) else { return };
         // With deletes: keep, a key that was said and has no wish was deleted, and so is no longer ours.
         let forgotten = self.deletes == Deletes::Keep && object.said == self.epoch && object.wish().is_none();
@@ -320,11 +375,7 @@ impl Plan {
         } else if landed.is_some() {
             self.set_here(slot, landed, Trust::Belief);
         }
-        if let Some(wish) = self.objects.get(slot).and_then(|(_, object)| object.wish())
-            && let Some(queue) = self.queues.of(&wish.what)
-        {
-            queue.push((wish.entry, slot));
-        }
+        self.enqueue(slot);
         self.tidy(slot);
     }
 
@@ -333,7 +384,7 @@ impl Plan {
         let Some(wish) = self.objects.get_mut(slot).and_then(|object| object.wish_mut()) else { return };
         change(wish);
         (wish.due, wish.tried) = (due, true);
-        if let Some(queue) = self.queues.of(&wish.what) {
+        if let Some(queue) = self.queues.of(&wish.what).filter(|_| !wish.is_gated) {
             queue.push_later(due, (wish.entry, slot));
         }
     }

@@ -3,6 +3,7 @@ use crate::catalog::{CatalogEntry, Unread};
 use crate::object::Attributes;
 
 mod epochs;
+mod pipelines;
 mod refused;
 mod restart;
 
