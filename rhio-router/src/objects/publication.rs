@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use rhio_blobs::bucket::{Bucket, Etag};
@@ -16,6 +16,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::policy::Readers;
 use rhio_core::record::Position;
 use rhio_core::wire::LogState;
+use rhio_policy::keys::{KeyFilter, KeyPatterns};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +54,7 @@ pub struct View {
     pub head: Option<Head>,
     /// How much it says.
     pub total: Total,
-    /// Changes that are known and not said yet; `None` while the bucket has not been listed.
+    /// Changes that are known and not said yet; `None` while the bucket has not been listed, or cannot be.
     pub pending: Option<u64>,
 }
 
@@ -102,6 +103,12 @@ pub struct Location {
 pub struct BucketPublication {
     /// The bucket.
     pub bucket: Arc<dyn Bucket>,
+    /// The keys that are published. Changing it takes a new publication.
+    pub filter: KeyFilter,
+    /// The keys that are published after the data written before them. `None`: the defaults.
+    pub commit_markers: Option<KeyPatterns>,
+    /// The oldest epoch that was written under this filter, once the catalog is recovered.
+    pub oldest_epoch: OnceLock<u64>,
     inventory: RwLock<Inventory>,
     view: watch::Sender<Option<View>>,
     complete: AtomicBool,
@@ -136,6 +143,9 @@ impl BucketPublication {
         let status = EntryStatus::new(id, format!("publication of bucket '{name}'"), span);
         let publication = Self {
             bucket,
+            filter: KeyFilter::default(),
+            commit_markers: None,
+            oldest_epoch: OnceLock::new(),
             inventory: RwLock::default(),
             view: watch::Sender::default(),
             complete: AtomicBool::new(false),
@@ -198,8 +208,10 @@ impl BucketPublication {
         self.view.send_if_modified(|view| view.take().is_some());
     }
 
-    /// Shows how far the catalog is.
+    /// Shows how far the catalog is. While the publication waits for a complete listing, its backlog is unknown.
     pub fn show(&self, now: &View) {
+        let unknown = self.status.is_waiting().then(|| View { pending: None, ..now.clone() });
+        let now = unknown.as_ref().unwrap_or(now);
         self.view.send_if_modified(|view| {
             let same = view.as_ref() == Some(now);
             if !same {
@@ -260,6 +272,7 @@ impl BucketPublication {
 
     /// Has one of these objects looked at soon, also when its version is the same: that which is known, if there is one.
     pub fn hint(&self, mut keys: Vec<ObjectKey>) {
+        keys.retain(|key| self.filter.admits(key.as_str()));
         let known = keys.iter().find(|key| self.inventory().holds(key)).cloned();
         keys = known.map_or(keys, |known| vec![known]);
         let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);

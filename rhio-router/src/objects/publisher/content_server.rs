@@ -145,7 +145,7 @@ async fn answer(
     };
     let sent = tokio::select! {
         biased;
-        () = struck_off(cx, &peer, bucket) => return Err(BlobError::NotFound),
+        () = struck_off(cx, &peer, &location) => return Err(BlobError::NotFound),
         sent = serve::respond_in_turn(request, &source, send, |bytes| connection.turn(bytes)) => sent,
     };
     let sent = match sent {
@@ -164,9 +164,11 @@ async fn answer(
 }
 
 /// Waits until a node may not have any more what is in a bucket here. An object may take hours.
-async fn struck_off(cx: &Context, peer: &PublicKey, bucket: &str) {
-    let is_reader = || cx.registry.publication(bucket).is_some_and(|publication| publication.readership.admits(peer));
-    while is_reader() || content::lends(cx, peer, bucket) {
+async fn struck_off(cx: &Context, peer: &PublicKey, location: &Location) {
+    let (bucket, key) = (location.bucket.name(), &location.key);
+    let admits = |of: Arc<BucketPublication>| of.readership.admits(peer) && of.filter.admits(key.as_str());
+    let is_reader = || cx.registry.publication(bucket).is_some_and(admits);
+    while is_reader() || content::admits(cx, peer, location) {
         tokio::time::sleep(LOOK).await;
     }
 }

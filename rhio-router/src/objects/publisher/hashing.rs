@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use rhio_blobs::bucket::{Bucket, BucketError, Content, Etag, Object};
+use rhio_blobs::bucket::{Bucket, BucketError, Content, Denied, Etag, Object};
 use rhio_blobs::hashing::named::Named;
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::memory::InMemory;
@@ -148,7 +148,9 @@ pub async fn import(
 pub(super) async fn describe(bucket: &dyn Bucket, key: &ObjectKey) -> Result<(Option<Object>, bool), BucketError> {
     match bucket.describe(key).await {
         // Who may not read tags has never said any.
-        Err(BucketError::Forbidden { .. }) => Ok((bucket.head(key).await?, false)),
+        Err(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
+            Ok((bucket.head(key).await?, false))
+        }
         described => Ok((described?, true)),
     }
 }

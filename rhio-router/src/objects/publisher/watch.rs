@@ -53,6 +53,11 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
     let delay = cx.replication.grants.get(cx.me, offer.clone()).map(|grant| grant_delay(&grant));
     let mut next_referral = Instant::now() + delay.unwrap_or_default();
     loop {
+        // A reload has replaced the publication: the reader has to watch the new one.
+        let is_replaced = cx.registry.publication(bucket).is_some_and(|now| !Arc::ptr_eq(&now, &publication));
+        if is_replaced && sent_logs.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(());
+        }
         if !publication.readership.admits(&peer) {
             refuse(cx, &mut incoming.writer, peer, bucket).await?;
             return Ok(());

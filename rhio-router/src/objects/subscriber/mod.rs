@@ -1,6 +1,7 @@
 //! Copies an author's catalog, schedules object transfers, and checkpoints their completion.
 
 pub mod arrival_events;
+pub mod author_listing;
 pub mod checkpoint;
 pub mod error;
 pub mod missing;
