@@ -383,6 +383,28 @@ pub struct ServerBehavior {
     pub requires_multipart: bool,
     /// It has rejected metadata or tags.
     pub rejects_attributes: bool,
+    /// Its listings lack ETags, so new and changed objects get a HEAD.
+    pub lists_without_etags: bool,
+    /// Its continuation tokens repeat or are unusable, so listings continue with `start-after`.
+    pub broken_list_tokens: bool,
+    /// It, or a proxy in front of it, compresses or decompresses objects.
+    pub transcodes_gzip: bool,
+    /// It rejects a GET whose `If-Match` holds.
+    pub rejects_conditional_get: bool,
+    /// It denies or does not implement GetObjectTagging.
+    pub unreadable_tags: bool,
+    /// It rejects a PUT with `If-None-Match` or `If-Match`. A HEAD before the request takes their place.
+    pub rejects_conditions: bool,
+    /// It rejects other headers that a write can do without.
+    pub rejects_optional_headers: bool,
+    /// It accepts `If-Match` only without quotes.
+    pub requires_unquoted_etags: bool,
+    /// It has rejected a part number above 1,000, which lowers [`Limits::max_parts`].
+    pub limits_part_count: bool,
+    /// The largest request body to send, once it has responded with 413. Also lowers [`Limits::max_put`].
+    pub max_body: Option<u64>,
+    /// The part size that is configured for it.
+    pub part_size: Option<u64>,
 }
 
 /// How long a request may take in which no byte moves.
@@ -460,6 +482,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
+    /// Whether copying an object onto itself changes only its labels: it adds no version and keeps the storage class.
+    async fn can_relabel(&self, _: &ObjectKey) -> Result<bool, BucketError> {
+        Ok(true)
+    }
+
     /// Why nobody can say that an object is gone, although the bucket does not give it: something is in the way that leads
     /// elsewhere.
     async fn obstructs(&self, _key: &ObjectKey) -> Option<String> {
@@ -513,12 +540,18 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     /// Begins an upload in parts.
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError>;
 
+    /// Like [`Bucket::begin`], for parts of at most `part_size` bytes. That may allow a faster checksum.
+    async fn begin_sized(&self, key: &ObjectKey, labels: &Labels, _part_size: u64) -> Result<Upload, BucketError> {
+        self.begin(key, labels).await
+    }
+
     /// Takes room for all bytes of an upload, where the bucket can: else it may be full before they are there.
     async fn reserve(&self, _: &Upload, _size: u64) -> Result<(), BucketError> {
         Ok(())
     }
 
     /// Writes a part, at this offset of the object. A part written twice counts once, the last one.
+    /// [`BucketError::NotAtOnce`] when the upload needs another part size, according to the lowered [`Bucket::limits`].
     async fn put_part(
         &self,
         upload: &Upload,

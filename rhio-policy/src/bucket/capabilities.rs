@@ -7,6 +7,10 @@ use rhio_core::catalog::landing::Before;
 const MIB: u64 = 1 << 20;
 /// The part size of a multipart upload, unless the bucket's limits require a larger one.
 const PART_SIZE: u64 = 8 * MIB;
+/// Some providers allow no more parts than this.
+const PORTABLE_PARTS: u64 = 1_000;
+/// Parts grow up to this size to stay within [`PORTABLE_PARTS`]. Larger ones are streamed, without a checksum header or retries.
+const MAX_BUFFERED_PART: u64 = 16 * MIB;
 /// Parts start at a multiple of this, so that each consists of whole bao chunk groups.
 const PART_ALIGNMENT: u64 = MIB;
 /// A single PUT cannot resume, so it is used for objects that take at most this long.
@@ -32,8 +36,18 @@ pub struct BucketCapabilities {
     pub min_part: u64,
     /// The most parts of one upload.
     pub max_parts: u32,
+    /// The largest request body, once it has responded with 413.
+    pub max_body: Option<u64>,
+    /// The part size from the configuration.
+    pub configured_part: Option<u64>,
     /// It honours `If-None-Match: *`.
     pub conditional_put: Option<bool>,
+    /// It rejects a PUT with a condition, so the client sends a HEAD in its place.
+    pub rejects_conditions: bool,
+    /// It accepts `If-Match` only without quotes.
+    pub requires_unquoted_etags: bool,
+    /// It rejects headers that a write can do without.
+    pub rejects_optional_headers: bool,
     /// Its ETags are MD5 sums that equal the source's, so the source's ETag verifies a write.
     pub matching_etags: Option<bool>,
     /// It verifies the CRC of a part.
@@ -46,6 +60,16 @@ pub struct BucketCapabilities {
     pub keeps_stale_metadata: Option<bool>,
     /// It has rejected metadata or tags.
     pub rejects_attributes: bool,
+    /// Its listings lack ETags, so new and changed objects get a HEAD.
+    pub lists_without_etags: bool,
+    /// Its continuation tokens repeat or are unusable, so listings continue with `start-after`.
+    pub broken_list_tokens: bool,
+    /// It, or a proxy in front of it, compresses or decompresses objects.
+    pub transcodes_gzip: bool,
+    /// It rejects a GET whose `If-Match` holds.
+    pub rejects_conditional_get: bool,
+    /// It denies or does not implement GetObjectTagging.
+    pub unreadable_tags: bool,
 }
 
 /// The limits of AWS S3, with nothing detected.
@@ -56,13 +80,23 @@ impl Default for BucketCapabilities {
             max_copy: 5 << 30,
             min_part: 5 * MIB,
             max_parts: 10_000,
+            max_body: None,
+            configured_part: None,
             conditional_put: None,
+            rejects_conditions: false,
+            requires_unquoted_etags: false,
+            rejects_optional_headers: false,
             matching_etags: None,
             part_crc: None,
             normalizes_keys: None,
             hides_nested_keys: None,
             keeps_stale_metadata: None,
             rejects_attributes: false,
+            lists_without_etags: false,
+            broken_list_tokens: false,
+            transcodes_gzip: false,
+            rejects_conditional_get: false,
+            unreadable_tags: false,
         }
     }
 }
@@ -72,21 +106,46 @@ impl BucketCapabilities {
     pub fn strategy(&self, observed: Observations) -> WriteStrategy {
         let by_rate = |rate: u64| rate.saturating_mul(SINGLE_PUT_SECONDS).clamp(PART_SIZE, MAX_SINGLE_PUT);
         WriteStrategy {
-            skips_head: self.conditional_put == Some(true) && observed.heads_required == 0,
+            skips_head: self.enforces_absence() && observed.heads_required == 0,
             max_single_put: observed.rate.map_or(INITIAL_SINGLE_PUT, by_rate).min(self.max_put),
             max_copy: self.max_copy,
         }
     }
 
+    /// Whether the server itself refuses a PUT over an object that has appeared since the last HEAD.
+    pub fn enforces_absence(&self) -> bool {
+        self.conditional_put == Some(true) && !self.rejects_conditions
+    }
+
     /// The size of every part but the last, for an object of this size.
     pub fn part_size(&self, size: u64) -> u64 {
+        let automatic = size.div_ceil(PORTABLE_PARTS).clamp(PART_SIZE, MAX_BUFFERED_PART);
+        let preferred = self.configured_part.unwrap_or(automatic).min(self.max_body.unwrap_or(u64::MAX));
         let smallest = size.div_ceil(u64::from(self.max_parts).max(1));
-        PART_SIZE.max(self.min_part).max(smallest).next_multiple_of(PART_ALIGNMENT)
+        preferred.max(self.min_part).max(smallest).next_multiple_of(PART_ALIGNMENT)
+    }
+
+    /// The same for a caller that holds whole parts in memory, whatever size is configured.
+    pub fn buffered_part_size(&self, size: u64) -> u64 {
+        Self { configured_part: self.configured_part.map(|part| part.min(MAX_BUFFERED_PART)), ..*self }.part_size(size)
+    }
+
+    /// Whether an upload with this part size can complete, as far as is known. An existing upload keeps its part size.
+    pub fn allows_part_size(&self, size: u64, part: u64) -> bool {
+        part >= self.min_part.max(1)
+            && part.is_multiple_of(PART_ALIGNMENT)
+            && self.max_body.is_none_or(|limit| part <= limit)
+            && size.div_ceil(part) <= u64::from(self.max_parts)
+    }
+
+    /// Whether to upload the last part first, so that a limit on the part count shows before the others are transferred.
+    pub fn probes_part_count(parts: u64) -> bool {
+        parts > PORTABLE_PARTS
     }
 
     /// Whether a new object of this size is written twice, to detect [`conditional_put`](Self::conditional_put).
     pub fn probes_conditional_put(&self, size: u64) -> bool {
-        self.conditional_put.is_none() && size <= MAX_PROBE_SIZE
+        self.conditional_put.is_none() && !self.rejects_conditions && size <= MAX_PROBE_SIZE
     }
 
     /// Records the ETag of a single PUT. `verified` is `None` if it was not the content's MD5.
@@ -100,8 +159,13 @@ impl BucketCapabilities {
 
 impl fmt::Display for BucketCapabilities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let body_limit = format!("requests of at most {} MiB", self.max_body.unwrap_or_default() / MIB);
+        let part_limit = format!("at most {} parts", self.max_parts);
         let features = [
-            (self.conditional_put, "conditional PUT", "ignores If-None-Match"),
+            match self.rejects_conditions {
+                true => (Some(false), "conditional PUT", "rejects conditional PUT"),
+                false => (self.conditional_put, "conditional PUT", "ignores If-None-Match"),
+            },
             (self.matching_etags, "matching ETags", "ETags differ from the source's"),
         ];
         let quirks = [
@@ -110,6 +174,15 @@ impl fmt::Display for BucketCapabilities {
             (self.hides_nested_keys == Some(true), "hides nested keys"),
             (self.keeps_stale_metadata == Some(true), "keeps stale metadata"),
             (self.rejects_attributes, "rejects some attributes"),
+            (self.rejects_optional_headers, "rejects optional headers"),
+            (self.requires_unquoted_etags, "unquoted If-Match"),
+            (self.max_body.is_some(), &*body_limit),
+            (self.max_parts < Self::default().max_parts, &*part_limit),
+            (self.lists_without_etags, "listings lack ETags"),
+            (self.broken_list_tokens, "unusable continuation tokens"),
+            (self.transcodes_gzip, "transcodes gzip"),
+            (self.rejects_conditional_get, "rejects conditional GET"),
+            (self.unreadable_tags, "tags unreadable"),
         ];
         let known = features.iter().filter_map(|(has, yes, no)| has.map(|has| if has { *yes } else { *no }));
         let known: Vec<_> = known.chain(quirks.iter().filter_map(|(has, text)| has.then_some(*text))).collect();
@@ -268,6 +341,40 @@ mod tests {
             let part = conditional().part_size(size);
             assert!(size.div_ceil(part) <= 10_000 && part.is_multiple_of(PART_ALIGNMENT));
         }
+    }
+
+    #[test]
+    fn parts_grow_to_fit_a_thousand_while_they_can_be_buffered() {
+        let sizes = [1 << 30, 8 << 30, 16_000 * MIB, 100 << 30];
+        assert_eq!(sizes.map(|size| conditional().part_size(size) / MIB), [8, 9, 16, 16]);
+        let few = BucketCapabilities { max_parts: 1_000, ..conditional() };
+        assert_eq!(sizes.map(|size| few.part_size(size) / MIB), [8, 9, 16, 103]);
+        assert!(conditional().allows_part_size(8 << 30, PART_SIZE), "an older release's upload resumes");
+        assert!(!few.allows_part_size(8 << 30, PART_SIZE) && !few.allows_part_size(1, 0));
+    }
+
+    #[test]
+    fn the_configured_part_size_yields_to_the_servers_limits() {
+        let configured = BucketCapabilities { configured_part: Some(100 * MIB - 1), ..conditional() };
+        assert_eq!((configured.part_size(1 << 30), configured.buffered_part_size(1 << 30)), (100 * MIB, 16 * MIB));
+        let limited = BucketCapabilities { max_body: Some(5 * MIB), ..configured };
+        assert_eq!(limited.part_size(1 << 30), 5 * MIB);
+        let huge = 100 << 30;
+        assert!(limited.part_size(huge) == 11 * MIB && !limited.allows_part_size(huge, 11 * MIB));
+    }
+
+    #[test]
+    fn rejected_conditions_bring_back_the_head_and_are_shown() {
+        let capabilities = BucketCapabilities {
+            rejects_conditions: true,
+            matching_etags: Some(true),
+            max_body: Some(8 * MIB),
+            max_parts: 1_000,
+            ..conditional()
+        };
+        assert!(capabilities.strategy(Observations::default()).needs_head(1, Before::Nothing));
+        let text = "rejects conditional PUT, matching ETags, requests of at most 8 MiB, at most 1000 parts";
+        assert_eq!(capabilities.to_string(), text);
     }
 
     #[test]

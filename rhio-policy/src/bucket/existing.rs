@@ -82,7 +82,7 @@ pub enum PutAction {
     Keep,
     /// An unconfirmed earlier attempt wrote it correctly. It stays, and its arrival is announced.
     Confirm,
-    /// It is an application's with the same content. It gets the source's metadata; if that fails it is kept.
+    /// It is an application's with the same content. It becomes a replica without being transferred.
     Adopt,
     /// It is a replica with the same content. It gets the source's metadata; if that fails it is overwritten.
     UpdateMetadata,

@@ -149,6 +149,13 @@ impl<'a> Offer<'a> {
         false
     }
 
+    /// Records that the server does not apply the tags.
+    pub(super) fn omit_tags(&mut self, reason: &str) {
+        if self.leave_out(Part::Tags) {
+            self.left_out.push((Part::Tags, reason.to_owned()));
+        }
+    }
+
     /// Whether that makes a difference.
     fn leave_out(&mut self, part: Part) -> bool {
         let before = self.attributes.len();

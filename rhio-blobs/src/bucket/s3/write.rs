@@ -1,11 +1,12 @@
-//! Writing objects, and beginning uploads, with as many of their labels as the server takes.
+//! Writes an object with a single PUT.
 
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
 
 use super::error::Refused;
 use super::limits::MAX_PUT;
-use super::offer::Offer;
+use super::negotiation::Negotiation;
+use super::optional::{Header, Operation};
 use super::request::Request;
 use super::sum::{Held, Sum};
 use super::{HELD, S3Bucket};
@@ -37,17 +38,18 @@ impl S3Bucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        let known = labels.name.as_ref().and_then(Sum::named);
-        if content.len <= HELD {
+        let (len, known) = (content.len, labels.name.as_ref().and_then(Sum::named));
+        if len <= HELD {
             return self.put_held(key, (known, content), labels, condition).await;
         }
-        let request = Request::new(Method::PUT).key(key).condition(condition);
-        let offer = Offer::new(&self.name, key, labels).expect(known.as_ref().map(Sum::name).as_deref());
+        let optional: &[Header] = if known.is_some() { &[Header::ContentMd5] } else { &[] };
+        let mut negotiation = Negotiation::new(self, Operation::Put, (key, condition), optional)
+            .with_labels(labels, known.as_ref().map(Sum::name).as_deref());
+        let mut request = negotiation.prepare(Request::new(Method::PUT).key(key)).await?;
         // If the name only looks like a sum, the server takes the content for a broken one. Then it goes in parts.
-        let request = match &known {
-            Some(sum) => request.header("content-md5", sum.header()),
-            None => request,
-        };
+        if let Some(sum) = &known {
+            request = negotiation.add(request, Header::ContentMd5, || sum.header());
+        }
         // Summing takes longer than sending. A name that is likely is no reason to refuse anything, but if the server says the
         // same one, it has summed the same content.
         let (sum, content) = match known.or_else(|| labels.likely_name.as_ref().and_then(Sum::named)) {
@@ -56,16 +58,20 @@ impl S3Bucket {
         };
         // There is one try only: most of it may never have been here at once. A server that refuses what it has not read to
         // the end may break the connection before its reason arrives; begun without content, it can say it.
-        let answer = self.send_content(request.headers(offer.headers()), content).await;
-        let answer = answer.map_err(|error| match error {
+        let answer = self.send_content(request, content).await.map_err(|error| match error {
             BucketError::Unavailable { reason, .. } => BucketError::NotAtOnce(reason),
             error => error,
         })?;
-        if !answer.status().is_success() {
-            return Err(self.refused_at_once(key, offer, self.failure(answer).await, condition).await);
+        if answer.status().is_success() {
+            negotiation.accepted();
+            return Ok(sum.check(self.etag_of(&answer)?));
         }
-        offer.accepted(&self.detected);
-        Ok(sum.check(self.etag_of(&answer)?))
+        let refused = self.failure(answer).await;
+        if refused.status == StatusCode::PAYLOAD_TOO_LARGE {
+            return Err(self.body_too_large(len, &refused));
+        }
+        let has_fallback = negotiation.fall_back(&refused).await?;
+        Err(self.refused_at_once(key, has_fallback, refused, condition).await)
     }
 
     /// Writes an object whose content is taken into memory first, because its checksum goes before it.
@@ -76,77 +82,71 @@ impl S3Bucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        let mut is_known = known.is_some();
+        let (len, mut is_known) = (content.len, known.is_some());
         let (mut sum, content) = match known {
             Some(sum) => (sum, content),
             None => Sum::of(content),
         };
         let held = Held::of(content).await?;
-        let offered = |sum: &Sum| Offer::new(&self.name, key, labels).expect(Some(&sum.name()));
-        let mut offer = offered(&sum);
+        let negotiate = |sum: &Sum| {
+            Negotiation::new(self, Operation::Put, (key, condition), &[Header::ContentMd5])
+                .with_labels(labels, Some(&sum.name()))
+        };
+        let mut negotiation = negotiate(&sum);
         loop {
-            let request = Request::new(Method::PUT).key(key).condition(condition).header("content-md5", sum.header());
-            let answer = self.send_content(request.headers(offer.headers()), held.content()).await?;
+            let request = negotiation.prepare(Request::new(Method::PUT).key(key)).await?;
+            let request = negotiation.add(request, Header::ContentMd5, || sum.header());
+            let answer = self.send_replayable(request, || held.content()).await?;
             if answer.status().is_success() {
-                offer.accepted(&self.detected);
+                negotiation.accepted();
                 return Ok(sum.check(self.etag_of(&answer)?));
             }
             let refused = self.failure(answer).await;
-            if is_known && refused.status == StatusCode::BAD_REQUEST {
+            if refused.status == StatusCode::PAYLOAD_TOO_LARGE {
+                return Err(self.body_too_large(len, &refused));
+            }
+            if is_known && refused.status == StatusCode::BAD_REQUEST && !refused.is_quota() && !refused.is_transient() {
                 // The name may only look like the content's sum. Servers have several words for that.
                 (is_known, sum) = (false, held.sum());
-                offer = offered(&sum);
-            } else if !offer.reduce(&refused) {
+                negotiation = negotiate(&sum);
+            } else if !negotiation.fall_back(&refused).await? {
                 return Err(self.refused_change(key, refused.of_write(condition)).await);
             }
         }
     }
 
-    /// What it means that an object was refused which can't be offered again. It may be about its labels, or that no checksum
-    /// went before it, as where object lock wants one. In parts it begins without content, with as many labels as the server
-    /// takes, and each part has its checksum. So do all later ones: the way of this one's content was for nothing.
+    /// Sends a request whose response is a document, which may report an error after a 200.
+    pub(super) async fn send_for_result(&self, request: Request) -> Result<Result<String, Refused>, BucketError> {
+        let response = self.send(request).await?;
+        match response.status().is_success() {
+            true => self.result(response).await,
+            false => Ok(Err(self.failure(response).await)),
+        }
+    }
+
+    /// Classifies the refusal of a streamed PUT, which cannot be repeated. The cause may be a header, or a missing checksum as
+    /// under Object Lock. A multipart upload negotiates its headers without content and has a checksum for each part, so later
+    /// objects use one too.
     async fn refused_at_once(
         &self,
         key: &ObjectKey,
-        mut offer: Offer<'_>,
+        has_fallback: bool,
         refused: Refused,
         condition: &Condition,
     ) -> BucketError {
-        let (fewer_labels, reason) = (offer.reduce(&refused), refused.reason());
+        let (reason, is_transient) = (refused.reason(), refused.is_transient());
         let error = match refused.status {
             StatusCode::BAD_REQUEST => refused.of_unsummed(condition),
             _ => self.refused_change(key, refused.of_write(condition)).await,
         };
         let error = match error {
             BucketError::Retained(_) => error,
-            _ if fewer_labels => BucketError::NotAtOnce(reason),
+            _ if has_fallback => BucketError::NotAtOnce(reason),
             _ => error,
         };
-        if matches!(error, BucketError::NotAtOnce(_)) {
+        if matches!(error, BucketError::NotAtOnce(_)) && !is_transient {
             self.detected.behavior().requires_multipart = true;
         }
         error
-    }
-
-    /// Sends a request without content that an object begins with: with all of its labels, or with those that the server
-    /// takes. `name` is what the server should call the object.
-    pub(super) async fn send_offer(
-        &self,
-        key: &ObjectKey,
-        (labels, name): (&Labels, Option<&str>),
-        request: &Request,
-    ) -> Result<Result<reqwest::Response, Refused>, BucketError> {
-        let mut offer = Offer::new(&self.name, key, labels).expect(name);
-        loop {
-            let answer = self.send(request.clone().headers(offer.headers())).await?;
-            if answer.status().is_success() {
-                offer.accepted(&self.detected);
-                return Ok(Ok(answer));
-            }
-            let refused = self.failure(answer).await;
-            if !offer.reduce(&refused) {
-                return Ok(Err(refused));
-            }
-        }
     }
 }

@@ -9,7 +9,7 @@ use tracing::debug;
 use super::destination::Destination;
 use super::error::WriteError;
 use super::inspect::Inspection;
-use super::verify;
+use super::{adoption, verify};
 
 /// Copies a replica that has the same content under another key.
 pub async fn from_key(
@@ -24,7 +24,8 @@ pub async fn from_key(
     if *from == put.key || put.size == 0 || !destination.subscription.strategy().can_copy(put.size) {
         return Ok(None);
     }
-    let Some(source) = bucket.head(from).await? else { return Ok(None) };
+    let Some(mut source) = bucket.head(from).await? else { return Ok(None) };
+    adoption::resolve(&destination.cx, bucket, from, &mut source).await?;
     let mut inspection = Inspection::new(destination, from, &source, Some(put));
     if !inspection.decide(stop, |existing, evidence| existing.is_copy_source(put.size, evidence)).await? {
         return Ok(None);

@@ -2,8 +2,10 @@
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
+use rhio_policy::bucket::Check;
 use tokio_util::sync::CancellationToken;
 
+use super::adoption;
 use super::destination::Destination;
 use super::error::WriteError;
 use super::inspect::Inspection;
@@ -16,18 +18,27 @@ pub async fn delete(destination: &Destination, key: &ObjectKey, stop: &Cancellat
         Err(BucketError::Unsuitable(_)) => None,
         found => found?,
     };
-    let Some(object) = found else {
+    let Some(mut object) = found else {
         bucket.forget(key).await;
-        return Ok(());
+        return Ok(adoption::forget(&destination.cx, bucket, key).await?);
     };
+    let is_adopted = adoption::resolve(&destination.cx, bucket, key, &mut object).await?;
     let mut inspection = Inspection::new(destination, key, &object, None);
     if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
+        // Reading the object takes time, and some servers ignore `If-Match` on a DELETE.
+        let was_read = inspection.evidence.get(Check::MatchesOrigin).is_ok();
+        if was_read && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
+            return Err(WriteError::CONCURRENT);
+        }
         // This is the last safe point to stop: an abandoned DELETE could remove the next version.
         if stop.is_cancelled() {
             return Err(WriteError::Superseded);
         }
         bucket.delete_version(key, &object.etag).await?;
         failpoint::hit("object-removed");
+        if is_adopted {
+            adoption::forget(&destination.cx, bucket, key).await?;
+        }
     }
     Ok(())
 }

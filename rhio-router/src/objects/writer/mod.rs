@@ -2,6 +2,7 @@
 //!
 //! [`rhio_policy::bucket`] chooses the requests and decides what happens to an existing object. These modules do the IO.
 
+pub mod adoption;
 pub mod copy;
 pub mod delete;
 pub mod destination;

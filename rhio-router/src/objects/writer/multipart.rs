@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Part, Upload, Written};
-use rhio_policy::bucket::WriteAttempts;
+use rhio_policy::bucket::{BucketCapabilities, WriteAttempts};
 use tokio::sync::Mutex;
-use tracing::info;
+use tracing::{debug, info};
 
 use super::destination::Destination;
 use super::error::WriteError;
@@ -24,6 +24,7 @@ fn layout(size: u64, part: u64) -> impl Iterator<Item = (u32, Range<u64>)> {
     (0..size.div_ceil(part)).map(move |index| (index as u32 + 1, index * part..((index + 1) * part).min(size)))
 }
 
+/// Starts again with another part size when the server turns out to have a lower limit.
 pub async fn upload(
     content: &Fetcher<'_>,
     labels: &Labels,
@@ -31,8 +32,32 @@ pub async fn upload(
     meter: &TransferMeter,
 ) -> Result<Etag, WriteError> {
     let Fetcher { destination, put, .. } = *content;
+    let mut rejected = Vec::new();
+    loop {
+        let upload = CheckpointedUpload::open(&destination.cx, destination.bucket(), put, labels).await?;
+        rejected.push(upload.record().part);
+        let reason = match run(content, upload, condition, meter).await {
+            Err(WriteError::Bucket(BucketError::NotAtOnce(reason))) => reason,
+            result => return result,
+        };
+        let part = destination.subscription.capabilities().part_size(put.size);
+        if rejected.contains(&part) {
+            let reason = format!("{reason}; no part size fits the server's limits on body size and part count");
+            return Err(BucketError::Unsuitable(reason).into());
+        }
+        let span = destination.subscription.status.span();
+        debug!(parent: span, key = %put.key, reason, part, "restarting the multipart upload with another part size");
+    }
+}
+
+async fn run(
+    content: &Fetcher<'_>,
+    mut upload: CheckpointedUpload,
+    condition: &Condition,
+    meter: &TransferMeter,
+) -> Result<Etag, WriteError> {
+    let Fetcher { destination, put, .. } = *content;
     let (cx, bucket, span) = (&destination.cx, destination.bucket(), destination.subscription.status.span());
-    let mut upload = CheckpointedUpload::open(cx, bucket, put, labels).await?;
     let stored = match stored_parts(bucket, &upload).await {
         Err(BucketError::NoUpload) => {
             upload.forget(cx).await?;
@@ -57,7 +82,13 @@ pub async fn upload(
         upload.abort(cx, bucket).await?;
         return Err(error.into());
     }
-    let parts = upload_parts(content, &mut upload, stored, meter).await?;
+    let parts = match upload_parts(content, &mut upload, stored, meter).await {
+        Err(error @ WriteError::Bucket(BucketError::NotAtOnce(_) | BucketError::NotKept(_))) => {
+            upload.abort(cx, bucket).await?;
+            return Err(error);
+        }
+        parts => parts?,
+    };
     let mut written = complete(destination, &mut upload, &parts.what, condition).await?;
     failpoint::hit("upload-completed");
     // A part that an earlier attempt had in flight may be stored late, over one that was confirmed since.
@@ -104,7 +135,11 @@ async fn upload_parts(
     meter: &TransferMeter,
 ) -> Result<Written<Vec<Part>>, WriteError> {
     let parts = layout(content.put.size, upload.record().part);
-    let mut missing = parts.filter(|(number, _)| !stored.contains_key(number)).collect::<Vec<_>>().into_iter();
+    let mut missing: Vec<_> = parts.filter(|(number, _)| !stored.contains_key(number)).collect();
+    if missing.last().is_some_and(|(number, _)| BucketCapabilities::probes_part_count(u64::from(*number))) {
+        missing.rotate_right(1);
+    }
+    let mut missing = missing.into_iter();
     let (id, upload) = (upload.id().clone(), Mutex::new(upload));
     let (mut in_flight, mut checked) = (FuturesUnordered::new(), true);
     loop {

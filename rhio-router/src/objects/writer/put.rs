@@ -4,6 +4,7 @@
 //! tells a replica from an application's object, also after a crash.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
@@ -15,7 +16,7 @@ use tracing::{debug, info};
 use super::error::WriteError;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
-use super::{copy, multipart, multipart_checkpoint, verify};
+use super::{adoption, copy, multipart, multipart_checkpoint, verify};
 use crate::objects::transfers::Direction;
 use crate::status::diagnostic::Diagnostic;
 
@@ -40,6 +41,8 @@ pub struct ObjectWriter<'a> {
     copy_from: Option<&'a ObjectKey>,
     /// Why the bucket would reject it. It is then not downloaded, but may turn out to exist.
     rejection: Option<&'a Diagnostic>,
+    /// The object that it is about to replace has an [adoption] record.
+    replaces_adopted: AtomicBool,
 }
 
 impl<'a> ObjectWriter<'a> {
@@ -53,10 +56,19 @@ impl<'a> ObjectWriter<'a> {
             likely_name: matching_etags.is_none().then(|| Etag(put.etag.clone())),
             ..Labels::of_author(put.attributes.clone(), put.hash.to_string(), subscription.author.to_string())
         };
-        Self { content, labels, copy_from, rejection }
+        Self { content, labels, copy_from, rejection, replaces_adopted: AtomicBool::new(false) }
     }
 
     pub async fn store(&self, before: Before) -> Result<Stored, WriteError> {
+        let Fetcher { destination, put, .. } = self.content;
+        let stored = self.store_object(before).await?;
+        if matches!(stored, Stored::Written(_)) && self.replaces_adopted.load(Ordering::Relaxed) {
+            adoption::forget(&destination.cx, destination.bucket(), &put.key).await?;
+        }
+        Ok(stored)
+    }
+
+    async fn store_object(&self, before: Before) -> Result<Stored, WriteError> {
         let Fetcher { destination, put, .. } = self.content;
         if is_folder_marker(&put.key, put.size) {
             return self.store_folder_marker(before).await;
@@ -119,15 +131,23 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Deals with an existing object. Continues with the precondition under which it is overwritten.
-    async fn reconcile(&self, object: Object, before: Before) -> Result<ControlFlow<Stored, Condition>, WriteError> {
+    async fn reconcile(
+        &self,
+        mut object: Object,
+        before: Before,
+    ) -> Result<ControlFlow<Stored, Condition>, WriteError> {
         let Fetcher { destination, put, stop, .. } = self.content;
-        let (bucket, span) = (destination.bucket(), destination.subscription.status.span());
+        let bucket = destination.bucket();
         bucket.check_key(&put.key, put.size).await?;
         if destination.hashes.get(&put.key, &object.etag, &put.hash) == Some(false) {
             return Ok(Break(Stored::Conflict));
         }
+        let is_adopted = adoption::resolve(&destination.cx, bucket, &put.key, &mut object).await?;
         let mut inspection = Inspection::new(destination, &put.key, &object, Some(put));
-        Ok(match inspection.decide(stop, |existing, evidence| existing.on_put(put.size, before, evidence)).await? {
+        let action = inspection.decide(stop, |existing, evidence| existing.on_put(put.size, before, evidence)).await?;
+        let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
+        self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
+        Ok(match action {
             PutAction::Conflict => {
                 if inspection.evidence.get(Check::MatchesSource) == Ok(false) {
                     destination.hashes.insert(&put.key, &object.etag, &put.hash, false);
@@ -139,18 +159,7 @@ impl<'a> ObjectWriter<'a> {
                 multipart_checkpoint::abort(&destination.cx, bucket, &put.key).await?;
                 Break(Stored::Written(object.etag))
             }
-            PutAction::Adopt => match copy::in_place(destination, put, &self.labels, &object.etag).await? {
-                Some(etag) => {
-                    info!(
-                        parent: span,
-                        code = "object_adopted",
-                        key = %put.key,
-                        "an identical object already exists in the destination bucket; marked it as replicated"
-                    );
-                    Break(Stored::Written(etag))
-                }
-                None => Break(Stored::Unchanged),
-            },
+            PutAction::Adopt => Break(Stored::Written(self.adopt(object).await?)),
             PutAction::UpdateMetadata => match copy::in_place(destination, put, &self.labels, &object.etag).await? {
                 Some(etag) => Break(Stored::Written(etag)),
                 None => Continue(Condition::Is(object.etag)),
@@ -158,6 +167,28 @@ impl<'a> ObjectWriter<'a> {
             PutAction::Overwrite => Continue(Condition::Is(object.etag)),
             PutAction::Repair => self.repair(object).await?,
         })
+    }
+
+    /// Makes a replica of an identical object. It is marked if that changes nothing else, and recorded otherwise.
+    async fn adopt(&self, object: Object) -> Result<Etag, WriteError> {
+        let Fetcher { destination, put, .. } = self.content;
+        let bucket = destination.bucket();
+        let marked = match bucket.can_relabel(&put.key).await {
+            Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag).await?,
+            Ok(false) => None,
+            Err(BucketError::Changed) => return Err(WriteError::CONCURRENT),
+            Err(error) => return Err(error.into()),
+        };
+        if let (None, Some(origin)) = (&marked, &self.labels.origin) {
+            adoption::record(&destination.cx, bucket, &put.key, &object, origin).await?;
+        }
+        info!(
+            parent: destination.subscription.status.span(),
+            code = "object_adopted",
+            key = %put.key,
+            "an identical object already exists in the destination bucket; marked it as replicated"
+        );
+        Ok(marked.unwrap_or(object.etag))
     }
 
     async fn repair(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, WriteError> {
@@ -207,7 +238,9 @@ impl<'a> ObjectWriter<'a> {
         if put.size >= LOGGED_SIZE {
             info!(parent: span, code = "object_fetching", key = %put.key, size = put.size, "fetching a large object");
         }
-        let single = if subscription.strategy().is_multipart(put.size) {
+        // One open request outlasts a replacement at the source; later parts of the old version would be gone.
+        let is_streamed = self.content.is_volatile && put.size <= subscription.capabilities().max_put;
+        let single = if subscription.strategy().is_multipart(put.size) && !is_streamed {
             Err(BucketError::NotAtOnce("the object is too large for a single PUT".to_owned()).into())
         } else {
             self.content.pipe(0..put.size, &meter, |content| self.single_put(content, &condition)).await
@@ -235,12 +268,32 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, .. } = self.content;
         let subscription = &destination.subscription;
         let send = |content| destination.bucket().put(&put.key, content, &self.labels, condition);
+        let capabilities = subscription.capabilities();
+        // Where the server rejects conditions, the client sends a HEAD itself once it holds the content.
+        let is_checked = capabilities.rejects_conditions && put.size <= destination.bucket().limits().held;
+        // `If-Match` is never probed. Without a condition, the key is expected to be free.
+        let expected = match condition {
+            Condition::None => Some(&Condition::Absent),
+            Condition::Absent if capabilities.enforces_absence() => None,
+            _ => Some(condition).filter(|_| !is_checked),
+        };
+        let send_checked = |content| async move {
+            match expected {
+                Some(expected) => {
+                    verify::before_commit(&subscription.bucket, (&put.key, expected), content, send).await
+                }
+                None => send(content).await,
+            }
+        };
         let probes = || *condition == Condition::Absent && subscription.capabilities().probes_conditional_put(put.size);
         let Some(_probing) = probes().then(|| destination.put_probe.try_lock().ok()).flatten() else {
-            return send(content).await;
+            return send_checked(content).await;
         };
         let bytes = content.collect().await?;
-        let first = send(Content::from_bytes(bytes.clone())).await?;
+        let first = send_checked(Content::from_bytes(bytes.clone())).await?;
+        if !probes() {
+            return Ok(first);
+        }
         match send(Content::from_bytes(bytes)).await {
             Err(BucketError::Conflict) => subscription.detect(|server| server.conditional_put = Some(true)),
             Ok(second) => {

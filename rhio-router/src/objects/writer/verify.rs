@@ -1,6 +1,9 @@
 //! Verifies that the bucket has stored what it acknowledged.
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Object, Written};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::{StreamExt, stream};
+use rhio_blobs::bucket::{BodyError, Bucket, BucketError, Condition, Content, Etag, Object, Written};
 use rhio_core::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_policy::bucket::Verification;
@@ -76,4 +79,25 @@ pub async fn precondition(bucket: &dyn Bucket, key: &ObjectKey, condition: &Cond
         Condition::Is(etag) => bucket.head(key).await?.is_some_and(|object| object.etag == *etag),
     };
     if holds { Ok(()) } else { Err(BucketError::Conflict) }
+}
+
+/// Runs a PUT whose precondition is checked with a HEAD once all content has arrived, because some servers ignore it. A bucket
+/// commits nothing before its body has ended without an error.
+pub async fn before_commit<T, F: Future<Output = Result<T, BucketError>>>(
+    bucket: &Arc<dyn Bucket>,
+    (key, condition): (&ObjectKey, &Condition),
+    content: Content,
+    put: impl FnOnce(Content) -> F,
+) -> Result<T, BucketError> {
+    let failure = Arc::new(Mutex::new(None));
+    let (bucket, key, condition, failed) = (Arc::clone(bucket), key.clone(), condition.clone(), Arc::clone(&failure));
+    let check = async move {
+        let error = precondition(&*bucket, &key, &condition).await.err()?;
+        let message = error.to_string();
+        *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        Some(Err(BodyError(message)))
+    };
+    let body = content.body.chain(stream::once(check).filter_map(std::future::ready));
+    let result = put(Content { len: content.len, body: Box::pin(body) }).await;
+    result.map_err(|error| failure.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or(error))
 }

@@ -38,7 +38,7 @@ impl KeyShape {
         for (is, letter) in [(self.doubled, 'd'), (self.leading, 'l'), (self.backslash, 'b'), (self.trailing, 't')] {
             name.extend(is.then_some(letter));
         }
-        let leading = if self.leading { "/" } else { "" };
+        let leading = if self.leading && !folder.starts_with('/') { "/" } else { "" };
         let backslash = if self.backslash { "\\k" } else { "" };
         let end = match (self.doubled, self.trailing) {
             (true, true) => "//",
@@ -62,7 +62,7 @@ impl S3Bucket {
         let Some(shape) = KeyShape::of(key.as_str(), len) else { return Ok(()) };
         let mut shapes = self.detected.key_shapes.lock().await;
         if let Entry::Vacant(unknown) = shapes.entry(shape) {
-            unknown.insert(in_allowed_folder(key, |folder| is_preserved(self, shape, folder)).await?);
+            unknown.insert(in_allowed_folder(&self.prefix, key, |folder| is_preserved(self, shape, folder)).await?);
             self.detected.behavior().normalizes_keys = Some(shapes.values().any(|is_preserved| !is_preserved));
         }
         if shapes.get(&shape) == Some(&true) {
@@ -82,7 +82,7 @@ async fn is_preserved(bucket: &S3Bucket, shape: KeyShape, folder: String) -> Res
     for _ in 0..MAX_ATTEMPTS {
         write(bucket, &probe, &labels, &Condition::None).await?;
         let is_normalized = bucket.head(&normalized).await?.is_some();
-        let stored = bucket.look_at(&probe).await?;
+        let stored = Box::pin(bucket.look_at(&probe)).await?;
         remove(bucket, &probe).await;
         match stored {
             _ if is_normalized => return Ok(false),

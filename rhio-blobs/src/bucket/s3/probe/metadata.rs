@@ -12,7 +12,7 @@ const MARK: &str = "x-amz-meta-probe";
 impl S3Bucket {
     /// True while the probe fails, as in a full bucket: the caller then verifies the content, and deletes still work.
     pub(in super::super) async fn keeps_stale_metadata(&self, key: &ObjectKey) -> bool {
-        let (detected, probe) = (&self.detected, in_allowed_folder(key, |folder| probe(self, folder)));
+        let (detected, probe) = (&self.detected, in_allowed_folder(&self.prefix, key, |folder| probe(self, folder)));
         let result = detected.once(&detected.metadata_probe, |server| &mut server.keeps_stale_metadata, probe).await;
         result.unwrap_or_else(|error| {
             tracing::debug!(bucket = self.name, %error, "failed to probe whether the bucket preserves metadata");

@@ -12,6 +12,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
 
 use super::S3Bucket;
+use super::optional::Support;
+use super::options::WriteOptions;
+use super::part_crc::PartCrcs;
 use crate::bucket::{Bucket as _, BucketError, Condition, Content, Denied, Etag, Labels, ServerBehavior};
 
 /// The prefix of every probe object's name.
@@ -26,7 +29,11 @@ const MAX_FOLDERS: usize = 8;
 /// What a bucket's server has shown so far.
 #[derive(Debug, Default)]
 pub(super) struct Detected {
+    /// The options with which it was written to.
+    pub(super) options: WriteOptions,
+    pub(super) part_crcs: PartCrcs,
     behavior: Mutex<ServerBehavior>,
+    support: Mutex<Support>,
     /// Whether keys of each shape are stored as given. Locked while a shape is probed.
     key_shapes: tokio::sync::Mutex<HashMap<keys::KeyShape, bool>>,
     metadata_probe: tokio::sync::Mutex<()>,
@@ -36,6 +43,15 @@ pub(super) struct Detected {
 }
 
 impl Detected {
+    pub(super) fn new(options: WriteOptions) -> Self {
+        let behavior = Mutex::new(ServerBehavior { part_size: options.part_size, ..ServerBehavior::default() });
+        Self { options, behavior, ..Self::default() }
+    }
+
+    pub(super) fn support(&self) -> MutexGuard<'_, Support> {
+        self.support.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn behavior(&self) -> MutexGuard<'_, ServerBehavior> {
         self.behavior.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -68,13 +84,15 @@ pub(super) fn is_probe(key: &ObjectKey) -> bool {
     key.as_str().split('/').any(|name| name.starts_with(PREFIX))
 }
 
-/// Runs a probe in the bucket's root, or else in the first of a key's parent folders where the policy allows it.
-async fn in_allowed_folder<F>(key: &ObjectKey, probe: impl Fn(String) -> F) -> Result<bool, BucketError>
+/// Runs a probe right below the bucket's prefix, or else in the first of a key's parent folders where the policy allows it.
+async fn in_allowed_folder<F>(prefix: &str, key: &ObjectKey, probe: impl Fn(String) -> F) -> Result<bool, BucketError>
 where
     F: Future<Output = Result<bool, BucketError>>,
 {
-    let mut result = probe(String::new()).await;
-    for folder in folders(key) {
+    // Only a whole path segment is recognized as a probe.
+    let root = if prefix.is_empty() || prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}/") };
+    let mut result = probe(root.clone()).await;
+    for folder in folders(key).filter(|folder| folder.starts_with(prefix) && *folder != root) {
         if !result.as_ref().is_err_and(is_forbidden) {
             break;
         }
@@ -108,7 +126,8 @@ async fn write(
     labels: &Labels,
     condition: &Condition,
 ) -> Result<Etag, BucketError> {
-    Ok(bucket.put_plainly(key, Content::from_bytes("1".into()), labels, condition).await?.what)
+    // Boxed, because the future of every write contains a probe's.
+    Ok(Box::pin(bucket.put_plainly(key, Content::from_bytes("1".into()), labels, condition)).await?.what)
 }
 
 async fn remove(bucket: &S3Bucket, key: &ObjectKey) {

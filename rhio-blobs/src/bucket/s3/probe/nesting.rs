@@ -3,10 +3,8 @@
 //! Of `d` and `d/e`, some servers keep both and some reject the second. MinIO accepts both, but omits `d/e` from listings while
 //! `d` exists. On such a server the client rejects the second.
 
-use reqwest::Method;
 use rhio_core::object::ObjectKey;
 
-use super::super::request::Request;
 use super::{PREFIX, S3Bucket, in_allowed_folder, is_forbidden, key_of, remove, write};
 use crate::bucket::{Bucket as _, BucketError, Condition, Labels};
 
@@ -14,7 +12,7 @@ impl S3Bucket {
     /// Fails if an object under this key would be hidden, or would hide another.
     pub(in super::super) async fn reject_hidden(&self, key: &ObjectKey) -> Result<(), BucketError> {
         let probing = async {
-            match in_allowed_folder(key, |folder| probe(self, folder)).await {
+            match in_allowed_folder(&self.prefix, key, |folder| probe(self, folder)).await {
                 // The server rejects the second object itself, or denies the probe. Neither may block an object.
                 Err(error) if is_forbidden(&error) || !error.is_general() => Ok(false),
                 result => result,
@@ -52,6 +50,9 @@ async fn probe(bucket: &S3Bucket, folder: String) -> Result<bool, BucketError> {
 /// An object above or below a key.
 async fn conflicting_key(bucket: &S3Bucket, key: &ObjectKey) -> Result<Option<ObjectKey>, BucketError> {
     for parent in key.above() {
+        if !parent.as_str().starts_with(&bucket.prefix) {
+            continue;
+        }
         let found = bucket.head(&parent).await;
         match found {
             Ok(Some(_)) => return Ok(Some(parent)),
@@ -69,7 +70,6 @@ async fn conflicting_key(bucket: &S3Bucket, key: &ObjectKey) -> Result<Option<Ob
 
 /// The first few keys with a prefix. With `max-keys=1`, MinIO returns an object of that name even if it is hidden.
 async fn first_keys(bucket: &S3Bucket, prefix: &str) -> Result<Vec<ObjectKey>, BucketError> {
-    let request = Request::new(Method::GET).query("list-type", "2").query("max-keys", "10");
-    let page = bucket.page(request.query("encoding-type", "url").query("prefix", prefix)).await?;
-    Ok(page.objects.into_iter().map(|object| object.key).collect())
+    let page = bucket.first_entries(prefix, 10).await?;
+    Ok(page.entries.into_iter().filter_map(|entry| ObjectKey::new(entry.name).ok()).collect())
 }

@@ -1,0 +1,96 @@
+//! Tracks the multipart uploads that were created with CRC-64/NVME checksums.
+//!
+//! AWS rejects a part's CRC unless CreateMultipartUpload declared the algorithm. Once it is declared, MinIO requires each
+//! part's CRC in CompleteMultipartUpload.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quick_xml::escape::escape;
+use serde::Deserialize;
+
+use crate::bucket::{Part, Upload};
+
+pub(super) const ALGORITHM: &str = "CRC64NVME";
+/// Further uploads use `Content-MD5`.
+const MAX_UPLOADS: usize = 1024;
+/// The length of a CRC in base64.
+const CRC_LEN: usize = 12;
+
+/// CRCs by part number.
+type Crcs = BTreeMap<u32, String>;
+
+/// The CRCs that the server has confirmed, by upload ID.
+#[derive(Debug, Default)]
+pub(super) struct PartCrcs(Mutex<HashMap<String, Crcs>>);
+
+#[derive(Deserialize)]
+struct ListPartsResult {
+    #[serde(rename = "ChecksumAlgorithm")]
+    algorithm: Option<String>,
+    #[serde(rename = "Part", default)]
+    parts: Vec<ListedPart>,
+}
+
+#[derive(Deserialize)]
+struct ListedPart {
+    #[serde(rename = "PartNumber")]
+    number: u32,
+    #[serde(rename = "ChecksumCRC64NVME")]
+    crc: Option<String>,
+}
+
+impl PartCrcs {
+    fn uploads(&self) -> MutexGuard<'_, HashMap<String, Crcs>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.uploads().len() < MAX_UPLOADS
+    }
+
+    pub(super) fn declare(&self, upload: &Upload) {
+        self.uploads().entry(upload.id.clone()).or_default();
+    }
+
+    pub(super) fn is_declared(&self, upload: &Upload) -> bool {
+        self.uploads().contains_key(&upload.id)
+    }
+
+    /// Records a stored part, with its CRC if the server has confirmed one.
+    pub(super) fn record(&self, upload: &Upload, number: u32, crc: Option<String>) {
+        if let Some(crcs) = self.uploads().get_mut(&upload.id) {
+            match crc {
+                Some(crc) => crcs.insert(number, crc),
+                None => crcs.remove(&number),
+            };
+        }
+    }
+
+    /// Restores the state of a resumed upload from a page of ListParts.
+    pub(super) fn restore(&self, upload: &Upload, page: &str) {
+        let Ok(page) = quick_xml::de::from_str::<ListPartsResult>(page) else { return };
+        if page.algorithm.is_some_and(|algorithm| algorithm.eq_ignore_ascii_case(ALGORITHM)) {
+            let crcs = page.parts.into_iter().filter_map(|part| Some((part.number, part.crc?)));
+            self.uploads().entry(upload.id.clone()).or_default().extend(crcs.filter(|(_, crc)| crc.len() == CRC_LEN));
+        }
+    }
+
+    pub(super) fn forget(&self, upload: &Upload) {
+        self.uploads().remove(&upload.id);
+    }
+
+    /// The body of CompleteMultipartUpload.
+    pub(super) fn completion(&self, upload: &Upload, parts: &[Part]) -> String {
+        let uploads = self.uploads();
+        let element = |Part { number, etag, .. }: &Part| {
+            let crc = uploads.get(&upload.id).and_then(|crcs| crcs.get(number));
+            let crc = crc.map(|crc| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", escape(crc)));
+            let (etag, crc) = (escape(&etag.0), crc.unwrap_or_default());
+            format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag>{crc}</Part>")
+        };
+        let parts: String = parts.iter().map(element).collect();
+        let namespace = "http://s3.amazonaws.com/doc/2006-03-01/";
+        format!("<CompleteMultipartUpload xmlns=\"{namespace}\">{parts}</CompleteMultipartUpload>")
+    }
+}
