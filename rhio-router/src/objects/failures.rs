@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Mutex, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::summarize;
@@ -57,6 +57,16 @@ impl ObjectFailures {
         self.with(|all| all.retain(|name, _| keep(name)));
     }
 
+    /// Keeps only some of those with one cause, by name and age. Returns how many.
+    pub fn retain_of(&self, cause: ErrorCode, keep: impl Fn(&str, Duration) -> bool) -> usize {
+        self.with(|all| {
+            all.retain(|name, (diagnostic, since)| {
+                diagnostic.cause() != cause || keep(name, since.elapsed().unwrap_or_default())
+            });
+            all.values().filter(|(diagnostic, _)| diagnostic.cause() == cause).count()
+        })
+    }
+
     /// Why an object is not where it should be, if that is known.
     pub fn get(&self, name: &str) -> Option<Diagnostic> {
         self.with(|all| all.get(name).map(|(diagnostic, _)| diagnostic.clone()))
@@ -68,10 +78,14 @@ impl ObjectFailures {
     }
 
     /// Those that degrade health, one entry for each cause. A pipe or a link is not expected to replicate, and an object
-    /// that is being rewritten needs no operator.
+    /// that is being rewritten needs no operator. A held marker's data has an entry of its own, and a missed object may have
+    /// been a temporary one.
     pub fn conditions(&self) -> Vec<Diagnostic> {
         let degrades = |diagnostic: &&Diagnostic| {
-            !matches!(diagnostic.cause(), ErrorCode::NotAnObject | ErrorCode::ObjectChanging)
+            !matches!(
+                diagnostic.cause(),
+                ErrorCode::NotAnObject | ErrorCode::ObjectChanging | ErrorCode::MarkerHeld | ErrorCode::ObjectMissed
+            )
         };
         self.with(|all| summarize(all.values().map(|(diagnostic, _)| diagnostic).filter(degrades)))
     }

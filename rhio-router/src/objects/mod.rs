@@ -12,6 +12,7 @@ pub mod events;
 pub mod failures;
 pub mod forwarder;
 pub mod import;
+pub mod markers;
 pub mod publication;
 pub mod publisher;
 pub mod registry;

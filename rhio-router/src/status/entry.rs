@@ -402,6 +402,11 @@ impl EntryStatus {
         self.log_losses();
     }
 
+    /// Counts an object that the author deleted before it was replicated.
+    pub fn missed_object(&self) {
+        self.with(|inner| inner.report.lost = inner.report.lost.plus(Lost { unfetched: 1, ..Lost::default() }));
+    }
+
     /// Counts an upper bound of further lost records.
     pub fn may_have_lost(&self, unclear: Lost) {
         if unclear.items() == 0 {

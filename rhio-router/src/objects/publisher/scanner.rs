@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use rhio_blobs::bucket::{BucketError, Page};
 use rhio_core::catalog::census::{Census, Look, LookResult};
 use rhio_core::catalog::inventory::Ended;
@@ -16,11 +17,15 @@ use super::hashing::ImportError;
 use super::lanes::Lanes;
 use super::listings::{Event, Listings};
 use super::metadata_rescan::MetadataRescan;
-use super::probe;
+use super::{filter, probe};
 use crate::objects::context::Context;
+use crate::objects::markers::commit_markers;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use table_listing::TableListing;
+
+mod table_listing;
 
 /// The longest sleep. The census counts wall-clock time, which may jump.
 const MAX_SLEEP_MS: u64 = 1_000;
@@ -40,6 +45,7 @@ pub struct Scanner<'a> {
     publication: &'a BucketPublication,
     pub census: Census,
     listings: Listings,
+    table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
     /// Requests in flight, each with its start time.
@@ -53,14 +59,16 @@ pub struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    pub fn new(cx: &'a Context, publication: &'a BucketPublication, census: Census) -> Self {
-        let listings = Listings::new(cx.poll_interval);
+    pub fn new(cx: &'a Context, publication: &'a BucketPublication, mut census: Census) -> Self {
+        census.set_markers(commit_markers(publication.commit_markers.as_ref()));
+        let listings = Listings::new(cx.poll_interval).with_notifications(cx.has_notifications);
         let (lanes, requests, rescan, skipped) = Default::default();
         Self {
             cx,
             publication,
             census,
             listings,
+            table: None,
             lanes,
             requests,
             rescan,
@@ -76,12 +84,14 @@ impl<'a> Scanner<'a> {
     }
 
     pub fn list_now(&mut self) {
-        self.listings.next = Instant::now();
+        self.listings.list_now();
     }
 
     /// These objects may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
-        keys.into_iter().filter(|key| !self.publication.is_held(key)).for_each(|key| self.census.hint(key));
+        let is_wanted =
+            |key: &ObjectKey| self.publication.filter.admits(key.as_str()) && !self.publication.is_held(key);
+        keys.into_iter().filter(is_wanted).for_each(|key| self.census.hint(key));
     }
 
     /// Checks the next few objects' metadata, when nothing else is in flight.
@@ -115,6 +125,10 @@ impl<'a> Scanner<'a> {
 
     /// Requests the next listing page, if it is due and the lanes have capacity.
     pub async fn start_listing(&mut self) {
+        if self.census.pending().is_some_and(|pending| pending > 0) {
+            self.listings.on_change();
+        }
+        self.start_table_listing();
         if !self.lanes.has_capacity() || !self.listings.is_due() {
             return;
         }
@@ -135,6 +149,32 @@ impl<'a> Scanner<'a> {
         self.listings.request(|token| Box::pin(async move { bucket.list(token.as_deref()).await }));
     }
 
+    /// Starts the listing that held commit markers wait for.
+    fn start_table_listing(&mut self) {
+        let BucketPublication { bucket, filter, .. } = self.publication;
+        let Some(table) = self.census.begin_table_listing(&self.publication.inventory()) else { return };
+        let narrowed = (table.len() > filter.prefix.len()).then(|| self.cx.store.bucket_in(bucket.name(), &table));
+        self.table = Some(TableListing::new(narrowed.flatten().unwrap_or_else(|| Arc::clone(bucket))));
+    }
+
+    fn on_table_page(&mut self, page: Result<Page, BucketError>) {
+        let publication = self.publication;
+        let page = match page {
+            Ok(page) => filter::page(&publication.filter, page),
+            Err(error) => {
+                let message = format!("failed to list the data of a commit marker: {error}; retrying");
+                return publication.status.diagnostic(&Diagnostic::from(&error).with_message(message));
+            }
+        };
+        for listed in page.objects.into_iter().filter(|listed| !publication.is_held(&listed.key)) {
+            self.census.see_in_table(&mut publication.inventory_mut(), probe::listed(listed), now_millis());
+        }
+        if page.next.is_none() {
+            self.table = None;
+            self.census.end_table_listing();
+        }
+    }
+
     /// Handles the next response, or returns when something is due. Cancel-safe.
     pub async fn advance(&mut self) {
         let delay = self.census.next_due().map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
@@ -142,6 +182,9 @@ impl<'a> Scanner<'a> {
         tokio::select! {
             biased;
             Some(Ok((request, result, started))) = self.requests.join_next() => self.on_result(request, result, started),
+            Some(page) = OptionFuture::from(self.table.as_mut().map(|table| table.next(has_capacity))) => {
+                self.on_table_page(page);
+            }
             event = self.listings.next_event(has_capacity) => match event {
                 Event::Changed(key) => self.hint([key]),
                 Event::Page(page) => self.on_page(page),
@@ -161,6 +204,11 @@ impl<'a> Scanner<'a> {
                 return publication.status.waiting((&error).into());
             }
         };
+        if let Some(listed) = filter::witness(&publication.filter, &page) {
+            // Counted as held, so that it is never read or announced.
+            self.census.see(&mut publication.inventory_mut(), probe::listed(listed), true, now);
+        }
+        let page = filter::page(&publication.filter, page);
         for skipped in &page.skipped {
             let (diagnostic, is_missing) = probe::skip_reason(skipped);
             self.skipped.missing += u64::from(is_missing);
@@ -184,9 +232,11 @@ impl<'a> Scanner<'a> {
         let BucketPublication { status, failures, unserved, .. } = self.publication;
         let ended = self.census.end_listing(&mut self.publication.inventory_mut(), true, now_millis());
         if let Ended::Empty { known } = ended {
+            let prefix = &self.publication.filter.prefix;
+            let under = if prefix.is_empty() { String::new() } else { format!(" under prefix '{prefix}'") };
             let message = format!(
-                "the bucket listing is empty, but it had {known} objects before; no deletes are published until the \
-                 bucket contains an object again"
+                "the bucket listing{under} is empty, but it had {known} objects before; no deletes are published until \
+                 the bucket contains an object again"
             );
             return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }

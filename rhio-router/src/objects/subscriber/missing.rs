@@ -1,13 +1,14 @@
 //! Reports the objects that are not replicated. Each reason is logged once, and listed for as long as it lasts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rhio_core::catalog::CatalogEntry;
 use rhio_core::catalog::landing::{Outcome, Plan, Task};
+use rhio_core::catalog::scope::ScopeMark;
 use rhio_core::object::ObjectKey;
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, info};
 
 use crate::objects::failures::ObjectFailures;
 use crate::objects::subscription::BucketSubscription;
@@ -19,6 +20,52 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const AT_AUTHOR: &str = "(at the author)";
 /// How long the author's backlog may stand still before it is reported.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most held markers that are listed, and the most missed objects.
+const MAX_NOTICES: usize = 100;
+const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a missed object is listed. Nothing brings it back, so only time clears it.
+const MISSED_WINDOW: Duration = Duration::from_secs(15 * 60);
+
+/// Lists held commit markers, and objects that the author deleted before they arrived.
+#[derive(Debug, Default)]
+pub struct Notices {
+    updated: Option<Instant>,
+    /// How many missed objects are listed.
+    missed: usize,
+}
+
+impl Notices {
+    pub fn update(&mut self, subscription: &BucketSubscription, plan: &mut Plan) {
+        let BucketSubscription { failures, status, .. } = subscription;
+        if self.updated.is_none_or(|updated| updated.elapsed() >= NOTICE_INTERVAL) {
+            self.updated = Some(Instant::now());
+            self.missed = failures.retain_of(ErrorCode::ObjectMissed, |_, age| age < MISSED_WINDOW);
+            let held: BTreeMap<_, _> =
+                plan.held_markers().take(MAX_NOTICES).map(|(marker, data)| (marker.as_str(), data)).collect();
+            failures.retain_of(ErrorCode::MarkerHeld, |name, _| held.contains_key(name));
+            for (marker, data) in held {
+                let message = format!("commit marker '{marker}' is waiting for '{data}'");
+                failures.meet(marker, &Diagnostic::new(ErrorCode::MarkerHeld, message));
+            }
+        }
+        for key in plan.take_missed() {
+            status.missed_object();
+            if self.missed >= MAX_NOTICES {
+                debug!(parent: status.span(), %key, "missed an object");
+                continue;
+            }
+            self.missed += 1;
+            let message = format!("'{key}' expired or was deleted at the author before it was replicated");
+            failures.meet(key.as_str(), &Diagnostic::new(ErrorCode::ObjectMissed, message));
+            info!(
+                parent: status.span(),
+                code = "object_missed",
+                %key,
+                "object expired or was deleted at the author before it was replicated"
+            );
+        }
+    }
+}
 
 /// The lowest number of objects that the author had yet to read, and since when. Only that many can be stuck.
 #[derive(Debug, Default)]
@@ -58,18 +105,19 @@ pub fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, rea
 
 pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: Outcome) {
     let key = task.key();
-    let bytes = match task {
-        Task::Land { .. } if outcome == Outcome::Kept => {
-            let message = format!(
-                "cannot replicate '{key}': the destination bucket has an object with this key that was not \
+    if matches!(task, Task::Land { .. }) && outcome == Outcome::Kept {
+        let message = format!(
+            "cannot replicate '{key}': the destination bucket has an object with this key that was not \
                  replicated from this author"
-            );
-            return report(subscription, key, &Diagnostic::new(ErrorCode::KeyTaken, message));
-        }
-        Task::Land { put, .. } => put.size,
-        Task::Remove { .. } => 0,
-    };
+        );
+        return report(subscription, key, &Diagnostic::new(ErrorCode::KeyTaken, message));
+    }
     subscription.failures.clear(key.as_str());
+    report_progress(subscription, task);
+}
+
+pub fn report_progress(subscription: &BucketSubscription, task: &Task) {
+    let bytes = if let Task::Land { put, .. } = task { put.size } else { 0 };
     subscription.status.progress(Count { messages: 1, bytes });
 }
 
@@ -100,18 +148,20 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Wr
 pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan: &Plan) {
     let failures = &subscription.failures;
     match entry {
-        CatalogEntry::Unread(unread) if unread.place().is_none() => {
+        CatalogEntry::Unread(unread) if unread.place().is_none() && subscription.keys.wants(&unread.key) => {
             report_unreadable(subscription, &unread.key, &unread.reason);
         }
-        CatalogEntry::Unread(_) => {}
+        CatalogEntry::Unread(_) if !matches!(ScopeMark::of(entry), Some(ScopeMark::End(_))) => {}
         CatalogEntry::Delete(key) => failures.clear(key.as_str()),
         CatalogEntry::Put(put) => {
-            if failures.get(put.key.as_str()).is_some_and(|failure| failure.cause() == ErrorCode::ObjectUnread) {
+            let is_resolved =
+                |failure: Diagnostic| matches!(failure.cause(), ErrorCode::ObjectUnread | ErrorCode::ObjectMissed);
+            if failures.get(put.key.as_str()).is_some_and(is_resolved) {
                 failures.clear(put.key.as_str());
             }
         }
         // A new epoch has no delete entry for the objects that it omits.
-        CatalogEntry::Complete => {
+        CatalogEntry::Complete | CatalogEntry::Unread(_) => {
             let unread: BTreeSet<&str> = plan.unread().map(|(key, _)| key.as_str()).collect();
             let is_open = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
             failures

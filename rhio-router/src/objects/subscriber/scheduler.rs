@@ -1,5 +1,6 @@
 //! Runs the plan's writes and deletes concurrently, records their results, and stops them for a pause.
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Arc;
@@ -7,11 +8,13 @@ use std::sync::Arc;
 use rhio_blobs::bucket::BucketError;
 use rhio_core::catalog::depth::Depth;
 use rhio_core::catalog::followed::CatalogCopy;
-use rhio_core::catalog::landing::{Plan, Refusal, SMALL, Task};
+use rhio_core::catalog::landing::{Backlog, Outcome, Plan, Refusal, SMALL, Task};
 use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::object::ObjectKey;
 use rhio_core::spread::WantedContent;
 use rhio_net::connection::Connection;
+use rhio_policy::churn::{Attempt, Churn};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +22,7 @@ use tracing::debug;
 
 use super::checkpoint::FollowedBucket;
 use super::error::SubscribeError;
-use super::missing;
+use super::missing::{self, Notices};
 use super::transfer::{Completed, Transfer};
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
@@ -45,13 +48,24 @@ pub enum Event {
     DrainTimeout,
 }
 
+struct InFlight {
+    entry: u64,
+    /// `None` for a delete.
+    attempt: Option<Attempt>,
+    superseded: CancellationToken,
+    stop: CancellationToken,
+}
+
 pub struct Scheduler<'a> {
     destination: &'a Arc<Destination>,
     /// The connection to the catalog's provider.
     connection: &'a Connection,
     state: State,
-    /// The catalog entry of each key's transfer, and what supersedes it.
-    in_flight: HashMap<ObjectKey, (u64, CancellationToken)>,
+    in_flight: HashMap<ObjectKey, InFlight>,
+    /// The commit markers among them that wait for their data. They do not count against the limit.
+    gated: HashMap<ObjectKey, oneshot::Sender<()>>,
+    churn: Churn,
+    notices: Notices,
     transfers: JoinSet<Completed>,
     /// The concurrency limit.
     depth: Depth,
@@ -61,8 +75,19 @@ pub struct Scheduler<'a> {
 impl<'a> Scheduler<'a> {
     pub fn new(destination: &'a Arc<Destination>, connection: &'a Connection) -> Self {
         let state = destination.subscription.control.permit().map_or(State::Paused, State::Running);
-        let (in_flight, transfers, depth) = Default::default();
-        Self { destination, connection, state, in_flight, transfers, depth, started: Instant::now() }
+        let (in_flight, gated, churn, notices, transfers, depth) = Default::default();
+        Self {
+            destination,
+            connection,
+            state,
+            in_flight,
+            gated,
+            churn,
+            notices,
+            transfers,
+            depth,
+            started: Instant::now(),
+        }
     }
 
     pub fn is_paused(&self) -> bool {
@@ -77,12 +102,15 @@ impl<'a> Scheduler<'a> {
     /// Starts the transfers that are due, up to the concurrency limit.
     pub fn dispatch(&mut self, catalog: &mut FollowedBucket) {
         let subscription = &self.destination.subscription;
+        catalog.plan.set_backlog(self.backlog(catalog));
+        self.notices.update(subscription, &mut catalog.plan);
         let Some(log) = catalog.copy().map(CatalogCopy::log) else { return };
         if self.is_paused() || subscription.control.is_paused() {
-            return;
+            return self.gated.clear();
         }
         let plan = &mut catalog.plan;
-        while self.in_flight.len() < self.depth.most()
+        self.release_markers(plan);
+        while self.in_flight.len() < self.depth.most() + self.gated.len()
             && let Some(task) = plan.next(now_millis())
         {
             let (key, entry) = (task.key(), task.entry());
@@ -101,19 +129,53 @@ impl<'a> Scheduler<'a> {
                 let until = subscription.sources.spares_until(entry, plan.received())?;
                 (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
             });
-            let stop = CancellationToken::new();
-            self.in_flight.insert(key.clone(), (entry, stop.clone()));
+            let (superseded, stop) = (CancellationToken::new(), CancellationToken::new());
+            let attempt = put.map(|put| self.churn.begin(key, entry, put.size));
+            self.in_flight
+                .insert(key.clone(), InFlight { entry, attempt, superseded: superseded.clone(), stop: stop.clone() });
+            let release = (plan.is_released(key) == Some(false)).then(|| {
+                let (sender, receiver) = oneshot::channel();
+                self.gated.insert(key.clone(), sender);
+                receiver
+            });
             let transfer = Transfer {
                 destination: Arc::clone(self.destination),
                 wanted: WantedContent { log, entry, is_rare: false, spares_author: deferral.is_some() },
                 deferral,
-                copy_from: put.and_then(|put| plan.find(&put.hash).cloned()),
+                copy_from: put.and_then(|put| plan.copy_source(&put.hash).cloned()),
                 is_nested,
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
+                is_volatile: attempt.is_some_and(Attempt::needs_single_request),
+                release,
+                superseded,
                 stop,
                 task,
             };
             self.transfers.spawn(transfer.run());
+        }
+    }
+
+    fn backlog(&self, catalog: &FollowedBucket) -> Backlog {
+        let subscription = &self.destination.subscription;
+        let Some(listed) = catalog.listed() else { return Backlog::Entries };
+        match listed.total.items.cmp(&catalog.plan.received()) {
+            Ordering::Greater => Backlog::Entries,
+            // A replica does not know what the author has yet to log.
+            _ if subscription.provider() != Some(subscription.author) => Backlog::None,
+            Ordering::Equal if listed.pending == Some(0) => Backlog::None,
+            // An announcement that is older than the last entry does not count.
+            Ordering::Equal | Ordering::Less => Backlog::Changes,
+        }
+    }
+
+    /// Lets the gated markers write whose data has arrived. A dropped sender ends the transfer.
+    fn release_markers(&mut self, plan: &mut Plan) {
+        for (key, sender) in std::mem::take(&mut self.gated) {
+            match plan.is_released(&key) {
+                Some(true) => drop(sender.send(())),
+                Some(false) => drop(self.gated.insert(key, sender)),
+                None => {}
+            }
         }
     }
 
@@ -130,11 +192,12 @@ impl<'a> Scheduler<'a> {
         Some(Diagnostic::new(ErrorCode::BucketFull, format!("failed to replicate '{key}': {error}; retrying")))
     }
 
-    /// Stops the transfers that newer entries have replaced.
+    /// Stops the transfers that newer entries have replaced, except those that [continue](Attempt::continues).
     pub fn cancel_superseded(&self, plan: &Plan) {
-        for (key, (entry, stop)) in &self.in_flight {
-            if !plan.is_current(key, *entry) {
-                stop.cancel();
+        for (key, transfer) in self.in_flight.iter().filter(|(key, transfer)| !plan.is_current(key, transfer.entry)) {
+            transfer.superseded.cancel();
+            if !transfer.attempt.zip(plan.wanted(key)).is_some_and(|(attempt, new)| attempt.continues(new.size)) {
+                transfer.stop.cancel();
             }
         }
     }
@@ -171,7 +234,9 @@ impl<'a> Scheduler<'a> {
                         self.complete(completed, catalog).await?;
                     }
                 }
-                self.in_flight.drain().for_each(|(key, (entry, _))| catalog.plan.put_off(&key, entry, now_millis()));
+                self.in_flight
+                    .drain()
+                    .for_each(|(key, transfer)| catalog.plan.put_off(&key, transfer.entry, now_millis()));
                 false
             }
         };
@@ -202,11 +267,15 @@ impl<'a> Scheduler<'a> {
         let Completed { task, outcome, has_fetched } = completed;
         let (key, entry, subscription) = (task.key(), task.entry(), &*self.destination.subscription);
         self.in_flight.remove(key);
+        self.gated.remove(key);
         match outcome {
             Ok(outcome) => {
                 // Otherwise the key's status is about a newer entry.
                 if catalog.plan.is_current(key, entry) {
                     missing::report_outcome(subscription, &task, outcome);
+                    self.churn.end(key);
+                } else if outcome == Outcome::Done {
+                    missing::report_progress(subscription, &task);
                 }
                 if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= SMALL) {
                     self.depth.landed(self.connection.round_trip(), self.started.elapsed());
@@ -250,10 +319,11 @@ impl<'a> Scheduler<'a> {
 
 /// Aborts the bucket's multipart uploads of versions that the plan no longer wants.
 pub async fn abort_obsolete_uploads(destination: &Destination, plan: &Plan, _: &Permit) -> Result<(), SubscribeError> {
+    let keys = &destination.subscription.keys;
     let is_wanted = |upload: &MultipartCheckpoint| {
         upload.bucket != destination.bucket().name()
             || upload.is_import()
-            || ObjectKey::new(&*upload.key).is_ok_and(|key| plan.wanted(&key).is_some_and(|put| upload.is_of(&put)))
+            || keys.remote(&upload.key).is_none_or(|key| plan.wanted(&key).is_some_and(|put| upload.is_of(&put)))
     };
     multipart_checkpoint::sweep(&destination.cx, is_wanted).await.map_err(SubscribeError::Write)
 }

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use rhio_blobs::bucket::Content;
+use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::{Outcome, Task};
 use rhio_core::object::ObjectKey;
 use rhio_core::spread::WantedContent;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::arrival_events;
+use crate::objects::transfers::Direction;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::fetcher::Fetcher;
@@ -29,7 +33,13 @@ pub struct Transfer {
     pub is_nested: bool,
     /// Why the bucket is expected to reject it.
     pub rejection: Option<Diagnostic>,
-    /// Cancelled when a newer entry supersedes it. What it has written by then is still verified and announced.
+    /// See [`Fetcher::is_volatile`].
+    pub is_volatile: bool,
+    /// For a commit marker that is downloaded ahead of its data: when it may be written.
+    pub release: Option<oneshot::Receiver<()>>,
+    /// Cancelled when a newer entry supersedes it, whether or not it continues.
+    pub superseded: CancellationToken,
+    /// Ends a superseded transfer. What it has written by then is still verified and announced.
     pub stop: CancellationToken,
 }
 
@@ -42,33 +52,55 @@ pub struct Completed {
 }
 
 impl Transfer {
-    pub async fn run(self) -> Completed {
+    pub async fn run(mut self) -> Completed {
+        let release = self.release.take();
         let (destination, is_requested) = (&*self.destination, AtomicBool::new(false));
         // It waits before it takes memory.
         if let (Some((size, until)), None) = (self.deferral, &self.copy_from) {
             self.stop.run_until_cancelled(destination.subscription.sources.defer(self.wanted, size, until)).await;
         }
-        let outcome = match self.apply(&is_requested).await {
+        let outcome = match self.apply(&is_requested, release).await {
             // A superseded upload is never resumed.
-            Err(_) if self.stop.is_cancelled() => {
-                let aborted = multipart_checkpoint::abort(&destination.cx, destination.bucket(), self.task.key());
-                aborted.await.and(Err(WriteError::Superseded))
-            }
+            Err(_) if self.superseded.is_cancelled() => match destination.subscription.keys.local(self.task.key()) {
+                Ok(key) => {
+                    let aborted = multipart_checkpoint::abort(&destination.cx, destination.bucket(), &key);
+                    aborted.await.and(Err(WriteError::Superseded))
+                }
+                Err(_) => Err(WriteError::Superseded),
+            },
             outcome => outcome,
         };
         Completed { task: self.task, outcome, has_fetched: is_requested.into_inner() }
     }
 
-    async fn apply(&self, is_requested: &AtomicBool) -> Result<Outcome, WriteError> {
+    async fn apply(
+        &self,
+        is_requested: &AtomicBool,
+        release: Option<oneshot::Receiver<()>>,
+    ) -> Result<Outcome, WriteError> {
         let (destination, bucket, stop) = (&*self.destination, self.destination.bucket(), &self.stop);
+        let keys = &destination.subscription.keys;
         let Task::Land { put, before, .. } = &self.task else {
-            return delete::delete(destination, self.task.key(), stop).await.map(|()| Outcome::Done);
+            // Nothing can be stored under a key that is too long.
+            let Ok(key) = keys.local(self.task.key()) else { return Ok(Outcome::Done) };
+            return delete::delete(destination, &key, stop).await.map(|()| Outcome::Done);
         };
+        let put = &Put { key: keys.local(&put.key)?, ..put.clone() };
+        let copy_from = self.copy_from.as_ref().and_then(|key| keys.local(key).ok());
         if self.is_nested {
             bucket.check_nested(&put.key).await?;
         }
-        let content = Fetcher { destination, put, wanted: self.wanted, stop, is_requested };
-        let writer = ObjectWriter::new(content, self.copy_from.as_ref(), self.rejection.as_ref());
+        let (wanted, is_volatile) = (self.wanted, self.is_volatile);
+        let mut content = Fetcher { destination, put, wanted, stop, is_requested, prefetched: None, is_volatile };
+        if let Some(release) = release {
+            let provider = destination.subscription.provider();
+            let meter =
+                destination.cx.store.transfers.begin(Direction::Receive, bucket.name(), &put.key, put.size, provider);
+            content.prefetched = Some(content.pipe(0..put.size, &meter, Content::collect).await?);
+            drop(meter);
+            stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(WriteError::Superseded)?;
+        }
+        let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref());
         let etag = match writer.store(*before).await? {
             Stored::Conflict => return Ok(Outcome::Kept),
             Stored::Unchanged => return Ok(Outcome::Done),

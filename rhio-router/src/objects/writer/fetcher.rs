@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use rhio_blobs::bucket::{BodyError, BucketError, Content};
 use rhio_core::catalog::Put;
 use rhio_core::spread::WantedContent;
@@ -26,6 +27,10 @@ pub struct Fetcher<'a> {
     pub stop: &'a CancellationToken,
     /// Set once content is requested from a peer.
     pub is_requested: &'a AtomicBool,
+    /// The whole content, if it was downloaded earlier.
+    pub prefetched: Option<Bytes>,
+    /// The source keeps replacing it, so only a request that is already open can get all of it.
+    pub is_volatile: bool,
 }
 
 impl Fetcher<'_> {
@@ -36,6 +41,9 @@ impl Fetcher<'_> {
         meter: &TransferMeter,
         upload: impl FnOnce(Content) -> F,
     ) -> Result<T, WriteError> {
+        if let Some(bytes) = &self.prefetched {
+            return Ok(upload(Content::from_bytes(bytes.slice(range.start as usize..range.end as usize))).await?);
+        }
         let (destination, len) = (self.destination, range.end - range.start);
         let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
         let memory = self.stop.run_until_cancelled(destination.cx.store.may_land(&destination.reserved, cost));

@@ -1,0 +1,13 @@
+//! Reads the `commit_markers` setting of a publication or subscription.
+
+use rhio_core::catalog::markers::CommitMarkers;
+use rhio_policy::keys::KeyPatterns;
+
+/// Patterns replace the standard markers, so an empty list turns ordering off.
+pub fn commit_markers(patterns: Option<&KeyPatterns>) -> CommitMarkers {
+    match patterns.cloned() {
+        None => CommitMarkers::standard(),
+        Some(patterns) if patterns.is_empty() => CommitMarkers::default(),
+        Some(patterns) => CommitMarkers::matching(move |key| patterns.matches(key)),
+    }
+}
