@@ -343,7 +343,7 @@ impl From<TargetArgs> for Target {
 /// What the commands on a subscription take.
 #[derive(Clone, Debug, Args)]
 pub struct SubscriptionArgs {
-    /// A subscription's name or id, or a local stream or bucket for all subscriptions into it
+    /// A subscription's name, id or BUCKET/PREFIX, or a local stream or bucket for all subscriptions into it
     name: String,
 
     #[command(flatten)]

@@ -1,6 +1,10 @@
 // ---- Publications and subscriptions.
 
 const STATES = { starting: "Starting", active: "Active", waiting: "Waiting", paused: "Paused" };
+const bucketPath = (entry) => {
+  const scope = (entry.local_prefix ?? "") + (entry.prefix ?? "");
+  return scope ? `${entry.bucket}/${scope}` : entry.bucket;
+};
 const lagCount = (entry) => (entry.kind === "bucket" ? entry.lag.objects : entry.lag.messages);
 const done = (entry) => entry.applied ?? entry.sealed;
 
@@ -19,7 +23,7 @@ function entryNotes(entry) {
     notes.push({
       id: "deletes", level: "warn", lead: "Deletes are held",
       text: "a mass delete at the source needs an operator's confirmation. The local objects are unchanged.",
-      remedy: `to confirm, send a NATS request to rhio.deletes with the payload ${entry.bucket ?? entry.name}`,
+      remedy: `to confirm, send a NATS request to rhio.deletes with the payload ${bucketPath(entry) ?? entry.name}`,
     });
   }
   for (const [index, one] of entry.obstacles.slice(0, 3).entries()) {
@@ -127,7 +131,7 @@ class Entries {
     for (const cell of view.root.querySelectorAll("[colspan]")) attribute(cell, "colspan", entry.applied && status.commands_enabled ? "7" : "6");
     if (entry.applied) {
       text(slots.lead, bucket ? "objects into bucket " : "messages into stream ");
-      text(slots.local, ((bucket ? entry.bucket : entry.stream) ?? "?") + (entry.local_subject ? ` as ${entry.local_subject}` : ""));
+      text(slots.local, ((bucket ? bucketPath(entry) : entry.stream) ?? "?") + (entry.local_subject ? ` as ${entry.local_subject}` : ""));
       const isForwarded = entry.provider !== null && entry.provider !== entry.author;
       text(slots.middle, isForwarded ? `, of ${entry.author_name ?? key10(entry.author)} from ` : ", from ");
       if (isForwarded) showName(slots.who, entry.provider_name, entry.provider);
@@ -189,7 +193,7 @@ class Entries {
     let shown = 0;
     for (const view of this.list.views.values()) {
       const entry = view.entry;
-      const fields = [entry.label, entry.name, entry.local_subject, entry.stream, entry.bucket, entry.author, entry.author_name,
+      const fields = [entry.label, entry.name, entry.local_subject, entry.stream, bucketPath(entry), entry.author, entry.author_name,
         ...entry.readers.flatMap((reader) => [reader.public_key, reader.name])];
       const fits = (!only || troubled(entry)) && (!words || fields.some((field) => field?.toLowerCase().includes(words)));
       show(view.root, fits);
