@@ -22,8 +22,10 @@ pub mod inventory;
 mod keyed;
 mod known;
 pub mod landing;
+pub mod markers;
 pub mod progress;
 pub mod resume;
+pub mod scope;
 pub mod whose;
 
 use std::collections::BTreeMap;

@@ -3,6 +3,7 @@
 pub mod catalog_writer;
 pub mod content_server;
 pub mod epochs;
+pub mod filter;
 pub mod grant;
 pub mod hashing;
 pub mod lanes;
@@ -13,6 +14,7 @@ pub mod ownership;
 pub mod probe;
 pub mod redirect;
 pub mod scanner;
+pub mod scope_marks;
 pub mod served_log;
 pub mod watch;
 pub mod worker;
