@@ -1,6 +1,6 @@
 //! Current nodes and `1b73891` nodes in one network.
 
-use common::buckets::{Kind, content, delete, put, wait_for_object, wait_until_gone};
+use common::buckets::{Kind, content, delete, put, wait_for_keys, wait_for_object, wait_until_gone};
 use common::{SOON, by_key, finish, start, wait_for_commits};
 use testkit::{Cluster, eventually};
 
@@ -63,6 +63,36 @@ async fn messages_and_objects_replicate_in_both_directions() {
         assert_replicated(author, subject, reader, 1_700).await;
         wait_for_object(reader, "inbox", "small", b"overwritten").await;
         wait_until_gone(reader, "inbox", "tree").await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "too slow for CI: make test-release"]
+async fn narrowing_a_publication_deletes_nothing_at_an_old_subscriber() {
+    let (mut a, mut b) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, Previous));
+    testkit::link(&mut a, &mut b);
+    tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
+    a.publish_bucket("out");
+    b.subscribe_bucket_with("out", "inbox", &a, Some("follow"));
+    let mut keys = vec!["other", "team/a.tmp", "team/b", "team/c", "team/d"];
+    for key in &keys {
+        put(&a, "out", key, *key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &keys).await;
+
+    let filter = ["prefix: team/", "exclude: ['*.tmp']"].map(|option| (0, option.to_owned()));
+    a.rhio.rewrite_config(|config| config.publish_bucket_options = filter.into());
+    // Each round starts an epoch.
+    for _ in 0..2 {
+        a.rhio.terminate().await;
+        a.nats.restart().await;
+        delete(&a, "out", keys.pop().unwrap()).await;
+        a.start().await;
+        wait_for_keys(&b, "inbox", &keys).await;
+        eventually!(SOON, "lag 0", b.rhio.get("/api/v1/subscriptions").await.json()[0]["lag"]["objects"] == 0);
+        wait_for_keys(&b, "inbox", &keys).await;
     }
     finish(a, b).await;
 }
