@@ -159,9 +159,10 @@ impl ObjectServer {
         let command = |binary: &Path, folder: &Path, address: String| {
             let temporary = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"];
             let temporary = temporary.map(|kind| format!("{kind}_temp_path {kind};")).concat();
-            // Without a master process no worker outlives it. The Host header is signed.
+            // Without a master process no worker outlives it and no user is switched to; the default one may not exist. The
+            // Host header is signed.
             let config = format!(
-                "daemon off; master_process off; pid pid; error_log stderr; events {{}}\n\
+                "daemon off; master_process off; user root; pid pid; error_log stderr; events {{}}\n\
                  http {{ access_log off; {temporary} server {{ listen {address}; {directives}\n\
                  location / {{ proxy_pass {upstream}; proxy_http_version 1.1; proxy_set_header Host $http_host; }} }} }}\n"
             );
