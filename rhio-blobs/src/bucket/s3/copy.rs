@@ -52,7 +52,14 @@ impl S3Bucket {
             match self.send_for_result(request).await? {
                 Ok(text) => {
                     negotiation.accepted();
-                    let what = xml::etag(&text).map_err(|reason| self.unavailable(reason))?;
+                    let what = match xml::etag(&text) {
+                        Ok(etag) => etag,
+                        // `rclone serve s3` leaves the result of a copy in place empty.
+                        Err(_) if text.contains("<CopyObjectResult") => {
+                            self.head(key).await?.ok_or(BucketError::Changed)?.etag
+                        }
+                        Err(reason) => return Err(self.unavailable(reason)),
+                    };
                     return Ok(Written { checked: what == *source.1, what });
                 }
                 Err(refused) if negotiation.fall_back(&refused).await? => {}
