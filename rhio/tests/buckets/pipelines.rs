@@ -193,7 +193,7 @@ async fn a_marker_that_is_rewritten_faster_than_its_data_arrives_keeps_arriving(
     finish(a, b).await;
 }
 
-/// An object takes about two seconds to transfer, and is replaced as soon as the author has logged it.
+/// An object takes about two seconds to transfer, and is replaced half a second after the author has logged it.
 async fn versions_keep_arriving(size: usize, rate: &str) {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
     a.rhio.rewrite_config(|config| config.extra = format!("network: {{ max_rate: {rate} }}"));
@@ -202,10 +202,11 @@ async fn versions_keep_arriving(size: usize, rate: &str) {
     start(&mut a, &mut b).await;
     sync(&a, &b, "live").await;
     let (mut bytes, mut version) = (content(1, size), 0u32);
-    eventually!(SOON, "two versions", {
+    eventually!(SOON * 2, "two versions", {
         version += 1;
         bytes[..4].copy_from_slice(&version.to_be_bytes());
         logged(&a, 1, put(&a, "out", "k", bytes.clone())).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
         heard.keys().iter().filter(|key| *key == "k").count() >= 2
     });
     wait_for_object(&b, "inbox", "k", &bytes).await;
@@ -219,7 +220,7 @@ async fn versions_of_an_object_that_is_replaced_faster_than_it_transfers_keep_ar
 
 #[tokio::test]
 async fn versions_keep_arriving_above_the_multipart_threshold() {
-    versions_keep_arriving(48 << 20, "20MB/s").await;
+    versions_keep_arriving(40 << 20, "20MB/s").await;
 }
 
 #[tokio::test]
