@@ -1,12 +1,17 @@
 //! Objects in few bytes: a node may have to remember millions of them.
 
+mod file_etag;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::sync::Arc;
+
+use file_etag::FileEtag;
 
 use super::Put;
 use crate::id::BlobHash;
-use crate::object::{Attributes, ObjectKey};
+use crate::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 
 /// What a catalog says about an object, without its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +53,7 @@ impl Known {
     pub fn etag(&self) -> Cow<'_, str> {
         match &self.etag {
             Tag::Md5(bytes) => hex::encode(bytes).into(),
+            Tag::File(packed) => packed.unpack().into(),
             Tag::Text(text) => (&**text).into(),
         }
     }
@@ -72,7 +78,7 @@ impl Known {
     pub fn differs(&self, size: u64, etag: &str) -> bool {
         let other = match &self.etag {
             Tag::Md5(own) => md5(etag).is_some_and(|sum| sum != *own),
-            Tag::Text(_) => false,
+            Tag::File(_) | Tag::Text(_) => false,
         };
         self.size != size || other
     }
@@ -90,21 +96,24 @@ impl Known {
     }
 }
 
-/// An ETag. Nearly all are MD5 sums in hex, which fit in without an allocation.
+/// An ETag. Nearly all are MD5 sums in hex or those of files, which fit in without an allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Tag {
     Md5([u8; 16]),
+    File(FileEtag),
     Text(Box<str>),
 }
 
 impl Tag {
     pub fn new(text: &str) -> Self {
-        md5(text).map_or_else(|| Self::Text(text.into()), Self::Md5)
+        let packed = md5(text).map(Self::Md5).or_else(|| FileEtag::pack(text).map(Self::File));
+        packed.unwrap_or_else(|| Self::Text(text.into()))
     }
 
     pub fn is(&self, text: &str) -> bool {
         match self {
             Self::Md5(bytes) => md5(text).as_ref() == Some(bytes),
+            Self::File(packed) => FileEtag::pack(text).as_ref() == Some(packed),
             Self::Text(own) => **own == *text,
         }
     }
@@ -122,13 +131,35 @@ fn md5(text: &str) -> Option<[u8; 16]> {
 
 /// Attributes as one text, `name \n value \n`…, which all objects with the same ones share. Neither names nor values
 /// have line ends.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Labels(Arc<str>);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Labels {
+    /// A thin pointer, since there is one for each object.
+    text: Arc<Box<str>>,
+    /// The modification time in nanoseconds, whose value in `text` is then empty. It differs for each file, so a text
+    /// with it could not be shared.
+    mtime: Option<NonZeroU64>,
+}
+
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+fn format_mtime(nanos: NonZeroU64) -> String {
+    let text = format!("{}.{:09}", nanos.get() / NANOS_PER_SECOND, nanos.get() % NANOS_PER_SECOND);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+/// `None` unless [`format_mtime`] reproduces the text.
+fn parse_mtime(text: &str) -> Option<NonZeroU64> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    format!("{seconds}{fraction:0<9}").parse().ok().filter(|nanos| format_mtime(*nanos) == text)
+}
 
 impl Labels {
     fn unpack(&self) -> Attributes {
-        let mut parts = self.0.split_terminator('\n').map(str::to_owned);
-        let pairs = std::iter::from_fn(|| parts.next().zip(parts.next()));
+        let mut parts = self.text.split_terminator('\n').map(str::to_owned);
+        let pairs = std::iter::from_fn(|| parts.next().zip(parts.next())).map(|(name, value)| {
+            let mtime = self.mtime.filter(|_| name == MTIME_ATTRIBUTE);
+            (name, mtime.map_or(value, format_mtime))
+        });
         // They were checked when they were packed: nothing is left out here.
         Attributes::keep(pairs)
     }
@@ -137,7 +168,7 @@ impl Labels {
 /// Every text of attributes that is in use, once.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
-    texts: BTreeSet<Labels>,
+    texts: BTreeSet<Arc<Box<str>>>,
     sweep_at: usize,
 }
 
@@ -146,21 +177,23 @@ impl Pool {
     const FEW: usize = 1024;
 
     pub fn share(&mut self, attributes: &Attributes) -> Labels {
+        let mtime = attributes.get(MTIME_ATTRIBUTE).and_then(parse_mtime);
         let mut text = String::new();
-        for part in attributes.iter().flat_map(|(name, value)| [name, value]) {
-            text.push_str(part);
-            text.push('\n');
+        for (name, value) in attributes.iter() {
+            let value = if mtime.is_some() && name == MTIME_ATTRIBUTE { "" } else { value };
+            text.extend([name, "\n", value, "\n"]);
         }
-        let labels = Labels(text.into());
-        if let Some(known) = self.texts.get(&labels) {
-            return known.clone();
+        let text = text.into_boxed_str();
+        if let Some(shared) = self.texts.get(&text) {
+            return Labels { text: Arc::clone(shared), mtime };
         }
         if self.texts.len() >= self.sweep_at.max(Self::FEW) {
-            self.texts.retain(|labels| Arc::strong_count(&labels.0) > 1);
+            self.texts.retain(|text| Arc::strong_count(text) > 1);
             self.sweep_at = self.texts.len() * 2;
         }
-        self.texts.insert(labels.clone());
-        labels
+        let text = Arc::new(text);
+        self.texts.insert(Arc::clone(&text));
+        Labels { text, mtime }
     }
 }
 
@@ -174,7 +207,8 @@ mod tests {
 
     #[test]
     fn what_was_put_is_put_again_unchanged() {
-        let etags = ["d41d8cd98f00b204e9800998ecf8427e", "D41D8CD98F00B204E9800998ECF8427E", "d41d-2", "", "é"];
+        let etags =
+            ["d41d8cd98f00b204e9800998ecf8427e", "D41D8CD98F00B204E9800998ECF8427E", "d41d-2", "1-2-3-4", "", "é"];
         let sets = [
             attributes(&[]),
             attributes(&[("content-type", "")]),
@@ -195,6 +229,22 @@ mod tests {
     }
 
     #[test]
+    fn modification_times_round_trip_and_share_one_text() {
+        let mut pool = Pool::default();
+        let mut share = |time: &str| {
+            let attributes = attributes(&[("content-type", "a/b"), (MTIME_ATTRIBUTE, time)]);
+            let labels = pool.share(&attributes);
+            assert_eq!(labels.unpack(), attributes);
+            labels
+        };
+        let (first, second) = (share("1546300800"), share("1546300800.025"));
+        assert!(first != second && Arc::ptr_eq(&first.text, &second.text));
+        for odd in ["", "0", "-0.25", "+1", "1.50", "1.", "01", "1.0123456789", "99999999999", "2019-01-01T00:00:00Z"] {
+            assert_eq!(share(odd).mtime, None, "{odd}");
+        }
+    }
+
+    #[test]
     fn attributes_that_nobody_has_any_more_are_forgotten() {
         let mut pool = Pool::default();
         let kept = pool.share(&attributes(&[("content-type", "kept")]));
@@ -202,6 +252,6 @@ mod tests {
             pool.share(&attributes(&[("content-type", &n.to_string())]));
         }
         assert!(pool.texts.len() <= Pool::FEW + 1, "{}", pool.texts.len());
-        assert!(Arc::ptr_eq(&pool.share(&attributes(&[("content-type", "kept")])).0, &kept.0));
+        assert!(Arc::ptr_eq(&pool.share(&attributes(&[("content-type", "kept")])).text, &kept.text));
     }
 }
