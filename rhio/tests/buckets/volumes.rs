@@ -1,0 +1,125 @@
+//! Directories as Kubernetes mounts them.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::path::Path;
+
+use common::buckets::{
+    Kind, ask, bucket_pair, content, get, keys, pair_of, put, sync, wait_for_object, wait_until_gone,
+};
+use common::{SOON, finish, start};
+use tempfile::TempDir;
+use testkit::{Cluster, eventually};
+
+/// The state directory inside a bucket.
+const STATE: &str = ".rhio~state";
+
+/// Makes the root's state directory unusable. Permissions would not stop a test that runs as root.
+fn block_shared_state(cluster: &Cluster) {
+    fs::write(cluster.folder().join(".rhio"), "").unwrap();
+}
+
+/// Replaces an empty bucket with a link to another file system.
+fn move_to_volume(bucket: &Path) -> TempDir {
+    let volume = TempDir::with_prefix_in("rhio-volume-", "/dev/shm").unwrap();
+    assert_ne!(fs::metadata(&volume).unwrap().dev(), fs::metadata(bucket).unwrap().dev());
+    fs::remove_dir(bucket).unwrap();
+    symlink(&volume, bucket).unwrap();
+    volume
+}
+
+#[tokio::test]
+async fn a_file_from_a_config_map_is_imported_under_its_own_name() {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    let volume = TempDir::with_prefix("rhio-import-").unwrap();
+    let data = volume.path().join("..2026_12_25_10_00_00.123");
+    fs::create_dir_all(data.join("sub")).unwrap();
+    symlink(data.file_name().unwrap(), volume.path().join("..data")).unwrap();
+    for (link, file) in [("note.txt", "note.txt"), ("sub", "sub/deep.txt")] {
+        fs::write(data.join(file), file).unwrap();
+        symlink(Path::new("..data").join(link), volume.path().join(link)).unwrap();
+    }
+    a.rhio.rewrite_config(|config| config.import_dirs = vec![volume.path().display().to_string()]);
+    start(&mut a, &mut b).await;
+    for key in ["note.txt", "sub/deep.txt"] {
+        ask(&a, "rhio.import", &volume.path().join(key).display().to_string()).await.unwrap();
+        wait_for_object(&b, "inbox", key, key.as_bytes()).await;
+    }
+    assert_eq!(keys(&a, "out").await, ["note.txt", "sub/deep.txt"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_bucket_on_its_own_volume_is_written() {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    let volume = move_to_volume(&b.folder().join("inbox"));
+    let large = content(1, (9 << 20) + 3);
+    put(&a, "out", "small", "small").await;
+    put(&a, "out", "sub/large", large.clone()).await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "small", b"small").await;
+    wait_for_object(&b, "inbox", "sub/large", &large).await;
+    put(&a, "out", "small", "replaced").await;
+    wait_for_object(&b, "inbox", "small", b"replaced").await;
+    assert!(volume.path().join(STATE).is_dir());
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn state_inside_a_bucket_is_not_published() {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    block_shared_state(&a);
+    let files = TempDir::with_prefix("rhio-import-").unwrap();
+    fs::write(files.path().join("note.txt"), "note").unwrap();
+    a.rhio.rewrite_config(|config| config.import_dirs = vec![files.path().display().to_string()]);
+    start(&mut a, &mut b).await;
+    ask(&a, "rhio.import", &files.path().join("note.txt").display().to_string()).await.unwrap();
+    assert!(a.folder().join("out").join(STATE).join("notes").is_dir());
+    // A new directory causes a listing.
+    put(&a, "out", "new/last", "last").await;
+    wait_for_object(&b, "inbox", "new/last", b"last").await;
+    assert_eq!(keys(&b, "inbox").await, ["new/last", "note.txt"]);
+    let status = a.rhio.get("/api/v1/status").await.json();
+    assert_eq!(status["publications"][0]["obstacles"].as_array().map_or(0, Vec::len), 0, "{status}");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn origin_marks_in_the_root_still_count_once_the_state_is_inside() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    for key in ["deleted", "replaced"] {
+        put(&a, "out", key, "old").await;
+    }
+    start(&mut a, &mut b).await;
+    sync(&a, &b, "before").await;
+    b.rhio.terminate().await;
+    assert_eq!(get(&b, "inbox", "deleted").await.as_deref(), Some(&b"old"[..]));
+    fs::create_dir(b.folder().join("inbox").join(STATE)).unwrap();
+    b.start().await;
+    put(&a, "out", "replaced", "new").await;
+    fs::remove_file(a.folder().join("out/deleted")).unwrap();
+    wait_for_object(&b, "inbox", "replaced", b"new").await;
+    wait_until_gone(&b, "inbox", "deleted").await;
+    assert!(b.folder().join("inbox").join(STATE).join("notes").is_dir());
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_destination_that_cannot_be_written_is_not_ready() {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    for (cluster, bucket) in [(&a, "out"), (&b, "inbox")] {
+        block_shared_state(cluster);
+        fs::write(cluster.folder().join(bucket).join(STATE), "").unwrap();
+    }
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "a source to need no write access", a.rhio.get("/readyz").await.status == 200);
+    eventually!(SOON, "the destination to name the directory", {
+        let answer = b.rhio.get("/readyz").await;
+        if answer.status == 503 && answer.body.contains("failed to write to") { Ok(()) } else { Err(answer.body) }
+    });
+    fs::remove_file(b.folder().join("inbox").join(STATE)).unwrap();
+    eventually!(SOON, "it to become ready", b.rhio.get("/readyz").await.status == 200);
+    put(&a, "out", "k", "v").await;
+    wait_for_object(&b, "inbox", "k", b"v").await;
+    finish(a, b).await;
+}
