@@ -19,6 +19,7 @@ mod options;
 mod pair;
 mod reconnect;
 mod report;
+mod scale;
 mod signing;
 mod stats;
 mod throughput;
@@ -108,6 +109,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     blobs::run(options, report, &mut failed).await;
     links::run(options, report, &mut failed).await;
     fan_out::run(options, report, &mut failed).await;
+    scale::run(options, report, &mut failed).await;
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("; ")) }
 }
 

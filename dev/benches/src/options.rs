@@ -58,6 +58,10 @@ pub struct Options {
     /// Small objects, of 10 KiB [default: 2000, quick: 200]
     #[arg(long)]
     objects: Option<u64>,
+    /// Object counts of `--only scale`, separated by commas
+    #[arg(long, value_name = "COUNTS", value_delimiter = ',', default_values_t = [100_000, 1_000_000])]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub scale_objects: Vec<u64>,
     /// Links of only this many milliseconds one way (may be given several times)
     #[arg(long, value_name = "MS")]
     pub delay: Vec<u64>,
@@ -116,6 +120,8 @@ pub enum Part {
     Huge,
     /// 100,000 small objects: only when it is named
     Many,
+    /// Time, memory and restart with up to a million files, which need 17 GB and 4 million inodes: only when it is named
+    Scale,
     /// Messages and objects over emulated links, which need root
     Links,
     /// Of these, only the messages
@@ -140,7 +146,7 @@ impl Part {
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
             Self::LinkMessages | Self::LinkObjects | Self::Providers => Some(Self::Links),
             Self::NoForwarding => Some(Self::FanOut),
-            Self::Messages | Self::Blobs | Self::Huge | Self::Many | Self::Links | Self::FanOut => None,
+            Self::Messages | Self::Blobs | Self::Huge | Self::Many | Self::Scale | Self::Links | Self::FanOut => None,
         }
     }
 }
@@ -169,7 +175,7 @@ impl Options {
     /// Whether to measure this.
     pub fn wants(&self, part: Part) -> bool {
         if self.only.is_empty() {
-            return !matches!(part, Part::Huge | Part::Many | Part::FanOut | Part::NoForwarding);
+            return !matches!(part, Part::Huge | Part::Many | Part::Scale | Part::FanOut | Part::NoForwarding);
         }
         self.only.contains(&part) || part.group().is_some_and(|group| self.only.contains(&group))
     }
@@ -268,6 +274,7 @@ mod tests {
         assert!(wanted(&["--only", "blobs"], Part::Small) && !wanted(&["--only", "blobs"], Part::Live));
         assert!(wanted(&["--only", "messages"], Part::Live) && !wanted(&["--only", "messages"], Part::Small));
         assert!(wanted(&["--only", "links"], Part::Providers) && !wanted(&["--only", "providers"], Part::LinkObjects));
+        assert!(wanted(&["--only", "scale"], Part::Scale) && !wanted(&[], Part::Scale));
         assert!(wanted(&["--only", "huge"], Part::Huge) && !wanted(&["--only", "large"], Part::Small));
     }
 }

@@ -14,6 +14,7 @@ pub mod blobs;
 pub mod fan_out;
 pub mod links;
 pub mod providers;
+pub mod scale;
 
 use blobs::BlobReport;
 use links::LinkReport;
@@ -115,6 +116,8 @@ pub struct Report {
     pub fan_out: Vec<fan_out::Row>,
     /// What was measured of objects that several nodes have.
     pub providers: Vec<providers::Row>,
+    /// What was measured of buckets with very many objects.
+    pub scale: Vec<scale::Row>,
 }
 
 impl Report {
@@ -154,7 +157,7 @@ impl Report {
 
     /// Whether nothing was measured.
     pub fn is_empty(&self) -> bool {
-        let of_many = self.fan_out.is_empty() && self.providers.is_empty();
+        let of_many = self.fan_out.is_empty() && self.providers.is_empty() && self.scale.is_empty();
         self.samples.is_empty() && self.blobs.is_empty() && self.links.is_empty() && of_many
     }
 
@@ -200,6 +203,10 @@ impl Report {
             line(String::new());
             line(providers::table(&self.providers));
         }
+        if !self.scale.is_empty() {
+            line(String::new());
+            line(scale::table(&self.scale));
+        }
         for note in &self.notes {
             line(format!("! {note}"));
         }
@@ -240,6 +247,7 @@ impl Report {
             "links": self.links.json(),
             "fan_out": fan_out::json(&self.fan_out),
             "providers": providers::json(&self.providers),
+            "scale": scale::json(&self.scale),
             "threads": self.threads,
             "datagrams": self.datagrams,
             "notes": self.notes,
