@@ -57,7 +57,13 @@ async fn replicates_with_emulated_garage() {
 #[tokio::test]
 #[ignore = "needs Garage: make test-all"]
 async fn replicates_with_real_garage() {
-    scenario::run(real(ObjectServer::garage())).await;
+    scenario::run(async {
+        let mut site = real(ObjectServer::garage()).await;
+        // In Garage, a PUT aborts the multipart uploads of its key.
+        site.cluster.rhio.allow_event("object-changing");
+        site
+    })
+    .await;
 }
 
 /// Only as the destination: rclone lists an object while it is being written.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::buckets::{Kind, cluster, content, delete, get, put, wait_for_keys};
+use common::buckets::{Kind, cluster, content, get, put, wait_for_keys};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, expect_departures, finish, start};
 use testkit::{Bucket, Cluster, eventually};
@@ -130,13 +130,6 @@ async fn race(from: &Site, to: &Site) {
         wait_for_obstacle(destination, key, "object-key-taken").await;
         assert_eq!(get(destination, "inbox", key).await.as_deref(), Some(OWN), "'{key}'");
     }
-    for (key, _) in RACED {
-        delete(source, "out", key).await;
-    }
-    wait_for_keys(destination, "inbox", &["raced-large", "raced-small", "stays"]).await;
-    for (key, _) in RACED {
-        delete(destination, "inbox", key).await;
-    }
 }
 
 async fn replicate(from: &Site, to: &Site) {
@@ -183,10 +176,14 @@ async fn replicate(from: &Site, to: &Site) {
 
     // Deletes remove only replicas. A source that is suddenly empty would not be followed.
     out.put("stays", "stays").await;
-    for key in ["taken", "small", "large", "seeded", "compressed"] {
+    wait_for_obstacle(&to.cluster, "taken", "object-key-taken").await;
+    let mut kept = inbox.keys().await;
+    kept.retain(|key| RACED.iter().any(|(raced, _)| key == raced));
+    kept.extend(["stays".into(), "taken".into()]);
+    for key in ["taken", "raced-small", "raced-large", "small", "large", "seeded", "compressed"] {
         out.delete(key).await;
     }
-    wait_for_keys(&to.cluster, "inbox", &["stays", "taken"]).await;
+    wait_for_keys(&to.cluster, "inbox", &kept.iter().map(String::as_str).collect::<Vec<_>>()).await;
     assert_eq!(inbox.get("taken").await.as_deref(), Some(OWN));
     eventually!(SOON, "all multipart uploads to end", inbox.uploads().await.is_empty());
 }
