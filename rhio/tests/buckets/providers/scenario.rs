@@ -57,12 +57,12 @@ impl Site {
         Self { cluster, proxy, holds, has_tags }
     }
 
-    /// Waits for an object in `inbox`. It is read only at its full size, because rclone shows partial writes.
+    /// Waits for an object in `inbox`. It is read only after its write has ended, because rclone shows partial writes.
     async fn wait_for(&self, key: &str, bytes: &[u8]) {
         let inbox = self.bucket("inbox");
         eventually!(SOON, format!("'{key}' at {}", self.cluster.rhio.name()), {
             let has_size = inbox.head(key).await.is_some_and(|(_, size)| size == bytes.len() as u64);
-            match has_size && inbox.get(key).await.as_deref() == Some(bytes) {
+            match has_size && self.proxy.unanswered() == 0 && inbox.get(key).await.as_deref() == Some(bytes) {
                 true => Ok(()),
                 false => Err(self.cluster.rhio.get("/api/v1/subscriptions").await.body),
             }
