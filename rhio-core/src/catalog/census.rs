@@ -14,6 +14,8 @@ mod failures;
 mod missing;
 mod oddities;
 mod recent;
+mod request;
+mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,6 +24,8 @@ use failures::{Failure, Failures};
 use missing::{Missing, Next};
 use oddities::{Oddities, STILL};
 use recent::Recent;
+pub use request::{Look, LookResult, Seen};
+use withdrawals::Withdrawals;
 
 use super::inventory::{Ended, Inventory, Observed};
 use super::{Catalog, CatalogEntry, Known, Put, Unread};
@@ -40,77 +44,6 @@ const AWAY: &str = "the bucket lacks what it has just listed";
 
 /// What is said of a name that hides what is behind it.
 const BEHIND: &str = "its author can't look behind this name";
-
-/// An object as its bucket tells of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
-    /// Its key.
-    pub key: ObjectKey,
-    /// Bytes of content.
-    pub size: u64,
-    /// When it was written, in milliseconds since the Unix epoch.
-    pub modified: u64,
-    /// The bucket's name for this version.
-    pub etag: String,
-}
-
-impl Seen {
-    /// Whether another look at the same object has shown the same, but perhaps for its time.
-    fn is_like(&self, other: &Self) -> bool {
-        self.size == other.size && self.etag == other.etag
-    }
-}
-
-/// Something to look at. Whoever does it ends with [`Census::found`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Look {
-    /// The object is to be read, which gives its hash.
-    Read {
-        /// What is known of it.
-        seen: Seen,
-        /// Only this very version: another one has not been still for long enough.
-        exact: bool,
-    },
-    /// Nobody knows whether there is an object.
-    Find(ObjectKey),
-    /// Something may have happened to it. That nothing is there proves nothing: a whole bucket may have gone away.
-    Glance(ObjectKey),
-    /// The bucket listed this object a moment ago and lacks others: is the bucket still there? If it can't be asked for this
-    /// one, whatever it lists tells as much.
-    Witness(ObjectKey),
-}
-
-impl Look {
-    /// The key that it is about.
-    pub fn key(&self) -> &ObjectKey {
-        match self {
-            Self::Read { seen, .. } => &seen.key,
-            Self::Find(key) | Self::Glance(key) | Self::Witness(key) => key,
-        }
-    }
-}
-
-/// What a look has found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LookResult {
-    /// The object is there and was read.
-    Put(Put),
-    /// This node brought it here from elsewhere, as this version.
-    Foreign(String),
-    /// It is there.
-    There(Seen),
-    /// The same, with all that travels with it.
-    Described(Seen, Attributes),
-    /// It changed while it was read, or is not the version that was to be read; with what is there now, where that is
-    /// known.
-    Changed(Option<Seen>),
-    /// The bucket says for certain that it is not there.
-    Gone,
-    /// Something is in the way, so that nobody can say whether there is an object behind it.
-    Hidden(String),
-    /// It can't be read, or looked at, for this reason.
-    Failed(String),
-}
 
 /// An object that has not been still for long enough.
 #[derive(Debug)]
@@ -153,6 +86,8 @@ pub struct Census {
     missing: Missing,
     /// Commit markers that wait for their data. They are busy too.
     barriers: Barriers,
+    /// Entries that wait for a check of their folder's marker. They are busy too.
+    withdrawals: Withdrawals,
 }
 
 impl Census {
@@ -181,7 +116,7 @@ impl Census {
     pub fn hide(&mut self, inventory: &mut Inventory, name: &str) {
         let Some(unread) = Unread::hidden(name, BEHIND) else { return };
         if !inventory.see_unread(&unread.key) && !self.complete && !self.busy.contains(&unread.key) {
-            self.say(CatalogEntry::Unread(unread));
+            self.say(inventory, CatalogEntry::Unread(unread));
         }
     }
 
@@ -213,7 +148,7 @@ impl Census {
         }
         let known = self.remembered.get(key).filter(|known| known.is_version(seen.size, seen.modified, &seen.etag));
         if let Some(put) = known.map(|known| known.put(key.clone())) {
-            return self.say(CatalogEntry::Put(put));
+            return self.say(inventory, CatalogEntry::Put(put));
         }
         if self.is_still(inventory, &seen, now_ms) {
             // What was given last time need not be read again, nor what the catalog has when the listing is behind it.
@@ -381,8 +316,10 @@ impl Census {
             self.hint(key);
         }
         let look = self.queue.pop_front();
-        if let Some(Look::Witness(_)) = look {
-            self.missing.ask();
+        match &look {
+            Some(Look::Witness(_)) => self.missing.ask(),
+            Some(look) => self.withdrawals.begin_check(look.key()),
+            None => {}
         }
         look
     }
@@ -404,6 +341,7 @@ impl Census {
         } else {
             let key = look.key().clone();
             self.free(&key);
+            self.end_check(inventory, &key, &found);
             self.conclude(inventory, look, found, now_ms);
             self.follow_hint(&key);
             self.review(inventory, &key, false);
@@ -456,7 +394,7 @@ impl Census {
             LookResult::Described(seen, attributes) => match relabelled(inventory, &seen, attributes) {
                 Some(put) => {
                     self.clear(&key);
-                    self.say(CatalogEntry::Put(put));
+                    self.say(inventory, CatalogEntry::Put(put));
                 }
                 None => {
                     inventory.include(&key);
@@ -472,7 +410,7 @@ impl Census {
                 let size = inventory.get(&key).map_or(0, |known| known.size());
                 self.postpone(inventory, &look, &reason, now_ms);
                 if self.is_missed(inventory, &key) && !inventory.is_unread(&key) && !self.busy.contains(&key) {
-                    self.say(CatalogEntry::Unread(Unread::new(key, size, &reason)));
+                    self.say(inventory, CatalogEntry::Unread(Unread::new(key, size, &reason)));
                 }
             }
             LookResult::Failed(reason) => self.postpone(inventory, &look, &reason, now_ms),
@@ -567,7 +505,7 @@ impl Census {
             && let Some(entry) = self.in_vain(look, reason)
         {
             failure.told = true;
-            self.submit(entry);
+            self.submit(inventory, entry);
             self.busy.insert(key.clone());
         }
         self.failing.insert(key.clone(), failure);
@@ -592,7 +530,7 @@ impl Census {
         let (key, was_unsaid) = (put.key.clone(), self.unsaid.contains(&put.key));
         self.clear(&key);
         if !inventory.says(&put) {
-            self.say(CatalogEntry::Put(put));
+            self.say(inventory, CatalogEntry::Put(put));
         }
         // The mark must not overtake a held marker: subscribers would delete it.
         if was_unsaid && self.barriers.holds(&key) {
@@ -612,11 +550,11 @@ impl Census {
         lasting.map(|(key, failure)| (key, failure.reason.as_str()))
     }
 
-    fn say(&mut self, entry: CatalogEntry) {
+    fn say(&mut self, inventory: &Inventory, entry: CatalogEntry) {
         if let Some(key) = entry.key() {
             self.occupy(key.clone());
         }
-        self.submit(entry);
+        self.submit(inventory, entry);
     }
 
     /// Says that an object is gone, if the catalog has it.
@@ -626,12 +564,15 @@ impl Census {
         if !inventory.holds(&key) {
             self.unsaid.remove(&key);
         } else if !self.busy.contains(&key) {
-            self.say(CatalogEntry::Delete(key));
+            self.say(inventory, CatalogEntry::Delete(key));
         }
     }
 
     /// This node has put an object itself. Returns how many entries wait with it.
     pub fn announce(&mut self, put: Put) -> usize {
+        if self.busy.contains(&put.key) {
+            self.withdrawals.discard(&put.key);
+        }
         self.occupy(put.key.clone());
         self.waiting.push_back(CatalogEntry::Put(put));
         self.waiting.len()
@@ -650,6 +591,9 @@ impl Census {
     pub fn said(&mut self, inventory: &mut Inventory, entries: &[CatalogEntry]) -> bool {
         for entry in entries {
             inventory.apply(entry);
+            if self.withdrawals.confirm(entry) {
+                continue;
+            }
             if let Some(key) = entry.key() {
                 self.free(key);
                 self.unsaid.remove(key);

@@ -34,6 +34,7 @@ pub use refused::Refusal;
 use refused::{Reason, Refused};
 use renames::Renames;
 use state::{Object, Stock, Trust, What, Wish};
+use withdrawals::Withdrawals;
 
 mod check;
 mod folder_index;
@@ -44,6 +45,7 @@ mod receive;
 mod refused;
 mod renames;
 mod state;
+mod withdrawals;
 
 /// How long no delete must have arrived before the first is carried out, so that all of a mass delete are counted.
 pub const QUIET_MS: u64 = 1_000;
@@ -232,6 +234,7 @@ pub struct Plan {
     /// The local bucket is being compared with what should be there.
     check: Option<Check>,
     order: Order,
+    withdrawals: Withdrawals,
     renames: Renames,
     /// Wishes that replace a version which has not arrived, by [`Wish::since`].
     overdue: BTreeSet<(u64, usize)>,
@@ -272,6 +275,7 @@ impl Plan {
             conflicts: BTreeSet::new(),
             check: None,
             order: Order::default(),
+            withdrawals: Withdrawals::default(),
             renames: Renames::default(),
             overdue: BTreeSet::new(),
             backlog: Backlog::None,
@@ -308,6 +312,7 @@ impl Plan {
             old.tidy(slot);
         }
         old.reset_order();
+        old.withdrawals = Withdrawals::default();
         let (next, progress, hidden) = (0, Progress::default(), BTreeSet::new());
         let (complete, deleting) = (None, None);
         Self { epoch: old.epoch.wrapping_add(1), next, progress, hidden, complete, deleting, ..old }
@@ -362,6 +367,15 @@ impl Plan {
         if let Some(slot) = self.next_prefetch() {
             return self.issue(slot);
         }
+        loop {
+            let slot = self.next_queued(now_ms)?;
+            if !self.block(slot) {
+                return self.issue(slot);
+            }
+        }
+    }
+
+    fn next_queued(&mut self, now_ms: u64) -> Option<usize> {
         let removes = self.deletes_held().is_none() && self.quiet_until().is_none_or(|until| until <= now_ms);
         let Queues { small, large, removals } = &mut self.queues;
         let mut queues = vec![small];
@@ -370,7 +384,7 @@ impl Plan {
         queues.iter_mut().for_each(|queue| queue.wake(now_ms));
         let fresh = queues.iter().filter_map(|queue| queue.fresh()).min();
         let (_, slot) = fresh.or_else(|| queues.iter().filter_map(|queue| queue.retry()).min())?;
-        self.issue(slot)
+        Some(slot)
     }
 
     /// When [`Plan::next`] may have something that it has not now; 0 for at once, `None` when only an entry, an
@@ -417,6 +431,9 @@ impl Plan {
             self.settle_wish(slot);
         }
         self.tidy(slot);
+        if let Some((entry, put)) = self.withdrawals.take_successor(key) {
+            self.receive_put(entry, &put);
+        }
     }
 
     /// Whether what is wanted is what is here, put once more since that was begun.

@@ -10,6 +10,9 @@ use std::sync::Arc;
 /// Folders that hold a table's commit log.
 const LOG_FOLDERS: [&str; 3] = ["_delta_log", "_spark_metadata", ".hoodie"];
 
+/// The marker that says that its folder is complete. Unlike a commit, it is withdrawn while the folder is replaced.
+pub(super) const COMPLETION: &str = "_SUCCESS";
+
 type Matcher = Arc<dyn Fn(&str) -> bool + Send + Sync + RefUnwindSafe>;
 
 /// Which keys are commit markers. By default, none.
@@ -40,10 +43,14 @@ impl CommitMarkers {
     pub(super) fn contains(&self, key: &str) -> bool {
         !key.ends_with('/') && self.0.as_ref().is_some_and(|matches| matches(key))
     }
+
+    pub(super) fn is_completion(&self, key: &str) -> bool {
+        split(key).1 == COMPLETION && self.contains(key)
+    }
 }
 
 /// A key's folder, with its trailing slash, and its name.
-fn split(key: &str) -> (&str, &str) {
+pub(super) fn split(key: &str) -> (&str, &str) {
     key.split_at_checked(key.rfind('/').map_or(0, |slash| slash + 1)).unwrap_or(("", key))
 }
 
@@ -60,7 +67,7 @@ fn is_iceberg(name: &str) -> bool {
 pub(super) fn is_standard(key: &str) -> bool {
     let (folder, name) = split(key);
     let is_delta = || name == "_last_checkpoint" || name.starts_with(|c: char| c.is_ascii_digit());
-    name == "_SUCCESS" || is_iceberg(name) || (parent_of(folder, "_delta_log").is_some() && is_delta())
+    name == COMPLETION || is_iceberg(name) || (parent_of(folder, "_delta_log").is_some() && is_delta())
 }
 
 /// The folders that contain a key, from its own to the root, which is empty.

@@ -162,6 +162,14 @@ impl Existing {
         })
     }
 
+    /// The source has written a commit marker again. Pipelines watch its time, so an identical replica is written again too.
+    pub fn on_rewritten_marker(&self, size: u64, before: Before, evidence: &Evidence) -> Result<PutAction, Check> {
+        if self.is_same_version(size) && self.is_replica(evidence)? {
+            return Ok(PutAction::Overwrite);
+        }
+        self.on_put(size, before, evidence)
+    }
+
     /// The source has put a folder marker under the key. An empty object has nothing to lose, whoever wrote it.
     pub fn on_folder_marker(&self, before: Before) -> PutAction {
         if self.size > 0 {

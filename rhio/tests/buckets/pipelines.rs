@@ -1,6 +1,8 @@
 //! What data pipelines do to a bucket: commit markers, objects that keep being replaced or that expire, and renamed folders.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant, SystemTime};
 
 use common::buckets::{
     Heard, Kind, content, delete, get, keys, lines_with, pair_of, put, sync, wait_for_keys, wait_for_object,
@@ -191,6 +193,101 @@ async fn a_marker_that_is_rewritten_faster_than_its_data_arrives_keeps_arriving(
         arrived.len() == 2
     });
     finish(a, b).await;
+}
+
+const SUCCESS: &str = "j/_SUCCESS";
+
+/// What Spark's overwrite mode does. S3 has times in whole seconds, so it waits for the next one.
+async fn overwrite(a: &Cluster, old: &[&str], new: &[&str]) {
+    let second = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let started = second();
+    eventually!(SOON, "the next second", second() > started);
+    for key in old {
+        delete(a, "out", key).await;
+    }
+    write(a, new).await;
+    put(a, "out", SUCCESS, "").await;
+}
+
+fn marker_arrivals(heard: &Heard) -> usize {
+    heard.keys().iter().filter(|key| *key == SUCCESS).count()
+}
+
+#[tokio::test]
+async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
+    let (source, proxy, heard) = (S3Proxy::of(&mut a).await, S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let (old, new) = ([SUCCESS, "j/old-0", "j/old-1"], [SUCCESS, "j/new-0", "j/new-1"]);
+    write(&a, &["stays"]).await;
+    overwrite(&a, &[], &old[1..]).await;
+    start(&mut a, &mut b).await;
+    heard.wait_for(SUCCESS).await;
+
+    // The author sees the whole job at once, and cannot read its last part. The marker cannot be deleted yet.
+    a.rhio.terminate().await;
+    overwrite(&a, &old, &new[1..]).await;
+    source.set(|asked| if asked.path.ends_with("/new-1") { Fate::Hold } else { Fate::Pass });
+    proxy.set(|asked| if asked.method == "DELETE" && asked.path.ends_with(SUCCESS) { Fate::Hold } else { Fate::Pass });
+    a.start().await;
+    eventually!(SOON, "the new part to be logged", subscription(&b).await["lag"]["bytes"] == 7);
+    commit_other_table(&a, &b, "other").await;
+    let folder =
+        async |b: &Cluster| keys(b, "inbox").await.into_iter().filter(|key| key.starts_with("j/")).collect::<Vec<_>>();
+    assert_eq!(folder(&b).await, old);
+
+    b.rhio.kill();
+    proxy.heal();
+    b.start().await;
+    eventually!(SOON, "only the first new part", folder(&b).await == ["j/new-0"]);
+    a.rhio.kill();
+    source.heal();
+    a.start().await;
+    eventually!(SOON, "the new marker", marker_arrivals(&heard) == 2);
+    assert_eq!(folder(&b).await, new);
+    finish(a, b).await;
+}
+
+/// `overwrites`: how often the marker has been overwritten after each run. One that was withdrawn is created instead.
+async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize; 3]) {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some(deletes)).await;
+    let (proxy, heard) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    expect_outages(&mut a);
+    start(&mut a, &mut b).await;
+    sync(&a, &b, "live").await;
+    let writes = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&writes);
+    proxy.set(move |asked| {
+        let is_overwrite = asked.is_write() && asked.header("if-match").is_some() && asked.path.ends_with(SUCCESS);
+        counter.fetch_add(usize::from(is_overwrite), Ordering::Relaxed);
+        Fate::Pass
+    });
+    for (run, parts) in (1..).zip([&["j/0"][..], &[], &["j/1"]]) {
+        overwrite(&a, &[], parts).await;
+        eventually!(SOON, "the marker", marker_arrivals(&heard) == run);
+        assert_eq!(writes.load(Ordering::Relaxed), overwrites[run - 1]);
+    }
+    let arrived: Vec<_> = heard.keys().into_iter().filter(|key| key.starts_with("j/")).collect();
+    assert_eq!(arrived, ["j/0", SUCCESS, SUCCESS, "j/1", SUCCESS]);
+
+    sync(&a, &b, "settled").await;
+    b.rhio.terminate().await;
+    b.start().await;
+    b.rhio.cli_ok(&["resync", "inbox"]).await;
+    a.nats.restart().await;
+    eventually!(SOON, "a new epoch", lines_with(&a, "catalog_complete") == 2);
+    commit_other_table(&a, &b, "other").await;
+    assert_eq!((marker_arrivals(&heard), writes.load(Ordering::Relaxed)), (3, overwrites[2]));
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_identical_marker_is_written_again_when_deletes_are_followed() {
+    an_identical_marker_is_written_again("follow", [0, 1, 1]).await;
+}
+
+#[tokio::test]
+async fn an_identical_marker_is_written_again_when_deleted_objects_are_kept() {
+    an_identical_marker_is_written_again("keep", [0, 1, 2]).await;
 }
 
 /// An object takes about two seconds to transfer, and is replaced half a second after the author has logged it.

@@ -3,9 +3,9 @@
 //! A listing may pass a key just before it is written, and notifications may be reordered. So only a listing that starts
 //! after a marker was read shows all of its data. Each table goes through rounds: its held markers are set aside, the table is
 //! listed, and the markers are logged once the changes in that listing are. Later changes belong to the next round, so
-//! continuous writing starves no marker.
+//! continuous writing starves no marker. A `_SUCCESS` also waits for the deletes of the objects that the listing lacks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Census, Seen};
 use crate::catalog::inventory::{Inventory, Observed};
@@ -30,11 +30,11 @@ struct Held {
     is_deferred: bool,
 }
 
-/// A listed object that the log lacks.
+/// An object that differs between the listing and the log.
 #[derive(Debug)]
 struct Awaited {
-    size: u64,
-    etag: Box<str>,
+    /// Its size and ETag. `None` if the listing lacks it.
+    listed: Option<(u64, Box<str>)>,
     /// A request that was in flight during the listing may show an older version, so one more follows.
     is_rechecked: bool,
 }
@@ -46,6 +46,7 @@ struct Round {
     /// The lowest rank among the listed markers that are not in this round.
     late: Option<Rank>,
     is_listed: bool,
+    awaits_deletes: bool,
 }
 
 #[derive(Debug, Default)]
@@ -57,7 +58,7 @@ struct Table {
 
 #[derive(Debug, Default)]
 pub(super) struct Barriers {
-    markers: CommitMarkers,
+    pub markers: CommitMarkers,
     tables: BTreeMap<Box<str>, Table>,
     /// Whether each held marker is in a round.
     held: BTreeMap<ObjectKey, bool>,
@@ -65,6 +66,8 @@ pub(super) struct Barriers {
     due: VecDeque<Box<str>>,
     /// The tables of the running listing.
     listing: Vec<Box<str>>,
+    /// The logged data of those with a `_SUCCESS`, until the listing finds it.
+    unlisted: BTreeSet<ObjectKey>,
     pool: Pool,
 }
 
@@ -122,13 +125,16 @@ impl Census {
     }
 
     /// Queues an entry for the log, or holds it if it is a marker's.
-    pub(super) fn submit(&mut self, entry: CatalogEntry) {
-        let barriers = &mut self.barriers;
-        let is_marker = |key: &&ObjectKey| barriers.markers.contains(key.as_str());
+    pub(super) fn submit(&mut self, inventory: &Inventory, entry: CatalogEntry) {
+        let is_marker = |key: &&ObjectKey| self.barriers.markers.contains(key.as_str());
         let Some(key) = entry.key().filter(|_| !matches!(entry, CatalogEntry::Delete(_))).filter(is_marker).cloned()
         else {
-            return self.waiting.push_back(entry);
+            return self.guard(inventory, entry, usize::MAX);
         };
+        if self.withdrawals.is_awaited(&key) {
+            self.withdraw(inventory, &key);
+        }
+        let barriers = &mut self.barriers;
         let entry = match entry {
             CatalogEntry::Put(put) => Entry::Put(Known::new(&put, &mut barriers.pool)),
             entry => Entry::Other(Box::new(entry)),
@@ -155,17 +161,30 @@ impl Census {
         // One listing for all takes fewer requests than one for each of many tables.
         let count = if barriers.due.len() > inventory.len() / PAGE { barriers.due.len() } else { 1 };
         barriers.listing = barriers.due.drain(..count).collect();
+        let mut completed = BTreeSet::new();
         for name in &barriers.listing {
             let Some(table) = barriers.tables.get_mut(name) else { continue };
             let round = table.round.insert(Round { markers: std::mem::take(&mut table.next), ..Round::default() });
             barriers.held.extend(round.markers.iter().map(|(key, _)| (key.clone(), true)));
+            round.awaits_deletes = round.markers.iter().any(|(key, _)| barriers.markers.is_completion(key.as_str()));
+            completed.extend(round.awaits_deletes.then_some(&**name));
         }
         let contains_all = |folder: &&str| barriers.listing.iter().all(|name| name.starts_with(*folder));
-        markers::folders(barriers.listing.first()?).find(contains_all).map(str::to_owned)
+        let prefix = markers::folders(barriers.listing.first()?).find(contains_all)?;
+        if self.complete && !completed.is_empty() {
+            let is_data = |key: &str| {
+                key.starts_with(prefix)
+                    && markers::folders(key).any(|folder| completed.contains(folder))
+                    && !barriers.markers.contains(key)
+            };
+            barriers.unlisted = inventory.keys().filter(|key| is_data(key.as_str())).cloned().collect();
+        }
+        Some(prefix.to_owned())
     }
 
     /// The listing for held markers found an object.
     pub fn see_in_table(&mut self, inventory: &mut Inventory, seen: Seen, now_ms: u64) {
+        self.barriers.unlisted.remove(&seen.key);
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.
         if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
@@ -182,7 +201,7 @@ impl Census {
                     round.late = Some(round.late.map_or(rank, |late| late.min(rank)));
                 }
                 if own != Some(folder) || held.is_none() {
-                    let awaited = Awaited { size: seen.size, etag: seen.etag.as_str().into(), is_rechecked: false };
+                    let awaited = Awaited { listed: Some((seen.size, seen.etag.as_str().into())), is_rechecked: false };
                     round.awaited.insert(key.clone(), awaited);
                 }
             }
@@ -194,6 +213,17 @@ impl Census {
 
     /// The listing for held markers is complete.
     pub fn end_table_listing(&mut self) {
+        for key in std::mem::take(&mut self.barriers.unlisted) {
+            let is_rechecked = !self.busy.contains(&key);
+            for folder in markers::folders(key.as_str()) {
+                if let Some(round) =
+                    self.barriers.round(folder).filter(|round| round.awaits_deletes && !round.is_listed)
+                {
+                    round.awaited.insert(key.clone(), Awaited { listed: None, is_rechecked });
+                }
+            }
+            self.find(key);
+        }
         for name in std::mem::take(&mut self.barriers.listing) {
             if let Some(round) = self.barriers.round(&name) {
                 round.is_listed = true;
@@ -216,11 +246,15 @@ impl Census {
         for name in self.barriers.awaiting(key) {
             let Some(round) = self.barriers.round(&name) else { continue };
             let Some(awaited) = round.awaited.get_mut(key) else { continue };
-            let has_version =
-                inventory.get(key).is_some_and(|known| known.is_version_at_any_time(awaited.size, &awaited.etag));
+            let has_version = match &awaited.listed {
+                Some((size, etag)) => inventory.get(key).is_some_and(|known| known.is_version_at_any_time(*size, etag)),
+                None => !inventory.holds(key),
+            };
             if has_version || inventory.is_unread(key) || std::mem::replace(&mut awaited.is_rechecked, true) {
                 round.awaited.remove(key);
                 self.waiting.extend(self.barriers.release(&name));
+            } else if awaited.listed.is_none() {
+                self.find(key.clone());
             } else {
                 self.hint(key.clone());
             }

@@ -11,6 +11,13 @@ use crate::catalog::markers::folders;
 /// A position in the log, and a slot.
 pub type Item = (u64, usize);
 
+/// Positions for each entry. Those between two entries keep the order of markers that were moved behind the first.
+pub const STEP: u64 = 1 << 16;
+
+pub fn position_of(entry: u64) -> u64 {
+    entry.saturating_mul(STEP)
+}
+
 pub fn folder_id(folder: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     folder.hash(&mut hasher);

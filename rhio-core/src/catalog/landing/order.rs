@@ -3,29 +3,25 @@
 //! Every wish has a position in the log. An object keeps the position of its oldest version that has not arrived. A marker
 //! waits for the lower positions in its table only, so later writes do not delay it, and no two markers wait for each other.
 //!
+//! A `_SUCCESS` also waits for the earlier deletes in its table. A commit does not: it names its data.
+//!
 //! Small objects start in the order of the log. They are not indexed while they are queued: a marker is examined only after
 //! the queue has passed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::folder_index::{ByFolder, FolderIndex, Item, first_in, folder_id};
+use super::folder_index::{ByFolder, FolderIndex, Item, first_in, folder_id, position_of};
 use super::state::{Object, What, Wish};
 use super::{Backlog, Plan, SMALL};
 use crate::catalog::keyed::key_prefix;
 use crate::catalog::markers::{self, CommitMarkers};
 use crate::object::ObjectKey;
 
-/// Positions for each entry. Those between two entries keep the order of markers that were moved behind the first.
-const STEP: u64 = 1 << 16;
 /// How long a custom marker waits for the author's backlog.
 const BACKLOG_TIMEOUT_MS: u64 = 30_000;
 /// The most markers that are downloaded ahead of their data, and their maximum size.
 const MAX_PREFETCHES: usize = 64;
 const MAX_PREFETCH_SIZE: u64 = 64 * 1024;
-
-pub fn position_of(entry: u64) -> u64 {
-    entry.saturating_mul(STEP)
-}
 
 #[derive(Debug, Default)]
 pub struct Order {
@@ -33,6 +29,7 @@ pub struct Order {
     /// Tracked wishes that no marker has needed yet.
     unindexed: BTreeSet<Item>,
     index: FolderIndex,
+    deletes: FolderIndex,
     /// Custom markers, each with its deadline. The author may not know their patterns and log their data later, so they move to
     /// the end of the log once it has no backlog.
     unplaced: BTreeMap<Item, u64>,
@@ -74,6 +71,16 @@ impl Plan {
         self
     }
 
+    /// Whether a key is a commit marker.
+    pub fn is_marker(&self, key: &ObjectKey) -> bool {
+        self.order.markers.contains(key.as_str())
+    }
+
+    /// Whether the object under a key is to be removed.
+    pub fn is_removing(&self, key: &ObjectKey) -> bool {
+        self.objects.slot(key).and_then(|slot| self.wish(slot)).is_some_and(Wish::is_delete)
+    }
+
     /// The position of a new wish. `replaced` is the unfulfilled wish before it. `is_repeated`: this epoch had the key before.
     pub(super) fn position(&self, key: &ObjectKey, entry: u64, replaced: Option<&Wish>, is_repeated: bool) -> u64 {
         let unread = match replaced {
@@ -98,7 +105,10 @@ impl Plan {
         let Some((key, object)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
         let (order, item) = (&mut self.order, (wish.position, slot));
         wish.is_tracked = match &wish.what {
-            What::Delete => false,
+            What::Delete => {
+                order.deletes.insert(key.as_str(), item);
+                false
+            }
             What::Unread(..) => true,
             What::Put(known) if order.markers.contains(key.as_str()) => {
                 wish.is_gated = true;
@@ -133,8 +143,8 @@ impl Plan {
 
     /// Forgets a wish that has ended.
     pub(super) fn unorder(&mut self, slot: usize, wish: &Wish) {
-        let Some((key, _)) = self.objects.get(slot) else { return };
-        let (Order { unindexed, index, unplaced, queued, held, changed, rewritten, .. }, item) =
+        let Some((key, _)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
+        let (Order { unindexed, index, deletes, unplaced, queued, held, changed, rewritten, .. }, item) =
             (&mut self.order, (wish.position, slot));
         if wish.is_gated {
             rewritten.remove(&slot);
@@ -142,6 +152,9 @@ impl Plan {
             if unplaced.remove(&item).is_none() && !queued.remove(&item) && held.remove(&(table, item)) {
                 changed.insert(table);
             }
+        }
+        if wish.is_delete() {
+            deletes.remove(key.as_str(), item, |folder| changed.extend(first_in(held, folder).map(|_| folder)));
         }
         if wish.is_tracked && !unindexed.remove(&item) {
             index.remove(key.as_str(), item, |folder| changed.extend(first_in(held, folder).map(|_| folder)));
@@ -155,6 +168,9 @@ impl Plan {
         wish.since = wish.newer;
         self.overdue.extend((wish.since != wish.entry).then_some((wish.since, slot)));
         let (old, new) = ((wish.position, slot), (position_of(wish.since), slot));
+        if wish.is_delete() {
+            return;
+        }
         let is_tracked = wish.is_tracked;
         let Some((key, _)) = self.objects.get(slot).filter(|(key, _)| !self.order.markers.contains(key.as_str()))
         else {
@@ -175,8 +191,8 @@ impl Plan {
         self.queues.small.fresh().is_none_or(|(entry, _)| position_of(entry) >= position)
     }
 
-    /// Whether a table has an outstanding wish before this position.
-    fn is_blocked(&mut self, table: u64, position: u64) -> bool {
+    /// Whether a marker's table has an outstanding wish before its position.
+    fn is_blocked(&mut self, table: u64, (position, slot): Item) -> bool {
         let Order { unindexed, index, .. } = &mut self.order;
         while let Some(item) = unindexed.first().copied().filter(|(other, _)| *other < position) {
             unindexed.remove(&item);
@@ -184,7 +200,15 @@ impl Plan {
                 index.insert(key.as_str(), item);
             }
         }
-        index.first(table).is_some_and(|(first, _)| first < position)
+        self.blocker(table, (position, slot)).is_some()
+    }
+
+    /// The slot of an indexed wish that a marker waits for.
+    fn blocker(&self, table: u64, (position, slot): Item) -> Option<usize> {
+        let Order { markers, index, deletes, .. } = &self.order;
+        let is_completion = self.objects.get(slot).is_some_and(|(key, _)| markers.is_completion(key.as_str()));
+        let firsts = [deletes.first(table).filter(|_| is_completion), index.first(table)];
+        firsts.into_iter().flatten().find(|(first, _)| *first < position).map(|(_, slot)| slot)
     }
 
     fn table_of(&self, slot: usize) -> u64 {
@@ -211,7 +235,7 @@ impl Plan {
         }
         while let Some(table) = self.order.changed.pop_first() {
             while let Some((position, slot)) = first_in(&self.order.held, table)
-                && !self.is_blocked(table, position)
+                && !self.is_blocked(table, (position, slot))
             {
                 self.order.held.remove(&(table, (position, slot)));
                 self.order.rewritten.remove(&slot);
@@ -254,15 +278,15 @@ impl Plan {
         }
         let slot = self.objects.slot(key)?;
         let position = *self.order.prefetches.get(&slot)?;
-        Some(self.has_passed(position) && !self.is_blocked(self.table_of(slot), position))
+        Some(self.has_passed(position) && !self.is_blocked(self.table_of(slot), (position, slot)))
     }
 
     /// The first held marker of each table, with the object that it waits for.
     pub fn held_markers(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
-        let Order { held, index, .. } = &self.order;
+        let held = &self.order.held;
         let next = |(table, _): &&(u64, Item)| held.range((table.checked_add(1)?, (0, 0))..).next();
         std::iter::successors(held.first(), next).filter_map(|(table, (position, slot))| {
-            let (_, blocker) = index.first(*table).filter(|(first, _)| first < position)?;
+            let blocker = self.blocker(*table, (*position, *slot))?;
             Some((self.objects.get(*slot)?.0, self.objects.get(blocker)?.0))
         })
     }

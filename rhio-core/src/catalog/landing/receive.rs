@@ -18,6 +18,9 @@ impl Plan {
             }
             self.next = index.saturating_add(1);
             self.progress.receive(self.next);
+            if let Some((superseded, _)) = entry.key().and_then(|key| self.withdrawals.take_successor(key)) {
+                self.progress.insert(superseded);
+            }
             match entry {
                 CatalogEntry::Put(put) if !put.key.as_str().starts_with(&self.prefix) => self.progress.insert(index),
                 CatalogEntry::Put(put) => self.receive_put(index, put),
@@ -44,7 +47,10 @@ impl Plan {
         self.replaying && self.progress.contains(index)
     }
 
-    fn receive_put(&mut self, index: u64, put: &Put) {
+    pub(super) fn receive_put(&mut self, index: u64, put: &Put) {
+        if self.defer(index, put) {
+            return;
+        }
         let wanted = Known::new(put, &mut self.pool);
         let (slot, wish) = self.replace_wish(&put.key, index, What::Put(wanted.clone()));
         let is_marker = self.order.markers.contains(put.key.as_str());
@@ -64,7 +70,7 @@ impl Plan {
             self.set_here(slot, Some(wanted), Trust::Presumed);
             return self.tidy(slot);
         }
-        // What is under way just now is this: it may go on. A marker may stand for newer data.
+        // The transfer in flight has this content, so it continues. A marker may stand for newer data.
         if is_marker || !object.flying().is_some_and(|flying| flying.here.as_ref().is_some_and(is_like)) {
             object.disown();
         }

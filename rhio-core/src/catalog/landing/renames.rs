@@ -50,7 +50,11 @@ impl Plan {
 
     /// Pairs a new wish with the other half of a rename.
     pub(super) fn pair(&mut self, slot: usize) {
-        let Some((_, object)) = self.objects.get(slot) else { return };
+        let Some((key, object)) = self.objects.get(slot) else { return };
+        // A marker may wait for a delete, and other wishes for a marker's delete. Neither may wait in turn.
+        if self.order.markers.contains(key.as_str()) {
+            return;
+        }
         let (hash, others) = match (object.wish().map(|wish| &wish.what), object.counts()) {
             (Some(What::Put(known)), _) if known.size() > 0 => {
                 let is_here =
@@ -68,6 +72,9 @@ impl Plan {
             return;
         }
         for source in others {
+            if self.wish(source).is_some_and(|wish| self.withdrawn_folder(source, wish).is_some()) {
+                continue;
+            }
             let idle = self.objects.get_mut(source).filter(|object| object.flying().is_none());
             if let Some(wish) = idle.and_then(Object::wish_mut).filter(|wish| wish.is_delete() && !wish.was_paired) {
                 (wish.is_gated, wish.was_paired) = (true, true);

@@ -1,6 +1,6 @@
 //! What is remembered of each key, and the sums that are kept along with it.
 
-use super::order::position_of;
+use super::folder_index::position_of;
 use super::refused::Refusal;
 use super::{Before, Deletes, Plan, SMALL, Task};
 use crate::catalog::{Known, Put};
@@ -54,6 +54,8 @@ pub struct Wish {
     pub is_tracked: bool,
     /// It is in no queue: a marker that waits for its data, or a delete that waits for a copy.
     pub is_gated: bool,
+    /// It is in no queue until a marker above it is [withdrawn](super::withdrawals).
+    pub is_blocked: bool,
     /// It has waited for a copy.
     pub was_paired: bool,
     pub what: What,
@@ -86,6 +88,7 @@ impl Wish {
             position: position_of(entry),
             is_tracked: false,
             is_gated: false,
+            is_blocked: false,
             was_paired: false,
             what,
             due: 0,
@@ -236,6 +239,7 @@ impl Plan {
     /// Adds a wish to a key that has none.
     pub(super) fn add_wish(&mut self, slot: usize, mut wish: Wish) {
         self.order_wish(slot, &mut wish);
+        self.begin_withdrawal(slot, &wish);
         let Some(object) = self.objects.get_mut(slot) else { return };
         self.overdue.extend((wish.since != wish.entry).then_some((wish.since, slot)));
         match &wish.what {
@@ -260,7 +264,7 @@ impl Plan {
     /// Queues a key's wish, unless it is gated or a task is in flight.
     pub(super) fn enqueue(&mut self, slot: usize) {
         let idle = self.objects.get(slot).filter(|(_, object)| object.flying().is_none());
-        if let Some(wish) = idle.and_then(|(_, object)| object.wish()).filter(|wish| !wish.is_gated)
+        if let Some(wish) = idle.and_then(|(_, object)| object.wish()).filter(|wish| !wish.is_gated && !wish.is_blocked)
             && let Some(queue) = self.queues.of(&wish.what)
         {
             queue.push((wish.entry, slot));
@@ -275,6 +279,7 @@ impl Plan {
             queue.remove(wish.due, (wish.entry, slot));
         }
         self.unorder(slot, &wish);
+        self.end_withdrawal(slot, &wish);
         self.overdue.remove(&(wish.since, slot));
         match &wish.what {
             What::Put(known) => {
@@ -384,7 +389,7 @@ impl Plan {
         let Some(wish) = self.objects.get_mut(slot).and_then(|object| object.wish_mut()) else { return };
         change(wish);
         (wish.due, wish.tried) = (due, true);
-        if let Some(queue) = self.queues.of(&wish.what).filter(|_| !wish.is_gated) {
+        if let Some(queue) = self.queues.of(&wish.what).filter(|_| !wish.is_gated && !wish.is_blocked) {
             queue.push_later(due, (wish.entry, slot));
         }
     }

@@ -44,7 +44,13 @@ impl Notices {
                 plan.held_markers().take(MAX_NOTICES).map(|(marker, data)| (marker.as_str(), data)).collect();
             failures.retain_of(ErrorCode::MarkerHeld, |name, _| held.contains_key(name));
             for (marker, data) in held {
-                let message = format!("commit marker '{marker}' is waiting for '{data}'");
+                let (what, why) = match plan.is_removing(data) {
+                    true => {
+                        ("the deletion of ", plan.deletes_held().map_or("", |_| ", which is held as a mass delete"))
+                    }
+                    false => ("", ""),
+                };
+                let message = format!("commit marker '{marker}' is waiting for {what}'{data}'{why}");
                 failures.meet(marker, &Diagnostic::new(ErrorCode::MarkerHeld, message));
             }
         }

@@ -31,6 +31,8 @@ pub struct Transfer {
     pub copy_from: Option<ObjectKey>,
     /// There may be an object above or below its key.
     pub is_nested: bool,
+    /// It is a commit marker.
+    pub is_marker: bool,
     /// Why the bucket is expected to reject it.
     pub rejection: Option<Diagnostic>,
     /// See [`Fetcher::is_volatile`].
@@ -100,7 +102,7 @@ impl Transfer {
             drop(meter);
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(WriteError::Superseded)?;
         }
-        let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref());
+        let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
         let etag = match writer.store(*before).await? {
             Stored::Conflict => return Ok(Outcome::Kept),
             Stored::Unchanged => return Ok(Outcome::Done),
@@ -110,7 +112,9 @@ impl Transfer {
         if put.size > bucket.limits().held {
             destination.hashes.insert(&put.key, &etag, &put.hash, true);
         }
-        if let Some(publication) = destination.cx.registry.publication(bucket.name()) {
+        if let Some(publication) = destination.cx.registry.publication(bucket.name())
+            && publication.filter.admits(put.key.as_str())
+        {
             publication.inventory_mut().exclude(&put.key, &etag.0);
         }
         arrival_events::publish(destination, put, self.wanted).await?;

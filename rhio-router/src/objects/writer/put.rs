@@ -5,11 +5,13 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
+use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::Before;
-use rhio_core::object::ObjectKey;
+use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use rhio_policy::bucket::{Check, PutAction, WriteAttempts, is_folder_marker};
 use tracing::{debug, info};
 
@@ -41,12 +43,19 @@ pub struct ObjectWriter<'a> {
     copy_from: Option<&'a ObjectKey>,
     /// Why the bucket would reject it. It is then not downloaded, but may turn out to exist.
     rejection: Option<&'a Diagnostic>,
+    /// It is a commit marker, so a new version is written even if its content is the same.
+    is_marker: bool,
     /// The object that it is about to replace has an [adoption] record.
     replaces_adopted: AtomicBool,
 }
 
 impl<'a> ObjectWriter<'a> {
-    pub fn new(content: Fetcher<'a>, copy_from: Option<&'a ObjectKey>, rejection: Option<&'a Diagnostic>) -> Self {
+    pub fn new(
+        content: Fetcher<'a>,
+        copy_from: Option<&'a ObjectKey>,
+        rejection: Option<&'a Diagnostic>,
+        is_marker: bool,
+    ) -> Self {
         let (put, subscription) = (content.put, &content.destination.subscription);
         // Most servers use MD5 ETags, so until one differs the source's ETag saves computing the sum.
         let matching_etags = subscription.capabilities().matching_etags;
@@ -56,7 +65,7 @@ impl<'a> ObjectWriter<'a> {
             likely_name: matching_etags.is_none().then(|| Etag(put.etag.clone())),
             ..Labels::of_author(put.attributes.clone(), put.hash.to_string(), subscription.author.to_string())
         };
-        Self { content, labels, copy_from, rejection, replaces_adopted: AtomicBool::new(false) }
+        Self { content, labels, copy_from, rejection, is_marker, replaces_adopted: AtomicBool::new(false) }
     }
 
     pub async fn store(&self, before: Before) -> Result<Stored, WriteError> {
@@ -144,7 +153,13 @@ impl<'a> ObjectWriter<'a> {
         }
         let is_adopted = adoption::resolve(&destination.cx, bucket, &put.key, &mut object).await?;
         let mut inspection = Inspection::new(destination, &put.key, &object, Some(put));
-        let action = inspection.decide(stop, |existing, evidence| existing.on_put(put.size, before, evidence)).await?;
+        let is_rewritten = self.is_marker && (before == Before::Same || predates(&object, put));
+        let action = inspection
+            .decide(stop, |existing, evidence| match is_rewritten {
+                true => existing.on_rewritten_marker(put.size, before, evidence),
+                false => existing.on_put(put.size, before, evidence),
+            })
+            .await?;
         let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
         self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
         Ok(match action {
@@ -307,4 +322,14 @@ impl<'a> ObjectWriter<'a> {
         }
         Ok(first)
     }
+}
+
+/// Whether a replica is of an earlier write than the source's object. Its `mtime` is the source's time of that write, unless
+/// the source has its own; only then do the two clocks matter.
+fn predates(replica: &Object, put: &Put) -> bool {
+    let mtime = replica.attributes.get(MTIME_ATTRIBUTE).filter(|_| put.attributes.get(MTIME_ATTRIBUTE).is_none());
+    let mtime = mtime.and_then(|seconds| Duration::try_from_secs_f64(seconds.parse().ok()?).ok());
+    // The margin absorbs the rounding of the fraction.
+    mtime.unwrap_or(Duration::from_millis(replica.modified)).saturating_add(Duration::from_micros(500))
+        < Duration::from_millis(put.modified)
 }

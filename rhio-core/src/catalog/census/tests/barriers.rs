@@ -91,3 +91,49 @@ fn a_marker_follows_the_entry_of_data_that_cannot_be_read() {
     assert_eq!(names(&said), ["t/a", "t/_SUCCESS", "complete"]);
     assert!(matches!(said[0], CatalogEntry::Unread(_)));
 }
+
+/// An author that has logged these objects.
+fn author_of(objects: &[Seen]) -> Author {
+    let mut author = author(&[]);
+    author.list(objects, healthy(objects));
+    author.list_table(objects);
+    assert_eq!(author.work(healthy(objects)).last(), Some(&CatalogEntry::Complete));
+    author
+}
+
+#[test]
+fn a_replaced_folder_loses_its_marker_first_and_gets_it_last_whatever_is_notified() {
+    let old = [seen("t/_SUCCESS", 2), seen("t/old", 1), seen("x", 1), seen("y", 1)];
+    let new = [seen("t/_SUCCESS", 4), seen("t/new", 3), seen("x", 1)];
+    let new = [&new[..], &old[3..]].concat();
+    for notified in ["t/new", "t/_SUCCESS"] {
+        let mut author = author_of(&old);
+        let mut said = author.notify(notified, &new);
+        author.list_table(&new);
+        said.extend(author.work(healthy(&new)));
+        assert_eq!(names(&said), ["t/_SUCCESS", "t/new", "t/old", "t/_SUCCESS"]);
+        assert_eq!([&said[0], &said[3]], [&CatalogEntry::Delete(key("t/_SUCCESS")), &CatalogEntry::Put(put(&new[0]))]);
+        assert_eq!((author.list(&new, healthy(&new)), author.census.pending()), (vec![], Some(0)));
+    }
+}
+
+#[test]
+fn a_withdrawn_marker_returns_after_a_restart() {
+    let new = [seen("t/_SUCCESS", 4), seen("t/new", 3)];
+    let mut author = author_of(&[seen("t/_SUCCESS", 2)]);
+    assert_eq!(names(&author.notify("t/new", &new)), ["t/_SUCCESS", "t/new"]);
+    author.census = Census::new(Inventory::new(), true, 0);
+    author.census.set_markers(CommitMarkers::standard());
+    author.list(&new, healthy(&new));
+    author.list_table(&new);
+    assert_eq!(author.work(healthy(&new)), [CatalogEntry::Put(put(&new[0]))]);
+}
+
+#[test]
+fn only_a_changed_success_marker_is_withdrawn() {
+    for (marker, version) in [("t/_SUCCESS", 1), ("t/_delta_log/_last_checkpoint", 2), ("t/version-hint.text", 2)] {
+        let mut author = author_of(&[seen(marker, 1)]);
+        let new = [seen(marker, version), seen("t/new", 3)];
+        assert_eq!(names(&author.list(&new, healthy(&new))), ["t/new"]);
+    }
+}

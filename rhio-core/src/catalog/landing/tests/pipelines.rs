@@ -139,6 +139,57 @@ fn deletes_wait_for_entries_that_are_not_received_yet() {
     assert_eq!(work(&mut plan, QUIET).len(), 1);
 }
 
+/// A plan that has a folder of this many parts, and the log that replaces it.
+fn replaced_folder(parts: usize) -> (Plan, Vec<CatalogEntry>) {
+    let old: Vec<_> = (0..parts).map(|number| format!("t/{number}")).collect();
+    let mut log: Vec<_> = old.iter().map(|name| put(name, 1)).chain([put("t/_SUCCESS", 2)]).collect();
+    let mut plan = ordered();
+    say(&mut plan, &log);
+    work(&mut plan, 0);
+    log.extend([delete("t/_SUCCESS"), put("t/new", 3)]);
+    log.extend(old.iter().map(|name| delete(name)).chain([put_again("t/_SUCCESS", 2, 9)]));
+    plan.receive(0, &log, 0);
+    (plan, log)
+}
+
+#[test]
+fn a_replaced_folder_has_no_marker_meanwhile_also_across_restarts() {
+    for restarts in [false, true] {
+        let (mut plan, log) = replaced_folder(1);
+        for (name, is_put) in [("t/_SUCCESS", false), ("t/new", true), ("t/0", false), ("t/_SUCCESS", true)] {
+            if restarts {
+                plan = restart(&plan, ordered(), &log);
+            }
+            let task = plan.next(QUIET).unwrap();
+            assert_eq!((task.key().as_str(), matches!(task, Task::Land { .. })), (name, is_put));
+            assert!(name == "t/new" || plan.next(QUIET).is_none());
+            done(&mut plan, name, task.entry());
+        }
+        assert_eq!((plan.lag(), plan.settled_below()), (Lag::default(), plan.received()));
+    }
+}
+
+#[test]
+fn a_held_mass_delete_leaves_the_old_folder_whole() {
+    let (mut plan, _) = replaced_folder(20);
+    assert_eq!((plan.next(QUIET), plan.next_due()), (None, None));
+    assert_eq!(plan.deletes_held(), Some(HeldBack { count: 20, of: 21 }));
+    plan.confirm_deletes();
+    let tasks = work(&mut plan, QUIET);
+    assert_eq!((tasks.len(), names(&tasks)[0], names(&tasks)[22]), (23, "t/_SUCCESS", "t/_SUCCESS"));
+}
+
+#[test]
+fn only_a_success_marker_waits_for_deletes() {
+    let mut plan = ordered();
+    say(&mut plan, &[put("t/a", 1), put("u/a", 2)]);
+    work(&mut plan, 0);
+    say(&mut plan, &[delete("t/a"), delete("u/a"), put("t/_SUCCESS", 1), put("u/_delta_log/1.json", 3)]);
+    assert_eq!(names(&work(&mut plan, 0)), ["u/_delta_log/1.json"]);
+    assert_eq!(plan.held_markers().collect::<Vec<_>>(), [(&key("t/_SUCCESS"), &key("t/a"))]);
+    assert_eq!(names(&work(&mut plan, QUIET)), ["t/a", "u/a", "t/_SUCCESS"]);
+}
+
 const KEYS: [&str; 9] = [
     "a",
     "t/a",
