@@ -21,6 +21,7 @@ mod nats;
 mod operation;
 mod protocol;
 mod relaying;
+mod s3;
 mod seeds;
 mod session;
 mod signed;
@@ -38,7 +39,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 24] = [
+pub const TARGETS: [Target; 25] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
     Target { name: "join_frame", run: join::frame, seeds: join::frames },
@@ -56,6 +57,7 @@ pub const TARGETS: [Target; 24] = [
     Target { name: "operation", run: operation::run, seeds: seeds::operations },
     Target { name: "progress", run: decode::progress, seeds: seeds::progresses },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
+    Target { name: "s3_response", run: s3::parse_response, seeds: s3::responses },
     Target { name: "signed", run: signed::run, seeds: signed::seeds },
     Target { name: "filter", run: filter::run, seeds: seeds::filters },
     Target { name: "nats", run: nats::run, seeds: nats::seeds },

@@ -19,5 +19,8 @@ mod keys;
 mod multipart;
 mod objects;
 mod protected;
+mod reads;
+mod retry;
 mod s3;
 mod setup;
+mod writes;

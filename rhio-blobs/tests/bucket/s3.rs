@@ -192,8 +192,8 @@ async fn what_a_server_calls_an_object_may_prove_nothing() {
         let written = bucket.put(&key("small"), content("v"), &labels, &Condition::None).await.unwrap();
         assert_eq!(written.checked, checked, "{written:?}");
         let upload = bucket.begin(&key("large"), &labels).await.unwrap();
-        // Held in memory with a checksum before it, which the server compares; and summed while it passes.
-        for (number, len, checked) in [(1, 5 << 20, true), (2, 17 << 20, checked)] {
+        // An upload of unknown size declares no CRC, so only an MD5 ETag verifies a part, whether it is held or streamed.
+        for (number, len) in [(1, 5 << 20), (2, 17 << 20)] {
             let part = bucket.put_part(&upload, number, 0, content(pattern(len, number.into()))).await.unwrap();
             assert_eq!(part.checked, checked, "{part:?}");
         }

@@ -50,7 +50,7 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("tokio-websockets", &["rhio", "rhio-nats"]),
     ("axum", &["rhio"]),
     ("hyper", &["rhio"]),
-    ("hyper-util", &["rhio"]),
+    ("hyper-util", &["rhio", "rhio-blobs"]),
     ("granit-parser", &["rhio"]),
     ("clap", &["rhio", "rhio-client"]),
 ];

@@ -109,9 +109,22 @@ impl Refused {
         if message.is_empty() { reason } else { format!("{reason}: {message}") }
     }
 
+    /// The write options that the error is about.
+    fn rejected_settings(&self) -> Option<&'static str> {
+        let text = format!("{} {}", self.code, self.message).to_ascii_lowercase();
+        let is_encryption = ["kms", "encryption"].iter().any(|word| text.contains(word));
+        match self.code.as_str() {
+            "InvalidStorageClass" => Some("s3.storage_class"),
+            _ => is_encryption.then_some("s3.encryption and s3.kms_key_id"),
+        }
+    }
+
     /// What it means anywhere.
     pub(super) fn into_error(self) -> BucketError {
-        let (reason, is_quota) = (self.reason(), self.is_quota());
+        let (mut reason, is_quota) = (self.reason(), self.is_quota());
+        if let Some(settings) = self.rejected_settings() {
+            reason = format!("{reason}; check {settings}");
+        }
         let Self { bucket, status, code, .. } = self;
         match code.as_str() {
             "NoSuchBucket" | "InvalidBucketName" => BucketError::Missing(bucket),

@@ -10,6 +10,9 @@ mod copy;
 mod delete;
 mod encoding;
 mod error;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod headers;
 mod keyring;
 mod limits;
@@ -209,6 +212,12 @@ impl Bucket for S3Bucket {
 impl S3Bucket {
     fn new(server: Arc<Shared>, name: String, base: Url) -> Self {
         Self { server, name, base, prefix: String::new(), detected: Arc::default(), completions: Arc::default() }
+    }
+
+    /// Writes with these options. What was detected about the server is forgotten, because it depends on them.
+    #[must_use]
+    pub fn with_options(self, options: WriteOptions) -> Self {
+        Self { detected: Arc::new(probe::Detected::new(options)), ..self }
     }
 
     /// Restricts listings, checks and probes to the keys with this prefix, so that a policy for the prefix is enough. Keys keep

@@ -1,10 +1,5 @@
 //! Settings that apply to every object that is written.
 
-use std::sync::Arc;
-
-use super::S3Bucket;
-use super::probe::Detected;
-
 pub(super) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// Classes whose objects must be restored before they are read, or are billed for months.
 const ARCHIVE_CLASSES: [&str; 5] = ["GLACIER", "GLACIER_IR", "DEEP_ARCHIVE", "ARCHIVE", "COLDLINE"];
@@ -34,13 +29,5 @@ impl WriteOptions {
             (STORAGE_CLASS, self.storage_class.as_deref().filter(|class| !is_probe || !is_archive(class))),
         ];
         headers.into_iter().filter_map(|(name, value)| Some((name, value?)))
-    }
-}
-
-impl S3Bucket {
-    /// Writes with these options. What was detected about the server is forgotten, because it depends on them.
-    #[must_use]
-    pub fn with_options(self, options: WriteOptions) -> Self {
-        Self { detected: Arc::new(Detected::new(options)), ..self }
     }
 }

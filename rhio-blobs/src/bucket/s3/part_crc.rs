@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quick_xml::escape::escape;
-use serde::Deserialize;
-
+use super::xml;
 use crate::bucket::{Part, Upload};
+use quick_xml::escape::escape;
 
 pub(super) const ALGORITHM: &str = "CRC64NVME";
 /// Further uploads use `Content-MD5`.
@@ -23,22 +22,6 @@ type Crcs = BTreeMap<u32, String>;
 /// The CRCs that the server has confirmed, by upload ID.
 #[derive(Debug, Default)]
 pub(super) struct PartCrcs(Mutex<HashMap<String, Crcs>>);
-
-#[derive(Deserialize)]
-struct ListPartsResult {
-    #[serde(rename = "ChecksumAlgorithm")]
-    algorithm: Option<String>,
-    #[serde(rename = "Part", default)]
-    parts: Vec<ListedPart>,
-}
-
-#[derive(Deserialize)]
-struct ListedPart {
-    #[serde(rename = "PartNumber")]
-    number: u32,
-    #[serde(rename = "ChecksumCRC64NVME")]
-    crc: Option<String>,
-}
 
 impl PartCrcs {
     fn uploads(&self) -> MutexGuard<'_, HashMap<String, Crcs>> {
@@ -69,9 +52,7 @@ impl PartCrcs {
 
     /// Restores the state of a resumed upload from a page of ListParts.
     pub(super) fn restore(&self, upload: &Upload, page: &str) {
-        let Ok(page) = quick_xml::de::from_str::<ListPartsResult>(page) else { return };
-        if page.algorithm.is_some_and(|algorithm| algorithm.eq_ignore_ascii_case(ALGORITHM)) {
-            let crcs = page.parts.into_iter().filter_map(|part| Some((part.number, part.crc?)));
+        if let Some(crcs) = xml::part_crcs(page, ALGORITHM) {
             self.uploads().entry(upload.id.clone()).or_default().extend(crcs.filter(|(_, crc)| crc.len() == CRC_LEN));
         }
     }

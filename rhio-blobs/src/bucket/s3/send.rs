@@ -164,7 +164,7 @@ impl S3Bucket {
 fn first_byte(response: &Response) -> Option<u64> {
     match response.headers().get(CONTENT_RANGE) {
         _ if !response.status().is_success() => None,
-        Some(range) => range.to_str().ok()?.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok(),
+        Some(_) => headers::content_range(response.headers()).map(|(range, _)| range.start),
         None => (response.status() == StatusCode::OK).then_some(0),
     }
 }

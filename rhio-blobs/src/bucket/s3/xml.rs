@@ -134,6 +134,8 @@ struct ListPartsResult {
     truncated: String,
     #[serde(rename = "NextPartNumberMarker", default)]
     next: String,
+    #[serde(rename = "ChecksumAlgorithm")]
+    algorithm: Option<String>,
     #[serde(rename = "Part", default)]
     parts: Vec<ListedPart>,
 }
@@ -148,6 +150,15 @@ struct ListedPart {
     etag: String,
     #[serde(rename = "LastModified")]
     modified: Option<String>,
+    #[serde(rename = "ChecksumCRC64NVME")]
+    crc: Option<String>,
+}
+
+/// The CRCs in a page of ListParts, by part number. `None` unless the upload has declared this algorithm.
+pub(super) fn part_crcs(text: &str, algorithm: &str) -> Option<impl Iterator<Item = (u32, String)>> {
+    let result: ListPartsResult = parse(text, "ListPartsResult").ok()?;
+    let crcs = result.parts.into_iter().filter_map(|part| Some((part.number, part.crc?)));
+    result.algorithm?.eq_ignore_ascii_case(algorithm).then_some(crcs)
 }
 
 /// A part, and when it was written.
