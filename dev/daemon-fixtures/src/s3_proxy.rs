@@ -433,6 +433,10 @@ async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
         }
         Fate::Edit(edit) => {
             request.take(&mut client, missing).await?;
+            // A server stores nothing of an aborted request, and editing would make it whole.
+            if request.missing > 0 {
+                return Ok(());
+            }
             request.edit(&state.target, &*edit.request);
             let mut response = Response::parse(&ask(state, &request).await?).ok_or(std::io::ErrorKind::InvalidData)?;
             (edit.response)(&mut response);

@@ -67,7 +67,8 @@ impl Revision {
             (None, None) => return Change::None,
             _ => return Change::Server,
         };
-        let client = |s3: &S3| (s3.region.clone(), s3.path_style, s3.ca.clone());
+        // Every setting belongs to the client unless it is listed here.
+        let client = |s3: &S3| S3 { credentials: None, poll_interval: None, settle: None, events: None, ..s3.clone() };
         if matches!(to.endpoint, S3Endpoint::Folder(_)) {
             Change::None
         } else if client(from) != client(to) || self.s3_ca != new.s3_ca {
@@ -138,16 +139,7 @@ mod tests {
 
     /// A change to a configuration in which every file holds `content`.
     fn revision(content: &str, change: impl FnOnce(&mut Config)) -> Revision {
-        let s3 = S3 {
-            endpoint: S3Endpoint::Server("https://s3.test".into()),
-            region: "r".into(),
-            credentials: None,
-            ca: None,
-            path_style: true,
-            poll_interval: std::time::Duration::from_secs(5),
-            settle: None,
-            events: None,
-        };
+        let s3 = S3 { endpoint: S3Endpoint::Server("https://s3.test".into()), region: "r".into(), ..S3::default() };
         let mut config = Config { s3: Some(s3), ..Config::default() };
         change(&mut config);
         Revision::new(config, |_| Some(blake3::hash(content.as_bytes())))
@@ -180,7 +172,10 @@ mod tests {
         assert_eq!(of(|config| config.nats.endpoint[0].port = 1), (Change::Server, Change::None, false));
         assert_eq!(of(|config| config.s3 = None), (Change::None, Change::Server, true));
         assert_eq!(of(|config| s3(config).region = "other".into()), (Change::None, Change::Server, true));
-        assert_eq!(of(|config| s3(config).poll_interval *= 2), (Change::None, Change::None, true));
+        assert_eq!(
+            of(|config| s3(config).poll_interval = Some(std::time::Duration::from_secs(9))),
+            (Change::None, Change::None, true)
+        );
         assert_eq!(of(|config| config.forwarding.enabled = false), (Change::None, Change::None, true));
     }
 

@@ -63,6 +63,26 @@ async fn a_seeded_versioned_bucket_is_adopted_in_place_and_follows_after_a_resta
 }
 
 #[tokio::test]
+async fn a_reload_applies_the_settings() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
+    let proxy = S3Proxy::of(&mut b).await;
+    proxy.set(|asked| if asked.is_write() { Fate::without(OPTIONS) } else { Fate::Pass });
+    common::expect_departures(&mut a);
+    start(&mut a, &mut b).await;
+    for (key, encryption) in [("encrypted", Some("AES256")), ("plain", None)] {
+        let mark = b.rhio.log_mark();
+        let options = encryption.map(|mode| format!("encryption: {mode}"));
+        b.rhio.rewrite_config(|config| config.s3_options = Vec::from_iter(options));
+        b.rhio.wait_for_event_after(mark, "config_reloaded", SOON).await;
+        put(&a, "out", key, key).await;
+        wait_for_object(&b, "inbox", key, key.as_bytes()).await;
+        let write = proxy.requests().into_iter().find(|asked| asked.is_write() && asked.path.ends_with(key));
+        assert_eq!(write.expect("a PUT").header(OPTIONS[0]), encryption);
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn the_settings_apply_to_every_write() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     let options = ["encryption: AES256", "storage_class: STANDARD_IA", "part_size: 5MiB"];
