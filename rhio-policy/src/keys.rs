@@ -82,6 +82,15 @@ impl KeyPatterns {
         self.rules.iter().any(|rule| rule.matches(key))
     }
 
+    /// The patterns that start at the bucket's root and cannot match a key with this prefix.
+    pub fn outside<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let is_outside = move |rule: &Rule| {
+            let literal = rule.glob.as_str().split(['*', '?', '[']).next().unwrap_or_default();
+            rule.is_anchored && !literal.starts_with(prefix) && !prefix.starts_with(literal)
+        };
+        self.rules.iter().zip(&*self.patterns).filter(move |(rule, _)| is_outside(rule)).map(|(_, text)| text.as_str())
+    }
+
     /// The patterns as configured.
     pub fn patterns(&self) -> &[String] {
         &self.patterns

@@ -144,6 +144,17 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
     };
     let answer = timeout(LIST, bucket.list(None)).await;
     match answer {
+        Ok(Ok(page))
+            if entry.used == Use::Publish
+                && !entry.keys.prefix.is_empty()
+                && page.objects.is_empty()
+                && page.next.is_none() =>
+        {
+            CheckResult::warn(
+                format!("{about}, on {endpoint}: no object has this prefix"),
+                "check the entry's 'prefix'",
+            )
+        }
         Ok(Ok(page)) => {
             let more = if page.next.is_some() { " or more" } else { "" };
             let objects = page.objects.iter().filter(|object| entry.keys.admits(object.key.as_str()));

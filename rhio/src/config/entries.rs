@@ -88,8 +88,7 @@ impl<'a> Context<'a> {
         let name = name(&table);
         let bucket = table.require("bucket", BUCKET).and_then(|item| item.parse(BUCKET, bucket_name));
         let (allow, max_direct) = (self.allow(&table), max_direct(&table));
-        let (prefix, exclude) = (s3::prefix(&table, "prefix"), s3::patterns(&table, "exclude").unwrap_or_default());
-        let (filter, commit_markers) = (KeyFilter { prefix, exclude }, s3::patterns(&table, "commit_markers"));
+        let (filter, commit_markers) = (s3::filter(&table), s3::patterns(&table, "commit_markers"));
         table.done();
         Some((at, PublishBucket { name, bucket: bucket?, filter, commit_markers, allow, max_direct }))
     }

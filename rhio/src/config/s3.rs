@@ -1,7 +1,7 @@
 //! Decodes the `s3` section's write options, and the key filters of bucket entries.
 
 use rhio_core::object::MAX_KEY_LEN;
-use rhio_router::settings::{KeyPatterns, S3};
+use rhio_router::settings::{KeyFilter, KeyPatterns, S3};
 
 use super::reader::Table;
 use super::units::parse_size;
@@ -48,6 +48,11 @@ pub(super) fn prefix(table: &Table, key: &'static str) -> String {
     let prefix = item.parse(PREFIX, check_prefix).unwrap_or_default();
     if prefix.contains('*') {
         item.warning("is matched literally, so its '*' is no wildcard");
+    } else if !prefix.is_empty() && !prefix.ends_with('/') {
+        item.warning(match key {
+            "local_prefix" => "does not end in '/', so keys are appended to it directly; add a '/' for a folder",
+            _ => "does not end in '/', so it also matches longer names; add a '/' for a folder",
+        });
     }
     prefix
 }
@@ -61,6 +66,18 @@ fn check_prefix(text: &str) -> Result<String, &'static str> {
         _ if folders.any(|name| matches!(name, "" | "." | "..")) => Err("has an empty, '.' or '..' path segment"),
         _ => Ok(text.to_owned()),
     }
+}
+
+/// A publication's `prefix` and `exclude`.
+pub(super) fn filter(table: &Table) -> KeyFilter {
+    let (prefix, exclude) = (prefix(table, "prefix"), patterns(table, "exclude").unwrap_or_default());
+    for pattern in exclude.outside(&prefix) {
+        table.warning(&format!(
+            "the exclude pattern {pattern:?} matches no key with the prefix {prefix:?}; a pattern with a '/' starts at the \
+             bucket's root, so begin it with the prefix"
+        ));
+    }
+    KeyFilter { prefix, exclude }
 }
 
 /// A list of key patterns.

@@ -38,6 +38,8 @@ async fn nodes(kind: Kind, filter: &[&str]) -> (Cluster, Cluster, Peer) {
 }
 
 fn set_filter(a: &mut Cluster, filter: &[&str]) {
+    // Some tests use a prefix without a trailing slash.
+    a.rhio.allow_event("config_warning");
     let options = filter.iter().map(|option| (0, (*option).to_owned())).collect();
     a.rhio.rewrite_config(|config| config.publish_bucket_options = options);
 }

@@ -38,6 +38,21 @@ fn prefixes_and_patterns_are_checked() {
 }
 
 #[test]
+fn a_filter_that_probably_publishes_too_much_gets_a_warning() {
+    let warnings = |keys: &str| {
+        load_with(&format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {keys}}}]}}}}"), &[]).unwrap().warnings
+    };
+    assert_eq!(warnings("prefix: team/, exclude: [private/, team/private/, '*/tmp', '**/a/b', /team]"), [""; 0]);
+    for (keys, warning) in [
+        ("prefix: team", "also matches longer names"),
+        ("prefix: team/, exclude: [/private/]", "matches no key with the prefix"),
+        ("prefix: team/, exclude: [private/*.pem]", "matches no key with the prefix"),
+    ] {
+        assert!(matches!(&warnings(keys)[..], [one] if one.contains(warning)), "{:?}", warnings(keys));
+    }
+}
+
+#[test]
 fn subscriptions_share_a_bucket_only_with_disjoint_local_prefixes() {
     let subscribe = |first: &str, second: &str| {
         let entry = |keys| format!("{{remote_bucket: out, local_bucket: in, public_key: {KEY_A}, {keys}}}");

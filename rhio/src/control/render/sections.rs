@@ -244,7 +244,9 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
     let row = |entry: &Publication| {
         let from = match (&entry.stream, entry.kind) {
             (Some(stream), _) => format!("stream {stream}"),
-            (None, Kind::Bucket) => "bucket".to_owned(),
+            (None, Kind::Bucket) => {
+                entry.prefix.as_ref().map_or("bucket".to_owned(), |prefix| format!("prefix {prefix}"))
+            }
             (None, Kind::Subject) => "stream ?".to_owned(),
         };
         let mut notes = trouble(

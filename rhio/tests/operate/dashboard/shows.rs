@@ -201,8 +201,7 @@ async fn large_objects_are_seen_on_their_way() {
     dashboard.picture("transfer").await;
     dashboard.wait_for("[data-tile=in]", "1 object in flight").await;
     let words = dashboard.page().evaluate("window.words[0]").await;
-    for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 20 MiB", "left"]
-    {
+    for expected in ["Receiving", "large.bin", "into bucket inbox", &a.rhio.public_key()[..10], "% of 20 MiB", "left"] {
         assert!(words.as_str().expect("words").contains(expected), "{expected} in {words}");
     }
     dashboard.wait_for(&format!("{SUBSCRIPTION}:last-of-type"), "1 object").await;
