@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rhio_core::id::LogId;
+use rhio_core::object::ObjectKey;
 use tokio::sync::{Mutex, watch};
 
 use super::publication::BucketPublication;
@@ -38,6 +39,11 @@ impl Registry {
     /// The publication of a bucket.
     pub fn publication(&self, bucket: &str) -> Option<Arc<BucketPublication>> {
         self.publications.borrow().iter().find(|publication| publication.bucket.name() == bucket).cloned()
+    }
+
+    /// Whether a publication covers this key.
+    pub fn publishes(&self, bucket: &str, key: &ObjectKey) -> bool {
+        self.publication(bucket).is_some_and(|publication| publication.filter.admits(key.as_str()))
     }
 
     /// The publication that has this catalog.

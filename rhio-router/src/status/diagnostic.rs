@@ -263,8 +263,9 @@ causes! {
          check that no proxy alters signed requests";
     S3Permission: "s3-permission" =>
         "Access to the bucket or an object was denied.",
-        "allow rhio's S3 credentials (for a directory, its OS user) to list, read and write this bucket \
-         (docs/reference/permissions.md); if only some objects fail, check the bucket policy";
+        "allow rhio's S3 credentials (for a directory, its OS user) to list, read and write this bucket (a source \
+         needs no writes; see docs/reference/permissions.md); if the policy allows only a prefix, the entry's prefix must \
+         be inside it";
     S3Unsigned: "s3-no-credentials" =>
         "The S3 credential provider returned no credentials.",
         "fix the credential provider (docs/reference/configuration.md), or set 's3.credentials'";
@@ -279,7 +280,8 @@ causes! {
         "check 's3.credentials' and the bucket policy";
     BucketUnavailable: "bucket-unavailable" =>
         "The S3 server is unreachable or returned an error.",
-        "check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; if \
+        "correct the setting that the error names, if any; otherwise \
+         check that the S3 server is running, and that 's3.endpoint', 's3.style' and 's3.ca' are correct; if \
          the error names a proxy, check that first, or add the S3 host to NO_PROXY; rhio retries automatically";
     S3Retrying: "s3-retrying" =>
         "The S3 server keeps failing or throttling requests, which slows replication.",
@@ -295,8 +297,8 @@ causes! {
         "correct the bucket name in the configuration";
     BucketEmpty: "bucket-lists-empty" =>
         "A published bucket that had objects now lists as empty.",
-        "if it was emptied on purpose, put any object into the bucket to publish the deletes; otherwise repair its \
-         storage";
+        "if it was emptied on purpose, put any object into the bucket (under the prefix, if there is one) to publish \
+         the deletes; otherwise repair its storage";
     KeyTaken: "object-key-taken" =>
         "The key is used by a destination object that was not replicated from this author.",
         "delete or rename the object in the destination bucket, or subscribe into another bucket";

@@ -1,5 +1,7 @@
 //! `prefix` and `local_prefix` on bucket subscriptions.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use common::buckets::{
     Heard, Kind, arrivals, cluster, content, delete, get, keep_arrivals, keys, lines_with, linked, put, wait_for_keys,
     wait_for_object, wait_until_gone,
@@ -21,6 +23,8 @@ async fn nodes(destination: Kind) -> (Cluster, Cluster) {
 
 /// Replaces the subscriptions, in one write of the file. Each is `(author, prefix, local_prefix)` and follows deletes.
 fn subscribe(reader: &mut Cluster, entries: &[(&Cluster, &str, &str)]) {
+    // Some tests use a prefix without a trailing slash.
+    reader.rhio.allow_event("config_warning");
     reader.rhio.rewrite_config(|config| {
         config.subscribe_buckets.clear();
         config.subscribe_bucket_options.clear();
@@ -309,6 +313,41 @@ async fn a_policy_for_the_prefix_is_enough() {
     let requests = proxy.requests().into_iter().chain(second.requests());
     let outside: Vec<_> = requests.filter(|request| !is_inside(request)).map(|one| (one.path, one.query)).collect();
     assert_eq!(outside, []);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_seeded_object_outside_the_published_prefix_of_its_bucket_follows_its_author() {
+    let (mut a, mut b) = nodes(Kind::Folder).await;
+    b.publish_bucket("inbox");
+    b.rhio.rewrite_config(|config| config.publish_bucket_options.push((0, "prefix: own/".into())));
+    put(&a, "out", "key", "seeded").await;
+    put(&b, "inbox", "site/key", "seeded").await;
+    subscribe(&mut b, &[(&a, "", "site/")]);
+    start(&mut a, &mut b).await;
+    b.rhio.wait_for_event("object_adopted", SOON).await;
+    put(&a, "out", "key", "changed").await;
+    wait_for_object(&b, "inbox", "site/key", b"changed").await;
+    finish(a, b).await;
+}
+
+/// AWS grants ListMultipartUploads only for a whole bucket.
+#[tokio::test]
+async fn an_upload_that_failed_to_start_is_retried_without_listing_uploads() {
+    let (mut a, mut b) = nodes(Kind::S3).await;
+    let (proxy, is_first) = (S3Proxy::of(&mut b).await, AtomicBool::new(true));
+    let lists_uploads = |request: &Asked| request.method == "GET" && request.param("uploads").is_some();
+    proxy.set(move |request| {
+        let is_denied = lists_uploads(request) || request.is_creation() && is_first.swap(false, Ordering::Relaxed);
+        if is_denied { Fate::refusal(403, "AccessDenied") } else { Fate::Pass }
+    });
+    b.rhio.allow_event("s3-permission");
+    let large = content(1, 33 << 20);
+    put(&a, "out", "team/large", large.clone()).await;
+    subscribe(&mut b, &[(&a, "team/", "site/")]);
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "site/team/large", &large).await;
+    assert!(proxy.requests().iter().any(lists_uploads));
     finish(a, b).await;
 }
 

@@ -11,7 +11,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::adoption;
 
 /// How long it may take to find out where something is.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where an object is that has this content, if the author that it came from lets this node give it to the other one.
 pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option<Location> {
@@ -19,7 +19,7 @@ pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option
         if !may_have(cx, reader, &subscription) {
             continue;
         }
-        if let Ok(Some(location)) = tokio::time::timeout(PATIENCE, find(cx, &subscription, hash)).await {
+        if let Ok(Some(location)) = tokio::time::timeout(LOOKUP_TIMEOUT, find(cx, &subscription, hash)).await {
             return Some(location);
         }
     }

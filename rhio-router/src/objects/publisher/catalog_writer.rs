@@ -211,7 +211,8 @@ impl<'a> CatalogWriter<'a> {
         entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.given(key));
         (self.view.total, self.view.head) = (self.log.total(), self.log.head());
         let bytes = operation.body().content.amount().bytes;
-        publication.status.progress(Count { messages: entries.len() as u64, bytes });
+        let messages = if matches!(self.source, Source::Marks) { changes.len() } else { entries.len() } as u64;
+        publication.status.progress(Count { messages, bytes });
         publication.status.sealed_operation();
         while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.taken) {
             let _ = done.send(());

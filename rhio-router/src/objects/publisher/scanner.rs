@@ -236,7 +236,7 @@ impl<'a> Scanner<'a> {
             let under = if prefix.is_empty() { String::new() } else { format!(" under prefix '{prefix}'") };
             let message = format!(
                 "the bucket listing{under} is empty, but it had {known} objects before; no deletes are published until \
-                 the bucket contains an object again"
+                 the listing{under} has an object again"
             );
             return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }

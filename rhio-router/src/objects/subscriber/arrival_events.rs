@@ -24,8 +24,9 @@ struct Arrival<'a> {
     author: String,
     /// The author's bucket.
     remote_bucket: &'a str,
-    /// The author's key.
-    remote_key: &'a str,
+    /// The author's key, if it differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_key: Option<&'a str>,
     /// When it was stored, RFC 3339.
     time: String,
 }
@@ -42,7 +43,7 @@ pub(crate) async fn publish(destination: &Destination, put: &Put, wanted: Wanted
         hash: put.hash.to_string(),
         author: subscription.author.to_string(),
         remote_bucket: &subscription.remote,
-        remote_key: key.strip_prefix(local_prefix).unwrap_or(key),
+        remote_key: key.strip_prefix(local_prefix).filter(|_| !local_prefix.is_empty()),
         time: events::now(),
     };
     let missing_at = destination.missing_at.load(Ordering::Relaxed);

@@ -39,7 +39,8 @@ impl AuthorListing {
             false => failpoint::setting("RHIO_TEST_LISTING_SECONDS").map_or(FIRST_LISTING_TIMEOUT, Duration::from_secs),
         };
         if since.elapsed() > timeout {
-            let message = "the author has not been able to list its whole bucket, so the lag is unknown";
+            let message =
+                "the author has not been able to list its whole bucket, or it lists as empty, so the lag is unknown";
             failures.meet(NAME, &Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
     }

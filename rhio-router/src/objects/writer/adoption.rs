@@ -48,8 +48,8 @@ pub async fn resolve(
     object: &mut Object,
 ) -> Result<bool, StateError> {
     let is_marked = object.own_origin().is_some() && object.is_as_written == Some(true);
-    // In a published bucket, an unmarked object is this node's own.
-    if is_marked || cx.registry.publication(bucket.name()).is_some() {
+    // Under a published key, an unmarked object is this node's own.
+    if is_marked || cx.registry.publishes(bucket.name(), key) {
         return Ok(false);
     }
     let (_, Some(record)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(false) };

@@ -41,7 +41,7 @@ impl<'a> Inspection<'a> {
                 same_attributes: source.is_some_and(|put| origin.attributes == put.attributes.digest()),
             },
         };
-        let is_published = destination.cx.registry.publication(destination.bucket().name()).is_some();
+        let is_published = destination.cx.registry.publishes(destination.bucket().name(), key);
         let existing = Existing { origin, size: object.size, has_written_etag: object.is_as_written, is_published };
         Self { destination, key, object, source, existing, evidence: Evidence::default() }
     }

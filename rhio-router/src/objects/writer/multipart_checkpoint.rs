@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_blobs::bucket::{Bucket, BucketError, Etag, Labels, Part, Upload};
+use rhio_blobs::bucket::{Bucket, BucketError, Denied, Etag, Labels, Part, Upload};
 use rhio_core::catalog::Put;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
@@ -238,7 +238,12 @@ async fn abandon(bucket: &dyn Bucket, record: &MultipartCheckpoint) -> Result<()
         debug!(bucket = bucket.name(), %key, "aborting an obsolete multipart upload");
         return bucket.abort(&Upload { key, id: id.clone() }).await;
     }
-    for listed in bucket.uploads(&key).await? {
+    let uploads = match bucket.uploads(&key).await {
+        // A policy for a prefix cannot grant this listing. An upload whose ID was never recorded has no parts.
+        Err(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => Vec::new(),
+        uploads => uploads?,
+    };
+    for listed in uploads {
         if listed.upload.key == key && listed.begun.saturating_add(MAX_SKEW_MS) >= record.begun {
             bucket.abort(&listed.upload).await?;
         }
