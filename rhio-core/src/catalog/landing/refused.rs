@@ -43,8 +43,9 @@ pub(super) struct Refused {
 impl Plan {
     /// The bucket has refused an object, and may refuse others for the same reason.
     pub fn refuse(&mut self, key: &ObjectKey, entry: u64, why: Refusal, now_ms: u64) {
-        // A marker that waits for its data cannot take a turn.
-        if self.objects.slot(key).and_then(|slot| self.wish(slot)).is_some_and(|wish| wish.is_gated) {
+        // A marker that waits for its data cannot take a turn. Nor can a marker's delete wait for one: it may block the trial.
+        let wish = self.objects.slot(key).and_then(|slot| Some((slot, self.wish(slot)?)));
+        if wish.is_some_and(|(slot, wish)| wish.is_gated || self.withdrawn_folder(slot, wish).is_some()) {
             return self.fail(key, entry, now_ms);
         }
         let Some((slot, flying)) = self.land_flying(key, entry) else { return };

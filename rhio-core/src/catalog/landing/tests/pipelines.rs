@@ -180,6 +180,19 @@ fn a_held_mass_delete_leaves_the_old_folder_whole() {
 }
 
 #[test]
+fn a_refused_marker_delete_does_not_wait_for_the_objects_that_it_blocks() {
+    let mut plan = ordered();
+    say(&mut plan, &[put("t/_SUCCESS", 1)]);
+    work(&mut plan, 0);
+    for (entry, now) in [(put("t/a", 2), 0), (delete("t/_SUCCESS"), QUIET)] {
+        say(&mut plan, &[entry]);
+        let task = plan.next(now).unwrap();
+        plan.refuse(task.key(), task.entry(), Refusal::Full, now);
+    }
+    assert_eq!(names(&work(&mut plan, LAST_RETRY_MS)), ["t/_SUCCESS", "t/a"]);
+}
+
+#[test]
 fn only_a_success_marker_waits_for_deletes() {
     let mut plan = ordered();
     say(&mut plan, &[put("t/a", 1), put("u/a", 2)]);
