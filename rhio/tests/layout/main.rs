@@ -29,10 +29,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-identity", &["rhio-core"]),
     ("rhio-policy", &["rhio-core"]),
     ("rhio-proof", &["rhio-core"]),
+    ("rhio-crdt", &["rhio-core"]),
     ("rhio-key", &["rhio-core"]),
     ("rhio-nats", &["rhio-core", "rhio-failpoint", "rhio-policy"]),
     ("rhio-net", &["rhio-core"]),
     ("rhio-blobs", &["rhio-core"]),
+    ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-failpoint", "rhio-nats"]),
     (
         "rhio-router",
         &[
@@ -51,6 +53,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "rhio-blobs",
             "rhio-client",
+            "rhio-collections",
+            "rhio-crdt",
             "rhio-core",
             "rhio-key",
             "rhio-nats",

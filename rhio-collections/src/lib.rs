@@ -1,0 +1,1 @@
+//! Collections that every site can write, stored in JetStream.

@@ -1,0 +1,1 @@
+//! Signed deltas and their order-independent fold into entities; free of IO.
