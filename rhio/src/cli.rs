@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
-use rhio_client::commands::{Get, Ls, Put};
+use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
 use rhio_key::redact;
 
 use crate::config::{NodeEndpoint, Overrides};
@@ -47,6 +47,7 @@ Examples:
   rhio ls berlin/scans/2026/                list objects of the peer berlin
   rhio get berlin/scans/2026/ -o scans      download them into a folder
   rhio put report.pdf out/2026/             upload a file and print its hash
+  rhio collection get users ada             print an entity of the collection users
   rhio pause meters                         pause the subscription named meters
   rhio resync b                             re-fetch what local bucket or stream b lacks
   rhio status --url http://10.0.0.7:3000    show the status of a remote daemon
@@ -323,6 +324,33 @@ pub enum Command {
         /// The arguments.
         #[command(flatten)]
         args: Put,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Read and write collections: records that every member site can change
+    Collection {
+        /// What to do.
+        #[command(subcommand)]
+        action: Collection,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Cast or change this node's vote on whether some content is valid
+    Vote {
+        /// The arguments.
+        #[command(flatten)]
+        args: Vote,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Show the votes and the verdict on some content
+    Votes {
+        /// The arguments.
+        #[command(flatten)]
+        args: Votes,
         /// How to reach the daemon.
         #[command(flatten)]
         target: TargetArgs,

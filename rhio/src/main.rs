@@ -61,6 +61,16 @@ fn main() -> ExitCode {
         Some(Command::Get { args, target }) => {
             return wait_for(datasets::run(loaded.config, target.into(), datasets::Command::Get(args), json), json);
         }
+        Some(Command::Collection { action, target }) => {
+            let command = datasets::Command::Collection(action);
+            return wait_for(datasets::run(loaded.config, target.into(), command, json), json);
+        }
+        Some(Command::Vote { args, target }) => {
+            return wait_for(datasets::run(loaded.config, target.into(), datasets::Command::Vote(args), json), json);
+        }
+        Some(Command::Votes { args, target }) => {
+            return wait_for(datasets::run(loaded.config, target.into(), datasets::Command::Votes(args), json), json);
+        }
         Some(Command::Receipts(target)) => return wait_for(receipts::list(loaded.config, target.into(), json), json),
         Some(Command::Wait(args)) => {
             let (target, options) = args.options();

@@ -13,6 +13,7 @@ use rhio_key::redact;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::collections;
 use crate::datasets::{Client, Error, Event, Summary};
 use crate::import::Progress;
 
@@ -34,21 +35,32 @@ impl Timeout {
 }
 
 /// Why a command failed, and its exit status.
-pub struct Failure(String, u8);
+pub struct Failure {
+    reason: String,
+    status: u8,
+    /// The JSON pointer of a value that the node refused.
+    path: Option<String>,
+}
 
 impl Failure {
     pub fn new(reason: impl Display) -> Self {
-        Self(reason.to_string(), 1)
+        Self { reason: reason.to_string(), status: 1, path: None }
     }
 
     pub fn usage(reason: &str) -> Self {
-        Self(reason.to_owned(), 2)
+        Self { status: 2, ..Self::new(reason) }
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::new(error)
+    }
+}
+
+impl From<collections::Error> for Failure {
+    fn from(error: collections::Error) -> Self {
+        Self { path: error.path().map(str::to_owned), ..Self::new(error) }
     }
 }
 
@@ -75,6 +87,11 @@ impl Console {
             }
         }
         self.write_error.get().is_none()
+    }
+
+    /// Prints text that is escaped already, and ends the line.
+    pub fn line(&self, text: &str) {
+        self.write(format!("{text}\n").as_bytes());
     }
 
     /// Prints one result as a line of text, or as JSON with one more field.
@@ -142,8 +159,12 @@ impl Console {
         self.end_progress();
         let unwritten = self.write_error.get().filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
         let unwritten = unwritten.map(|error| Failure::new(format_args!("failed to write standard output: {error}")));
-        let Some(Failure(reason, status)) = outcome.err().or(unwritten) else { return ExitCode::SUCCESS };
-        self.error(&reason, &json!({ "error": redact::urls(&reason) }));
+        let Some(Failure { reason, status, path }) = outcome.err().or(unwritten) else { return ExitCode::SUCCESS };
+        let error = redact::urls(&reason);
+        self.error(
+            &reason,
+            &path.map_or_else(|| json!({ "error": error }), |path| json!({ "error": error, "path": path })),
+        );
         ExitCode::from(status)
     }
 }

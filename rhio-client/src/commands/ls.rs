@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use clap::Args;
+use rhio_core::id::PublicKey;
 use rhio_core::text::visible;
 
 use super::console::{Console, Failure, to_json};
@@ -14,7 +15,9 @@ const PAGE_LEN: usize = 1000;
 const HELP: &str = "\
 Prints one line per object: modification time, size in bytes, whether this node stores it (local
 or remote), hash, and NODE/BUCKET/KEY. NODE is a peer's name, a public key, or self. With --json
-it prints one document, {\"objects\": [...], \"next\": CURSOR or null}.";
+it prints one document, {\"objects\": [...], \"next\": CURSOR or null}.
+
+If the node takes part in validation, the verdict follows the hash: valid, invalid or undecided.";
 
 /// The arguments of `ls`.
 #[derive(Clone, Debug, Args)]
@@ -63,14 +66,16 @@ impl Ls {
         let limit = self.limit.map_or(usize::MAX, NonZeroUsize::get);
         let mut query = Query::new(&self.address.unwrap_or_default());
         (query.glob, query.cursor) = (self.glob, self.cursor);
+        let mut has_verdicts = false;
         loop {
             query.limit = Some(PAGE_LEN.min(limit - *count));
             let (page, mut text) = (client.list(&query).await?, String::new());
+            has_verdicts |= page.objects.iter().any(|object| object.verdict.is_some());
             for object in &page.objects {
                 if console.json {
                     text.push_str(if *count == 0 { "{\"objects\":[" } else { "," });
                 }
-                text.push_str(&if console.json { to_json(object) } else { line(object) });
+                text.push_str(&if console.json { to_json(object) } else { line(object, has_verdicts) });
                 *count += 1;
             }
             if !console.write(text.as_bytes()) {
@@ -87,15 +92,30 @@ impl Ls {
 /// The hex digits shown of a node without a name.
 const SHORT_KEY_LEN: usize = 10;
 
-fn line(Object { node, author, bucket, key, size, hash, modified, local, .. }: &Object) -> String {
+fn line(
+    Object { node, author, bucket, key, size, hash, modified, local, verdict, .. }: &Object,
+    has_verdicts: bool,
+) -> String {
     let hash = hash.map_or_else(|| "-".to_owned(), |hash| hash.to_string());
     let place = if *local { "local" } else { "remote" };
-    // Whole seconds keep the columns aligned.
-    let modified = match modified.split_once('.') {
-        Some((seconds, rest)) => format!("{seconds}{}", rest.trim_start_matches(|c: char| c.is_ascii_digit())),
-        None => modified.clone(),
+    let verdict = match verdict {
+        Some(verdict) => format!("{verdict:<9}  "),
+        None if has_verdicts => format!("{:<9}  ", "-"),
+        None => String::new(),
     };
-    // A prefix of the public key is a valid address too.
-    let node = node.get(..SHORT_KEY_LEN).filter(|_| *node == author.to_string()).unwrap_or(node);
-    visible(format!("{modified}  {size:>12}  {place:<6}  {hash:<64}  {node}/{bucket}/{key}").as_bytes()) + "\n"
+    let (modified, node) = (whole_seconds(modified), short_name(node, author));
+    visible(format!("{modified}  {size:>12}  {place:<6}  {hash:<64}  {verdict}{node}/{bucket}/{key}").as_bytes()) + "\n"
+}
+
+/// An RFC 3339 time without its fraction, which keeps columns aligned.
+pub(super) fn whole_seconds(time: &str) -> String {
+    match time.split_once('.') {
+        Some((seconds, rest)) => format!("{seconds}{}", rest.trim_start_matches(|c: char| c.is_ascii_digit())),
+        None => time.to_owned(),
+    }
+}
+
+/// The node's name, or a prefix of its public key, which is a valid address too.
+pub(super) fn short_name<'a>(node: &'a str, key: &PublicKey) -> &'a str {
+    node.get(..SHORT_KEY_LEN).filter(|_| node == key.to_string()).unwrap_or(node)
 }

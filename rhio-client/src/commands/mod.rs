@@ -1,10 +1,15 @@
-//! `ls`, `get` and `put`, as `rhio` and `rhio-client` share them. Not a stable API.
+//! The commands of `rhio` and `rhio-client` that use a node's API. Not a stable API.
 
+mod changes;
+mod collection;
 mod console;
 mod get;
 mod ls;
 mod put;
+mod votes;
 
+pub use collection::Collection;
 pub use get::Get;
 pub use ls::Ls;
 pub use put::Put;
+pub use votes::{Vote, Votes};

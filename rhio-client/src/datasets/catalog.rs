@@ -1,5 +1,7 @@
 //! Listing.
 
+use std::fmt;
+
 use rhio_core::id::{BlobHash, PublicKey};
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +89,33 @@ pub struct Object {
     pub local: bool,
     /// The media type.
     pub content_type: Option<String>,
+    /// The verdict on the content, if the node takes part in validation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
+}
+
+/// A vote on some content, or what more than half of the voters say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Verdict {
+    /// The content passed validation.
+    Valid,
+    /// The content failed validation.
+    Invalid,
+    /// Neither has a majority.
+    #[serde(other)]
+    Undecided,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Valid => "valid",
+            Self::Invalid => "invalid",
+            Self::Undecided => "undecided",
+        })
+    }
 }
 
 /// The pages of a listing, from [`Client::pages`].

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::{Request, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -18,11 +19,18 @@ const DEFAULT_FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAX_JSON_LEN: usize = 64 * 1024 * 1024;
 const MAX_ERROR_LEN: usize = 64 * 1024;
 
+/// The body of an error response.
+#[derive(Deserialize)]
+pub(crate) struct Refusal {
+    pub error: String,
+    pub path: Option<String>,
+}
+
 /// Lists, reads and writes objects through one node. Clones share the transport.
 #[derive(Clone)]
 pub struct Client {
-    pub(super) transport: Arc<dyn Transport>,
-    pub(super) timeout: Duration,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) timeout: Duration,
     pub(super) first_byte_timeout: Duration,
 }
 
@@ -65,26 +73,30 @@ impl Client {
     }
 
     pub(super) async fn json<T: DeserializeOwned>(&self, response: Response<Body>) -> Result<T, Error> {
-        let bytes = self.timed(response.into_body().bytes(MAX_JSON_LEN)).await?;
+        let bytes = self.json_bytes(response.into_body()).await?;
         serde_json::from_slice(&bytes).map_err(|error| Error::Protocol(error.to_string()))
     }
 
+    pub(crate) async fn json_bytes(&self, body: Body) -> Result<Bytes, Error> {
+        self.timed(body.bytes(MAX_JSON_LEN)).await
+    }
+
     pub(super) async fn successful(&self, response: Response<Body>) -> Result<Response<Body>, Error> {
-        #[derive(Deserialize)]
-        struct Failure {
-            error: String,
-        }
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
-        let body = self.timed(response.into_body().bytes(MAX_ERROR_LEN)).await.unwrap_or_default();
-        let reason = serde_json::from_slice::<Failure>(&body)
-            .map_or_else(|_| format!("the node responded with {status}"), |failure| failure.error);
-        Err(Error::Status { status: status.as_u16(), reason })
+        Err(Error::Status { status: status.as_u16(), reason: self.refusal(response).await.error })
     }
 
-    pub(super) async fn timed<T>(&self, step: impl Future<Output = std::io::Result<T>>) -> Result<T, Error> {
+    pub(crate) async fn refusal(&self, response: Response<Body>) -> Refusal {
+        let status = response.status();
+        let body = self.timed(response.into_body().bytes(MAX_ERROR_LEN)).await.unwrap_or_default();
+        serde_json::from_slice(&body)
+            .unwrap_or_else(|_| Refusal { error: format!("the node responded with {status}"), path: None })
+    }
+
+    pub(crate) async fn timed<T>(&self, step: impl Future<Output = std::io::Result<T>>) -> Result<T, Error> {
         let outcome = tokio::time::timeout(self.timeout, step).await;
         outcome.map_err(|_| Error::Timeout(self.timeout))?.map_err(Error::Connection)
     }

@@ -21,7 +21,7 @@
 //! # Ok(()) }
 //! ```
 
-mod address;
+pub(crate) mod address;
 mod catalog;
 mod client;
 mod download;
@@ -30,11 +30,11 @@ mod files;
 mod folders;
 mod http_transport;
 mod read;
-mod retry;
+pub(crate) mod retry;
 mod transport;
 mod upload;
 
-pub use catalog::{Object, Page, Pages, Query};
+pub use catalog::{Object, Page, Pages, Query, Verdict};
 pub use client::Client;
 pub use download::Downloaded;
 #[cfg(feature = "commands")]

@@ -1,8 +1,8 @@
-//! `rhio ls`, `rhio get` and `rhio put`: the client's commands, over the transport that the configuration selects.
+//! The client's commands on objects, collections and votes, over the transport that the configuration selects.
 
 use std::process::ExitCode;
 
-use rhio_client::commands::{Get, Ls, Put};
+use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
 use rhio_client::datasets::Client;
 
 use crate::config::Config;
@@ -19,6 +19,12 @@ pub enum Command {
     Get(Get),
     /// `rhio put`.
     Put(Put),
+    /// `rhio collection`.
+    Collection(Collection),
+    /// `rhio vote`.
+    Vote(Vote),
+    /// `rhio votes`.
+    Votes(Votes),
 }
 
 /// Runs a command and prints its result.
@@ -32,5 +38,8 @@ pub async fn run(config: Config, target: Target, command: Command, json: bool) -
         Command::Ls(ls) => ls.run(&client, json).await,
         Command::Get(get) => get.run(&client, json).await,
         Command::Put(put) => put.run(&client, json).await,
+        Command::Collection(collection) => collection.run(&client.into(), json).await,
+        Command::Vote(vote) => vote.run(&client.into(), json).await,
+        Command::Votes(votes) => votes.run(&client.into(), json).await,
     }
 }

@@ -7,3 +7,6 @@
     clippy::indexing_slicing,
     reason = "a test fails by a panic"
 )]
+
+mod clients;
+mod sites;

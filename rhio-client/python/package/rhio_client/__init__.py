@@ -10,22 +10,44 @@ The payload stays what the app sends; the signature is a header, which holds in 
 
 `verify` looks at any message alone, and `Key.sign` signs one that is sent in another way.
 
-`Client` lists, reads and writes objects through a node's HTTP API.
+`Client` lists, reads and writes objects through a node's HTTP API. `Collections` does the same for shared records
+and validation votes.
 """
 
+from ._collections import Candidate, Collection, Collections, Delta, Entity, Listed, Vote, Votes
 from ._datasets import Client, FolderError, Object, Stored
 from ._http import DatasetError
 from ._native import HEADER, ForkedError, Key, Signature, State, Verdict, Verifier, verify
 from ._nats import Publisher, Receipt, Received, RepeatedError, Subscription, subscribe
 from ._reading import Stat
+from ._requests import (
+    CollectionError,
+    ConflictError,
+    DecodeError,
+    InvalidError,
+    NotFoundError,
+    UnconfirmedError,
+    VersionMismatchError,
+)
 
 __all__ = [
     "HEADER",
+    "Candidate",
     "Client",
+    "Collection",
+    "CollectionError",
+    "Collections",
+    "ConflictError",
     "DatasetError",
+    "DecodeError",
+    "Delta",
+    "Entity",
     "FolderError",
     "ForkedError",
+    "InvalidError",
     "Key",
+    "Listed",
+    "NotFoundError",
     "Object",
     "Publisher",
     "Receipt",
@@ -36,8 +58,12 @@ __all__ = [
     "State",
     "Stored",
     "Subscription",
+    "UnconfirmedError",
     "Verdict",
     "Verifier",
+    "VersionMismatchError",
+    "Vote",
+    "Votes",
     "subscribe",
     "verify",
 ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import os
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, TypeVar
@@ -27,7 +27,10 @@ _MAX_FAILURES_IN_A_ROW = 16
 
 @dataclass(frozen=True)
 class Object:
-    """An entry of a catalog. `modified` is in RFC 3339; `local` is whether the node stores the content."""
+    """An entry of a catalog. `modified` is in RFC 3339; `local` is whether the node stores the content.
+
+    `verdict` is "valid", "invalid" or "undecided" if the node takes part in validation.
+    """
 
     node: str
     author: str
@@ -38,6 +41,7 @@ class Object:
     modified: str
     local: bool
     content_type: str | None
+    verdict: str | None = field(default=None, compare=False)
 
     @property
     def address(self) -> str:
@@ -84,7 +88,7 @@ class Client:
             with self._http.request("GET", f"catalog?{given}") as response:
                 page = read_json(response)
             for entry in page["objects"]:
-                yield Object(*(entry.get(field.name) for field in fields(Object)))
+                yield Object(*(entry.get(column.name) for column in fields(Object)))
             if not page.get("next"):
                 return
             query["cursor"] = page["next"]

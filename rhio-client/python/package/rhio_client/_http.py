@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-_MAX_JSON_LEN = 64 << 20
+MAX_JSON_LEN = 64 << 20
 _MAX_ERROR_LEN = 64 << 10
 # After the last byte of an upload, the node gets the timeout plus one second for this many bytes to store it.
 _MIN_STORE_RATE = 4 << 20
@@ -17,6 +17,9 @@ _MIN_STORE_RATE = 4 << 20
 
 class DatasetError(OSError):
     """An operation on a data set failed. `status` is the HTTP status, if the node responded with an error."""
+
+    # The JSON pointer of a value that the node refused.
+    path: str | None = None
 
     def __init__(self, message: str, status: int | None = None) -> None:
         super().__init__(message)
@@ -29,7 +32,7 @@ def url_path(names: list[str], key: str) -> str:
     return "/".join(quote(segment, safe="") for segment in names + segments)
 
 
-def read_json(response: HTTPResponse, max_len: int = _MAX_JSON_LEN) -> Any:
+def read_json(response: HTTPResponse, max_len: int = MAX_JSON_LEN) -> Any:
     try:
         return json.loads(response.read(max_len))
     except ValueError as error:
@@ -100,7 +103,9 @@ def _send(connection: HTTPConnection, body: Iterable[bytes]) -> int:
 
 
 def _refusal(response: HTTPResponse) -> DatasetError:
-    reason = f"the node responded with {response.status} {response.reason}"
+    error = DatasetError(f"the node responded with {response.status} {response.reason}", response.status)
     with suppress(OSError, HTTPException, KeyError, TypeError):
-        reason = str(read_json(response, _MAX_ERROR_LEN)["error"])
-    return DatasetError(reason, response.status)
+        body = read_json(response, _MAX_ERROR_LEN)
+        error = DatasetError(str(body["error"]), response.status)
+        error.path = body.get("path")
+    return error

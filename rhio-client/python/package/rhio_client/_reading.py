@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
 
 # Seconds.
-_MIN_BACKOFF = 0.1
-_MAX_BACKOFF = 2.0
-_MAX_OUTAGE = 20.0
+MIN_BACKOFF = 0.1
+MAX_BACKOFF = 2.0
+MAX_OUTAGE = 20.0
 
 
 @dataclass(frozen=True)
@@ -69,20 +69,20 @@ def is_transient(error: OSError) -> bool:
 
 def chunks(http: Http, stat: Stat, start: int, end: int, first_byte_timeout: float) -> Iterator[bytes]:
     """The bytes of a range. Once some have arrived, a broken stream is resumed."""
-    has_progressed, backoff, deadline = False, _MIN_BACKOFF, None
+    has_progressed, backoff, deadline = False, MIN_BACKOFF, None
     while start < end:
         try:
             for chunk in _request(http, stat, start, end, first_byte_timeout):
                 start += len(chunk)
-                has_progressed, backoff, deadline = True, _MIN_BACKOFF, None
+                has_progressed, backoff, deadline = True, MIN_BACKOFF, None
                 yield chunk
         except OSError as error:
-            deadline = deadline or time.monotonic() + min(_MAX_OUTAGE, http.timeout)
+            deadline = deadline or time.monotonic() + min(MAX_OUTAGE, http.timeout)
             # Without a hash, another request may return the rest of another version.
             if not (has_progressed and stat.hash and is_transient(error) and time.monotonic() < deadline):
                 raise
             time.sleep(backoff)
-            backoff = min(2 * backoff, _MAX_BACKOFF)
+            backoff = min(2 * backoff, MAX_BACKOFF)
 
 
 class RawObject(io.RawIOBase):

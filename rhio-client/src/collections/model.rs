@@ -1,0 +1,118 @@
+//! What a node returns.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use rhio_core::id::PublicKey;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The properties of an entity without a type of its own.
+pub type Properties = Map<String, Value>;
+
+/// The lossless view: every live value of each property.
+pub type Lossless = BTreeMap<String, Vec<Candidate>>;
+
+/// An entity and its version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Entity<T = Properties> {
+    /// Its id.
+    pub id: String,
+    /// Its properties.
+    pub properties: T,
+    /// For [`Write::if_match`](super::Write::if_match).
+    pub version: Version,
+}
+
+/// An entity of a listing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Listed<T = Properties> {
+    /// Its id.
+    pub id: String,
+    /// Its properties.
+    pub properties: T,
+}
+
+/// An entity's version: its ETag without the quotes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Version(String);
+
+impl From<&str> for Version {
+    /// Takes a version or an ETag. A proxy that compresses a response marks its ETag as weak.
+    fn from(text: &str) -> Self {
+        Self(text.trim_start_matches("W/").trim_matches('"').to_owned())
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// One live value of a property.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Candidate {
+    /// The value that was set, or what was added.
+    pub value: Value,
+    /// How it was written.
+    pub op: Op,
+    /// The key of the node that wrote it.
+    pub author: PublicKey,
+    /// The author's name on the node that was asked.
+    pub node: Option<String>,
+    /// When it was written, in RFC 3339.
+    pub time: String,
+    /// The id of its delta.
+    pub delta: String,
+    /// Whether it conflicts with another value.
+    pub concurrent: bool,
+}
+
+/// How a value was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Op {
+    /// It supersedes the values that its author had seen.
+    Set,
+    /// It adds to a `sum` or a `union`.
+    Add,
+    /// An operation of a newer node.
+    #[serde(other)]
+    Unknown,
+}
+
+/// One signed change of an entity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Delta {
+    /// Its id.
+    pub id: String,
+    /// The entity that it changes.
+    pub entity: String,
+    /// The key of the node that wrote it.
+    pub author: PublicKey,
+    /// The author's name on the node that was asked.
+    pub node: Option<String>,
+    /// When it was written, in RFC 3339.
+    pub time: String,
+    /// The other fields, such as the changes.
+    #[serde(flatten)]
+    pub details: Map<String, Value>,
+}
+
+/// A collection of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CollectionInfo {
+    /// Its name.
+    pub name: String,
+    /// The other fields, such as its state and members.
+    #[serde(flatten)]
+    pub details: Map<String, Value>,
+}
