@@ -1,1 +1,3 @@
 //! Collections that every site can write, stored in JetStream.
+
+pub mod store;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::raw::encode::Publish;
 use crate::raw::exchange::{AskError, Exchange};
@@ -20,6 +20,38 @@ const CHUNK: usize = 64 * 1024;
 const BURST: usize = 4;
 /// Bytes that block a direct connection that is cut off, and most through a proxy. A busy proxy's buffers can take more.
 pub(crate) const LARGE_FLOOD: usize = 8 << 20;
+
+/// The subject that the writer of `what` claims.
+pub(crate) fn write_subject(inbox_prefix: &str, what: &str) -> String {
+    format!("{inbox_prefix}.rhio-writes.{}", &blake3::hash(what.as_bytes()).to_hex()[..32])
+}
+
+/// Waits until a claim is vacant, and takes it if `acquire` is set. A holder that remains at `flood_at` is flooded. Returns whether
+/// there was a holder, or `None` if one remains `timeout` after the flood.
+pub(crate) async fn wait_for_vacancy(
+    exchange: &mut Exchange,
+    subject: &str,
+    acquire: bool,
+    flood_at: Instant,
+    timeout: Duration,
+) -> Result<Option<bool>, AskError> {
+    let (mut waited, mut flooded) = (false, None::<Instant>);
+    loop {
+        if is_vacant(exchange, subject).await? && (!acquire || try_acquire(exchange, subject).await?) {
+            return Ok(Some(waited));
+        }
+        waited = true;
+        if flooded.is_some_and(|at| at.elapsed() > timeout) {
+            return Ok(None);
+        }
+        // A connection that went silent without closing, as when a firewall forgets it, would stay for minutes.
+        if flooded.is_none() && Instant::now() > flood_at {
+            flood(exchange, subject, LARGE_FLOOD).await?;
+            flooded = Some(Instant::now());
+        }
+        pause().await;
+    }
+}
 
 /// Whether no connection holds the claim on a subject.
 pub(crate) async fn is_vacant(exchange: &mut Exchange, subject: &str) -> Result<bool, AskError> {

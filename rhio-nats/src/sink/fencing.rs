@@ -42,34 +42,20 @@ impl Sink {
     }
 
     async fn wait_for_vacancy(&mut self, what: &str, acquire: bool) -> Result<bool, SinkError> {
-        let hash = blake3::hash(what.as_bytes()).to_hex();
-        let subject = format!("{}.rhio-writes.{}", self.client.inbox_prefix(), &hash[..32]);
+        let subject = claim::write_subject(self.client.inbox_prefix(), what);
         let now = Instant::now();
         let (flood_at, timeout) = match self.evicted_by.filter(|deadline| *deadline > now) {
             Some(deadline) => (deadline, TAKEOVER_CLOSE_TIMEOUT),
             None => (now + FLOOD_DELAY, CLOSE_TIMEOUT),
         };
-        let (exchange, mut waited, mut flooded) = (&mut self.exchange, false, None::<Instant>);
-        loop {
-            if claim::is_vacant(exchange, &subject).await?
-                && (!acquire || claim::try_acquire(exchange, &subject).await?)
-            {
-                if acquire {
-                    self.claim = Some(subject);
-                }
-                return Ok(waited);
-            }
-            waited = true;
-            if flooded.is_some_and(|at| at.elapsed() > timeout) {
-                let error = if self.client.is_replica() { SinkError::NotEvicted } else { SinkError::Occupied };
-                return Err(error(self.name.clone()));
-            }
-            // A connection that went silent without closing, as when a firewall forgets it, would stay for minutes.
-            if flooded.is_none() && Instant::now() > flood_at {
-                claim::flood(exchange, &subject, claim::LARGE_FLOOD).await?;
-                flooded = Some(Instant::now());
-            }
-            claim::pause().await;
+        let Some(waited) = claim::wait_for_vacancy(&mut self.exchange, &subject, acquire, flood_at, timeout).await?
+        else {
+            let error = if self.client.is_replica() { SinkError::NotEvicted } else { SinkError::Occupied };
+            return Err(error(self.name.clone()));
+        };
+        if acquire {
+            self.claim = Some(subject);
         }
+        Ok(waited)
     }
 }

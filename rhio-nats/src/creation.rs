@@ -1,0 +1,74 @@
+//! Creates a stream, also in an account that requires `max_bytes`.
+
+use std::time::Duration;
+
+use async_nats::jetstream::Context;
+use async_nats::jetstream::stream::{Config as StreamConfig, StorageType, Stream};
+use tokio::time::timeout;
+
+use crate::account::{AccountFacts, LEAST_STATE_BYTES};
+use crate::fault::{Limit, ServerFault, Setting};
+use crate::settings;
+
+/// How long the account's limits may take to come. A user that may not ask gets no answer.
+const LIMITS_WITHIN: Duration = Duration::from_secs(2);
+
+pub(crate) fn storage_type(storage: settings::Storage) -> StorageType {
+    match storage {
+        settings::Storage::File => StorageType::File,
+        settings::Storage::Memory => StorageType::Memory,
+    }
+}
+
+/// Returns the stream, and creates it if it is missing. `on_limit` gets the `max_bytes` that an account forced on it.
+pub(crate) async fn get_or_create(
+    context: &Context,
+    wanted: &StreamConfig,
+    on_limit: impl FnOnce(u64),
+) -> Result<Stream, async_nats::Error> {
+    match context.get_or_create_stream(wanted.clone()).await.map_err(async_nats::Error::from) {
+        Err(error) if wanted.max_bytes < 0 && ServerFault::of(&error) == ServerFault::Unsuited(Setting::MaxBytes) => {
+            create_limited(context, wanted, on_limit).await
+        }
+        outcome => outcome,
+    }
+}
+
+/// Creates the stream in an account that requires `max_bytes`. The account's limits do not tell what the servers have room
+/// for, so a size that is refused is followed by a smaller one.
+async fn create_limited(
+    context: &Context,
+    wanted: &StreamConfig,
+    on_limit: impl FnOnce(u64),
+) -> Result<Stream, async_nats::Error> {
+    let storage = match wanted.storage {
+        StorageType::File => settings::Storage::File,
+        StorageType::Memory => settings::Storage::Memory,
+    };
+    let account = match timeout(LIMITS_WITHIN, context.query_account()).await {
+        Ok(Ok(account)) => AccountFacts::of(&account, wanted.num_replicas, storage),
+        _ => AccountFacts::default(),
+    };
+    let mut bytes = account.state_bytes(wanted.num_replicas, storage);
+    loop {
+        let config = StreamConfig { max_bytes: i64::try_from(bytes)?, ..wanted.clone() };
+        match context.create_stream(config).await.map_err(async_nats::Error::from) {
+            Ok(stream) => {
+                on_limit(bytes);
+                return Ok(stream);
+            }
+            Err(error) if bytes > LEAST_STATE_BYTES && may_be_too_large(&error) => {
+                bytes = (bytes / 4).max(LEAST_STATE_BYTES);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// A cluster without room reports that it has no suitable peers, as it does for too many replicas.
+fn may_be_too_large(error: &async_nats::Error) -> bool {
+    matches!(
+        ServerFault::of(error),
+        ServerFault::Full(Limit::Storage) | ServerFault::Unsuited(Setting::MaxBytes | Setting::Replicas)
+    )
+}

@@ -1,0 +1,87 @@
+//! The error of every operation on a managed stream.
+
+use crate::fault::{Limit, ServerFault, Setting};
+use crate::raw::connect::ConnectError;
+use crate::raw::exchange::AskError;
+use crate::raw::js::AnswerError;
+use crate::reader::ReadError;
+
+/// A failed operation. Part of a failed write may have been stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    fault: ServerFault,
+    message: String,
+}
+
+impl Error {
+    /// An error with this kind and sentence.
+    pub fn new(fault: ServerFault, message: impl Into<String>) -> Self {
+        Self { fault, message: message.into() }
+    }
+
+    /// Its kind.
+    pub fn fault(&self) -> ServerFault {
+        self.fault
+    }
+
+    /// Whether a stream does not exist.
+    pub fn is_missing(&self) -> bool {
+        self.fault == ServerFault::Missing
+    }
+
+    /// Names the stream.
+    pub(super) fn on(self, stream: &str) -> Self {
+        Self::new(self.fault, format!("stream {stream}: {}", self.message))
+    }
+
+    pub(super) fn of_creation(stream: &str, error: &async_nats::Error) -> Self {
+        let fault = ServerFault::of(error);
+        let remedy = match fault {
+            ServerFault::Unsuited(Setting::Subjects) => "; remove its subjects from the other stream",
+            ServerFault::Unsuited(Setting::Replicas) => "; it takes the replicas configured for the state stream",
+            ServerFault::Unsuited(Setting::MaxBytes) | ServerFault::Full(Limit::Storage | Limit::Streams) => {
+                "; raise the JetStream limits of the account or server"
+            }
+            _ => "",
+        };
+        Self::new(fault, format!("failed to create stream {stream}: {error}{remedy}"))
+    }
+}
+
+impl From<AskError> for Error {
+    fn from(error: AskError) -> Self {
+        let fault = match &error {
+            AskError::Connect(ConnectError::Refused { .. }) => ServerFault::Credentials,
+            AskError::Lost(lost) if lost.is_refusal() => ServerFault::Credentials,
+            AskError::Connect(_) | AskError::Lost(_) => ServerFault::Lost,
+            AskError::Denied(_) => ServerFault::Forbidden,
+            AskError::TimedOut(_) => ServerFault::Silent,
+            AskError::Write(_) => ServerFault::Other,
+        };
+        Self::new(fault, error.to_string())
+    }
+}
+
+impl From<AnswerError> for Error {
+    fn from(error: AnswerError) -> Self {
+        let fault = match &error {
+            AnswerError::Nobody => ServerFault::Silent,
+            AnswerError::Server { err_code, description, .. } => ServerFault::answered((*err_code).into(), description),
+            AnswerError::Unreadable => ServerFault::Other,
+        };
+        Self::new(fault, error.to_string())
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Ask(error) => error.into(),
+            ReadError::Message(error) => error.into(),
+            ReadError::Nats(ref source) => Self::new(ServerFault::of(source), error.to_string()),
+            ReadError::Stalled => Self::new(ServerFault::Silent, error.to_string()),
+            error => Self::new(ServerFault::Other, error.to_string()),
+        }
+    }
+}

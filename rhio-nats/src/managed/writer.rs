@@ -1,0 +1,265 @@
+//! Publishes batches to managed streams, pipelined, and matches their acks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rhio_core::codec::put_decimal;
+use tokio::time::{Instant, timeout};
+
+use super::error::Error;
+use super::stream::ManagedStream;
+use crate::client::Client;
+use crate::fault::{Limit, ServerFault};
+use crate::fence::claim;
+use crate::lease::Lease;
+use crate::raw::connect::Needs;
+use crate::raw::connection::{Incoming, WriteError};
+use crate::raw::encode::Publish;
+use crate::raw::exchange::{AskError, Exchange};
+use crate::raw::js::PubReply;
+
+/// How long no ack may arrive while messages are in flight.
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Messages in flight; far below the server's default ingest queue.
+const WINDOW: usize = 1024;
+/// Bytes in flight, except for a single larger message.
+const WINDOW_BYTES: usize = 8 << 20;
+/// How long a previous writer's connection may stay before it is flooded.
+const FLOOD_DELAY: Duration = Duration::from_secs(1);
+/// The same after a failover, where the standby's eviction closes it.
+const EVICTION_GRACE: Duration = Duration::from_secs(7);
+/// How long it may stay after the flood. NATS's default write deadline is 10 s.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// One message of a batch.
+#[derive(Clone, Debug)]
+pub struct Put<'a> {
+    /// Its stream.
+    pub stream: &'a ManagedStream,
+    /// Its subject after the stream's prefix.
+    pub key: String,
+    /// Its payload; `None` is a KV delete marker.
+    pub payload: Option<Bytes>,
+    /// The sequence of the subject's last message, or 0 if it must have none.
+    pub expected: Option<u64>,
+}
+
+/// Why one message of a batch was not stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    /// The subject's last sequence is not the expected one.
+    #[error("write conflict: another process wrote to the stream")]
+    Conflict,
+    /// It exceeds the server's `max_payload` or the stream's `max_msg_size`.
+    #[error("{0}")]
+    TooLarge(Error),
+    /// Any other refusal, such as a full stream.
+    #[error("{0}")]
+    Refused(Error),
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Conflict => Self::new(ServerFault::Other, rejection.to_string()),
+            Rejection::TooLarge(error) | Rejection::Refused(error) => error,
+        }
+    }
+}
+
+/// The only connection that writes to a stream. It never reconnects, and other replicas can evict it.
+#[derive(Debug)]
+pub struct Writer {
+    exchange: Exchange,
+    lease: Lease,
+    window: usize,
+}
+
+impl Writer {
+    /// Connects, and claims `stream` once NATS has read the previous writer's connection to its end.
+    ///
+    /// # Errors
+    /// When NATS fails, or another connection keeps the claim.
+    pub async fn open(client: &Client, lease: &Lease, stream: &ManagedStream) -> Result<Self, Error> {
+        check(lease)?;
+        let (name, needs) = (stream.name(), Needs { room: client.pool.room(), small_buffers: true });
+        let mut exchange = Exchange::open_with(client.pool.settings(), &format!("writes {name}"), needs).await?;
+        exchange.allow_eviction().await.map_err(AskError::from)?;
+        let subject = claim::write_subject(client.inbox_prefix(), &format!("{name} {}", stream.prefix()));
+        let flood_at = Instant::now() + if lease.follows_failure() { EVICTION_GRACE } else { FLOOD_DELAY };
+        if claim::wait_for_vacancy(&mut exchange, &subject, true, flood_at, CLOSE_TIMEOUT).await?.is_none() {
+            let message = "another rhio connection is writing to it; waiting for NATS to close that connection; \
+                           nodes that share a NATS account cannot both use this stream";
+            return Err(Error::new(ServerFault::Other, message).on(name));
+        }
+        Ok(Self { exchange, lease: lease.clone(), window: WINDOW })
+    }
+
+    /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that an
+    /// overloaded server dropped: they are sent again after the others.
+    ///
+    /// # Errors
+    /// When the lease has expired, a stream is missing, or NATS fails. Any part of the batch may be stored.
+    pub async fn publish(&mut self, puts: &[Put<'_>]) -> Result<Vec<Result<u64, Rejection>>, Error> {
+        pipeline(&mut self.exchange, &self.lease, &mut self.window, puts).await
+    }
+}
+
+/// Like [`Writer::publish`] without a claim, for messages that do no harm when they arrive late or twice.
+///
+/// # Errors
+/// As [`Writer::publish`].
+pub async fn publish(client: &Client, lease: &Lease, puts: &[Put<'_>]) -> Result<Vec<Result<u64, Rejection>>, Error> {
+    let (mut lent, mut window) = (client.pool.lend().await?, WINDOW);
+    pipeline(lent.exchange().map_err(AskError::from)?, lease, &mut window, puts).await
+}
+
+fn check(lease: &Lease) -> Result<(), Error> {
+    if lease.is_held() { Ok(()) } else { Err(Error::new(ServerFault::Other, "this replica's lease has expired")) }
+}
+
+/// A message and its result.
+struct Item<'a> {
+    put: &'a Put<'a>,
+    result: Option<Result<u64, Rejection>>,
+}
+
+async fn pipeline(
+    exchange: &mut Exchange,
+    lease: &Lease,
+    window: &mut usize,
+    puts: &[Put<'_>],
+) -> Result<Vec<Result<u64, Rejection>>, Error> {
+    let mut items: Vec<_> = puts.iter().map(|put| Item { put, result: None }).collect();
+    while items.iter().any(|item| item.result.is_none()) {
+        check(lease)?;
+        let pending = items.iter_mut().filter(|item| item.result.is_none());
+        if Round::new(exchange, pending.collect()).run(*window).await? {
+            if *window == 1 {
+                return Err(Error::new(ServerFault::Overrun, "JetStream drops messages: its ingest queue is full"));
+            }
+            *window = (*window / 4).max(1);
+        }
+    }
+    Ok(items.into_iter().filter_map(|item| item.result).collect())
+}
+
+/// One attempt at the messages that have no result.
+struct Round<'r, 'a> {
+    exchange: &'r mut Exchange,
+    items: Vec<&'r mut Item<'a>>,
+    /// The size of each message that was sent, while it is in flight.
+    sent: Vec<Option<usize>>,
+    first_mark: u64,
+    in_flight: usize,
+    bytes: usize,
+    is_overrun: bool,
+}
+
+impl<'r, 'a> Round<'r, 'a> {
+    fn new(exchange: &'r mut Exchange, items: Vec<&'r mut Item<'a>>) -> Self {
+        let (sent, first_mark) = (Vec::with_capacity(items.len()), exchange.next_mark() + 1);
+        Self { exchange, items, sent, first_mark, in_flight: 0, bytes: 0, is_overrun: false }
+    }
+
+    /// Returns whether the server dropped a message.
+    async fn run(mut self, window: usize) -> Result<bool, Error> {
+        let (mut subject, mut headers, empty) = (Vec::new(), Vec::new(), Bytes::new());
+        loop {
+            let has_room = self.in_flight < window && self.bytes < WINDOW_BYTES && !self.is_overrun;
+            let Some(item) = self.items.get_mut(self.sent.len()).filter(|_| has_room) else {
+                if self.in_flight == 0 {
+                    return Ok(self.is_overrun);
+                }
+                self.receive().await?;
+                continue;
+            };
+            encode(item.put, &mut subject, &mut headers);
+            let mark = self.exchange.next_mark();
+            let (reply, block) = (self.exchange.answer_subject(mark), [headers.as_slice()]);
+            let message = Publish {
+                subject: &subject,
+                reply: Some(reply.as_bytes()),
+                headers: if headers.is_empty() { &[] } else { &block },
+                payload: item.put.payload.as_ref().unwrap_or(&empty),
+            };
+            match self.exchange.writer.publish(&message).await {
+                Ok(()) => {
+                    self.sent.push(Some(message.len()));
+                    self.in_flight += 1;
+                    self.bytes += message.len();
+                }
+                Err(error @ WriteError::TooLarge { .. }) => {
+                    let error = Error::new(ServerFault::Full(Limit::MessageSize), error.to_string());
+                    item.result = Some(Err(Rejection::TooLarge(error)));
+                    self.sent.push(None);
+                }
+                Err(error) => return Err(AskError::from(error).into()),
+            }
+        }
+    }
+
+    /// Takes one incoming message. Apps, and streams of other domains, may reply to a publish too.
+    async fn receive(&mut self) -> Result<(), Error> {
+        let incoming = match self.exchange.reader.next_ready() {
+            Some(incoming) => incoming,
+            None => match timeout(ACK_TIMEOUT, self.exchange.reader.next()).await {
+                Ok(incoming) => incoming.map_err(AskError::from)?,
+                Err(_) => {
+                    self.exchange.doubt();
+                    return Err(AskError::TimedOut(ACK_TIMEOUT).into());
+                }
+            },
+        };
+        let message = match incoming {
+            Incoming::Message(message) => message,
+            Incoming::Denied(denied) => return Err(AskError::Denied(denied).into()),
+            Incoming::Info(_) => return Ok(()),
+        };
+        let index =
+            Exchange::answered(&message).and_then(|mark| usize::try_from(mark.checked_sub(self.first_mark)?).ok());
+        let found = index.and_then(|index| self.items.get_mut(index).zip(self.sent.get_mut(index)));
+        let Some((item, sent @ Some(_))) = found else { return Ok(()) };
+        let own = item.put.stream;
+        item.result = match PubReply::read(&message) {
+            PubReply::Stored { stream, domain, seq } if stream == own.name() && domain == own.domain => Some(Ok(seq)),
+            PubReply::Refused { stream, error } if stream == own.name() => {
+                let error = Error::from(error).on(own.name());
+                match error.fault() {
+                    ServerFault::Overrun => None,
+                    ServerFault::Full(Limit::MessageSize) => Some(Err(Rejection::TooLarge(error))),
+                    fault if fault.is_outdated() => Some(Err(Rejection::Conflict)),
+                    _ => Some(Err(Rejection::Refused(error))),
+                }
+            }
+            PubReply::Nobody => {
+                return Err(Error::new(ServerFault::Missing, "it is missing or has no leader").on(own.name()));
+            }
+            PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => return Ok(()),
+        };
+        self.is_overrun |= item.result.is_none();
+        self.in_flight -= 1;
+        self.bytes -= sent.take().unwrap_or_default();
+        Ok(())
+    }
+}
+
+fn encode(put: &Put<'_>, subject: &mut Vec<u8>, headers: &mut Vec<u8>) {
+    subject.clear();
+    subject.extend_from_slice(put.stream.publish_prefix.as_bytes());
+    subject.extend_from_slice(put.key.as_bytes());
+    headers.clear();
+    if put.payload.is_some() && put.expected.is_none() {
+        return;
+    }
+    headers.extend_from_slice(b"NATS/1.0\r\n");
+    if put.payload.is_none() {
+        headers.extend_from_slice(b"KV-Operation: DEL\r\n");
+    }
+    if let Some(expected) = put.expected {
+        headers.extend_from_slice(b"Nats-Expected-Last-Subject-Sequence: ");
+        put_decimal(headers, expected);
+        headers.extend_from_slice(b"\r\n");
+    }
+    headers.extend_from_slice(b"\r\n");
+}
