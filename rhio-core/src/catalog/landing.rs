@@ -35,6 +35,9 @@ use queue::Queues;
 pub use refused::Refusal;
 use refused::{Reason, Refused};
 use renames::Renames;
+use screening::Screening;
+#[doc(hidden)]
+pub use screening::{Admission, Screened};
 use selection::Selection;
 #[doc(hidden)]
 pub use selection::Selector;
@@ -50,6 +53,7 @@ mod queue;
 mod receive;
 mod refused;
 mod renames;
+mod screening;
 mod selection;
 mod state;
 mod withdrawals;
@@ -206,6 +210,7 @@ pub struct Plan {
     /// Only keys that start with this are wanted.
     prefix: String,
     selection: Selection,
+    screening: Screening,
     /// The scope of each epoch that has one.
     scopes: BTreeMap<u32, Box<str>>,
     objects: Keyed<Object>,
@@ -264,6 +269,7 @@ impl Plan {
             deletes,
             prefix: String::new(),
             selection: Selection::default(),
+            screening: Screening::default(),
             scopes: BTreeMap::new(),
             objects: Keyed::default(),
             nesting: Nesting::default(),
@@ -384,7 +390,7 @@ impl Plan {
         }
         loop {
             let slot = self.next_queued(now_ms)?;
-            if !self.block(slot) {
+            if !self.hold(slot) && !self.block(slot) {
                 return self.issue(slot);
             }
         }
@@ -395,8 +401,8 @@ impl Plan {
     pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
         let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
         let (_, object) = self.objects.get(slot).filter(|(_, object)| object.flying().is_none())?;
-        let is_ready = |wish: &Wish| wish.is_put() && !wish.tried && !wish.is_gated && !wish.is_blocked;
-        if !object.wish().is_some_and(is_ready) || self.block(slot) {
+        let is_ready = |wish: &Wish| wish.is_put() && !wish.tried && !wish.is_parked();
+        if !object.wish().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
             return None;
         }
         self.issue(slot)

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::folder_index::{ByFolder, FolderIndex, Item, first_in, folder_id, position_of};
 use super::state::{Object, What, Wish};
-use super::{Backlog, Plan, SMALL};
+use super::{Admission, Backlog, Plan, SMALL};
 use crate::catalog::keyed::key_prefix;
 use crate::catalog::markers::{self, CommitMarkers};
 use crate::object::ObjectKey;
@@ -259,7 +259,14 @@ impl Plan {
 
     fn prefetchable(&self) -> Option<usize> {
         let is_idle = |slot: &usize| self.objects.get(*slot).is_some_and(|(_, object)| object.flying().is_none());
-        self.order.rewritten.iter().copied().find(is_idle).filter(|_| self.order.prefetches.len() < MAX_PREFETCHES)
+        let is_admitted = |slot: &usize| self.wish(*slot).is_some_and(|wish| wish.admission == Admission::Granted);
+        self.order
+            .rewritten
+            .iter()
+            .copied()
+            .filter(is_admitted)
+            .find(is_idle)
+            .filter(|_| self.order.prefetches.len() < MAX_PREFETCHES)
     }
 
     /// A marker to download ahead of its data.

@@ -2,7 +2,7 @@
 
 use super::folder_index::position_of;
 use super::refused::Refusal;
-use super::{Before, Deletes, Plan, SMALL, Task};
+use super::{Admission, Before, Deletes, Plan, SMALL, Task};
 use crate::catalog::{Known, Put};
 use crate::object::ObjectKey;
 
@@ -56,6 +56,9 @@ pub struct Wish {
     pub is_gated: bool,
     /// It is in no queue until a marker above it is [withdrawn](super::withdrawals).
     pub is_blocked: bool,
+    pub admission: Admission,
+    /// It is in no queue until it is admitted.
+    pub is_held: bool,
     /// It has waited for a copy.
     pub was_paired: bool,
     pub what: What,
@@ -89,6 +92,8 @@ impl Wish {
             is_tracked: false,
             is_gated: false,
             is_blocked: false,
+            admission: Admission::Granted,
+            is_held: false,
             was_paired: false,
             what,
             due: 0,
@@ -99,6 +104,11 @@ impl Wish {
             confirmed: false,
             implied: false,
         }
+    }
+
+    /// Whether it waits outside the queues.
+    pub fn is_parked(&self) -> bool {
+        self.is_gated || self.is_blocked || self.is_held
     }
 
     pub fn is_put(&self) -> bool {
@@ -239,6 +249,7 @@ impl Plan {
     /// Adds a wish to a key that has none.
     pub(super) fn add_wish(&mut self, slot: usize, mut wish: Wish) {
         self.order_wish(slot, &mut wish);
+        self.screening.add(slot, &mut wish);
         self.begin_withdrawal(slot, &wish);
         let Some(object) = self.objects.get_mut(slot) else { return };
         self.overdue.extend((wish.since != wish.entry).then_some((wish.since, slot)));
@@ -264,7 +275,7 @@ impl Plan {
     /// Queues a key's wish, unless it is gated or a task is in flight.
     pub(super) fn enqueue(&mut self, slot: usize) {
         let idle = self.objects.get(slot).filter(|(_, object)| object.flying().is_none());
-        if let Some(wish) = idle.and_then(|(_, object)| object.wish()).filter(|wish| !wish.is_gated && !wish.is_blocked)
+        if let Some(wish) = idle.and_then(|(_, object)| object.wish()).filter(|wish| !wish.is_parked())
             && let Some(queue) = self.queues.of(&wish.what)
         {
             queue.push((wish.entry, slot));
@@ -279,6 +290,7 @@ impl Plan {
             queue.remove(wish.due, (wish.entry, slot));
         }
         self.unorder(slot, &wish);
+        self.screening.remove(slot, &wish);
         self.end_withdrawal(slot, &wish);
         self.overdue.remove(&(wish.since, slot));
         match &wish.what {
@@ -389,7 +401,7 @@ impl Plan {
         let Some(wish) = self.objects.get_mut(slot).and_then(|object| object.wish_mut()) else { return };
         change(wish);
         (wish.due, wish.tried) = (due, true);
-        if let Some(queue) = self.queues.of(&wish.what).filter(|_| !wish.is_gated && !wish.is_blocked) {
+        if let Some(queue) = self.queues.of(&wish.what).filter(|_| !wish.is_parked()) {
             queue.push_later(due, (wish.entry, slot));
         }
     }

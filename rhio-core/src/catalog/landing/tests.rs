@@ -6,6 +6,7 @@ mod epochs;
 mod pipelines;
 mod refused;
 mod restart;
+mod screening;
 
 const QUIET: u64 = QUIET_MS;
 
