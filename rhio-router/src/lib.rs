@@ -27,14 +27,17 @@ pub use objects::store::ObjectStore;
 pub use objects::store::buckets::{BucketUse, Buckets, server as s3_server};
 pub use objects::subscription::handover::HandoverStatus;
 pub use objects::transfers::{Direction, Transfer};
+pub use objects::validation::{Candidate, HeldBack, Verdict, Verdicts};
 pub use replication::readership::Reader;
 pub use rhio_policy::receipts::missing::{Missing, Reason as MissingReason};
+pub use router::CandidateCursor;
 pub use router::{AuditState, NodeAudit, ReaderReceipts, WaitPart, WaitProgress, WaitRequest};
 pub use router::{CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
 pub use router::{
     Command, Kind, ObjectInfo, ObjectPage, PeerStatus, ProofRequest, PublicationStatus, Reply, Resources, Router,
     Status, SubscriptionStatus,
 };
+pub use router::{PeerHandler, PeerRequestError, PeerRequests};
 pub use runtime::supervisor::{MAX_BACKOFF, backoff};
 pub use status::command_error::CommandError;
 pub use status::diagnostic::{Diagnostic, ErrorCode};

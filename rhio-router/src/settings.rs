@@ -192,6 +192,8 @@ pub struct SubscribeBucket {
     pub prefix: String,
     /// The local key is this, followed by the author's whole key.
     pub local_prefix: String,
+    /// Only content whose verdict is valid is stored.
+    pub requires_valid: bool,
     /// Keys that are stored only after the data written before them. `None`: those of Spark, Delta and Iceberg.
     pub commit_markers: Option<KeyPatterns>,
 }

@@ -12,6 +12,7 @@ use rhio_nats::state::StateStore;
 use super::blob_requests::BlobRequests;
 use super::registry::Registry;
 use super::store::ObjectStore;
+use super::validation::Validation;
 use crate::replication;
 
 /// The local object store, and what publications and subscriptions of buckets share.
@@ -26,6 +27,7 @@ pub struct Context {
     pub registry: Arc<Registry>,
     pub store: Arc<ObjectStore>,
     pub blob_requests: Arc<BlobRequests>,
+    pub validation: Validation,
     /// The time between two listings of a bucket. `None`: it adapts.
     pub poll_interval: Option<Duration>,
     /// Whether `s3.events` is set.

@@ -79,12 +79,17 @@ impl ObjectFailures {
 
     /// Those that degrade health, one entry for each cause. A pipe or a link is not expected to replicate, and an object
     /// that is being rewritten needs no operator. A held marker's data has an entry of its own, and a missed object may have
-    /// been a temporary one.
+    /// been a temporary one. Holding an object back for its verdict is what the subscription asks for.
     pub fn conditions(&self) -> Vec<Diagnostic> {
         let degrades = |diagnostic: &&Diagnostic| {
             !matches!(
                 diagnostic.cause(),
-                ErrorCode::NotAnObject | ErrorCode::ObjectChanging | ErrorCode::MarkerHeld | ErrorCode::ObjectMissed
+                ErrorCode::NotAnObject
+                    | ErrorCode::ObjectChanging
+                    | ErrorCode::MarkerHeld
+                    | ErrorCode::ObjectMissed
+                    | ErrorCode::AwaitingVerdict
+                    | ErrorCode::ObjectInvalid
             )
         };
         self.with(|all| summarize(all.values().map(|(diagnostic, _)| diagnostic).filter(degrades)))

@@ -26,4 +26,5 @@ pub mod store;
 pub mod subscriber;
 pub mod subscription;
 pub mod transfers;
+pub mod validation;
 pub mod writer;

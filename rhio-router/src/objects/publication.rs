@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLo
 use std::time::Duration;
 
 use rhio_blobs::bucket::{Bucket, Etag};
-use rhio_core::catalog::{Put, inventory::Inventory};
+use rhio_core::catalog::{CatalogEntry, Put, inventory::Inventory};
 use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_core::id::{BlobHash, LogId};
+use rhio_core::id::{BlobHash, LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error_span, warn};
 
 use super::failures::ObjectFailures;
+use super::validation::Candidate;
 use crate::replication::readership::Readership;
 use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
@@ -195,6 +196,12 @@ impl BucketPublication {
     /// The catalog, now and whenever it changes; `None` while it can't be written.
     pub fn view(&self) -> watch::Receiver<Option<View>> {
         self.view.subscribe()
+    }
+
+    /// The object that an entry of its catalog puts.
+    pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
+        let (CatalogEntry::Put(put), bucket) = (entry, self.bucket.name()) else { return None };
+        Some(Candidate::of(me, bucket, put, Some((bucket.to_owned(), put.key.to_string()))))
     }
 
     /// Whether this is its log now.

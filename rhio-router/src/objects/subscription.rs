@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rhio_blobs::bucket::Bucket;
-use rhio_core::catalog::landing::{Lag, Plan, Selector};
+use rhio_core::catalog::Put;
+use rhio_core::catalog::landing::{Lag, Plan, Screened, Selector};
 use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::policy::Readers;
@@ -16,6 +17,7 @@ use tracing::error_span;
 use tracing::field::Empty;
 
 use super::failures::ObjectFailures;
+use super::validation::{Candidate, HeldBack};
 use super::{capabilities, markers};
 use crate::replication::control::Control;
 use crate::replication::readership::Readership;
@@ -57,6 +59,8 @@ pub struct BucketSubscription {
     configured: Selection,
     pub pins: Pins,
     pub deletes: Deletes,
+    /// Only content whose verdict is valid is stored.
+    pub requires_valid: bool,
     pub commit_markers: Option<KeyPatterns>,
     /// The operator has confirmed the held deletes.
     pub confirmed: Notify,
@@ -86,6 +90,7 @@ struct Snapshot {
     /// See [`rhio_policy::slots`].
     slot: usize,
     stored: Count,
+    screened: Screened,
     holds_deletes: bool,
     /// The newest catalog, and which of its entries are complete.
     progress: Option<(LogId, Progress)>,
@@ -120,6 +125,7 @@ impl BucketSubscription {
             configured: Selection::of(&entry.fetch, me),
             pins: Pins::new(status.state_key()),
             deletes: entry.deletes,
+            requires_valid: entry.requires_valid,
             commit_markers: entry.commit_markers.clone(),
             confirmed: Notify::new(),
             held: LogReplicas::default(),
@@ -145,6 +151,7 @@ impl BucketSubscription {
             && self.fetch == entry.fetch
             && self.keys == KeyMap::of(entry)
             && self.deletes == entry.deletes
+            && self.requires_valid == entry.requires_valid
             && self.commit_markers == entry.commit_markers
     }
 
@@ -154,6 +161,7 @@ impl BucketSubscription {
         Plan::new(self.deletes)
             .with_prefix(&self.keys.prefix)
             .with_markers(markers)
+            .with_screening(self.requires_valid)
             .with_selector(Arc::new(self.selection()))
     }
 
@@ -191,7 +199,7 @@ impl BucketSubscription {
     /// Whether it replicates every key. Only then is it offered to other readers: advertisements cannot name a
     /// selection, so they would wait for objects that it never gets.
     pub fn is_full_replica(&self) -> bool {
-        self.keys.prefix.is_empty() && self.fetch == Fetch::All
+        self.keys.prefix.is_empty() && self.fetch == Fetch::All && !self.requires_valid
     }
 
     fn snapshot(&self) -> MutexGuard<'_, Snapshot> {
@@ -204,11 +212,23 @@ impl BucketSubscription {
         self.lack.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
         let mut snapshot = self.snapshot();
         snapshot.stored = Count { messages: plan.landed() as u64, bytes: plan.landed_bytes() };
+        snapshot.screened = plan.screened();
         if let Some(log) = catalog {
             // A partial replica's progress includes the entries that it has skipped.
             let told = if self.is_full_replica() { plan.progress().told() } else { Progress::default() };
             snapshot.progress = Some((log, told));
         }
+    }
+
+    /// What `require: valid` holds back; `None` without it.
+    pub fn held_back(&self) -> Option<HeldBack> {
+        let Screened { pending, denied, .. } = self.snapshot().screened;
+        self.requires_valid.then_some(HeldBack { undecided: pending, invalid: denied })
+    }
+
+    pub fn candidate(&self, put: &Put, is_stored: bool) -> Candidate {
+        let local = || (self.bucket.name().to_owned(), format!("{}{}", self.keys.local_prefix, put.key));
+        Candidate::of(self.author, &self.remote, put, is_stored.then(local))
     }
 
     /// Whether deletes wait for the operator's confirmation.

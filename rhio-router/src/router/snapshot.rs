@@ -21,6 +21,7 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
 use crate::objects::transfers::Transfer;
+use crate::objects::validation::HeldBack;
 use crate::replication::context::Context;
 use crate::replication::readership::Reader;
 use crate::settings::{Fetch, KeyFilter};
@@ -132,6 +133,8 @@ pub struct SubscriptionStatus {
     pub write_strategy: Option<String>,
     /// The copies that await their handover; `None` without `shard`.
     pub handover: Option<HandoverStatus>,
+    /// What `require: valid` holds back; `None` without it.
+    pub held_back: Option<HeldBack>,
     /// The subscribers that it forwards to.
     pub readers: Vec<Reader>,
     /// When the author's forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
@@ -287,6 +290,7 @@ fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> Subscrip
         holds_deletes: false,
         write_strategy: None,
         handover: None,
+        held_back: None,
         readers: Vec::new(),
         forwardable_until: 0,
         failure_count: 0,
@@ -314,6 +318,7 @@ fn stream_subscription(cx: &Context, subscription: &Subscription) -> Subscriptio
         holds_deletes: false,
         write_strategy: None,
         handover: None,
+        held_back: None,
         readers: subscription.readership.list(),
         forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
         failure_count: 0,
@@ -339,6 +344,7 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> Subsc
         report: subscription.status.report(),
         objects: subscription.here(),
         holds_deletes: subscription.holds_deletes(),
+        held_back: subscription.held_back(),
         handover: subscription.shard().map(|_| subscription.handover.status()),
         write_strategy: subscription
             .has_bucket()

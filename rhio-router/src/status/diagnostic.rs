@@ -340,6 +340,13 @@ causes! {
         "A commit marker is waiting for data that was written before it.",
         "no action needed while that data is being transferred; if it is listed as failing, fix its error \
          (docs/guides/buckets.md)";
+    AwaitingVerdict: "awaiting-verdict" =>
+        "An object is held back until more than half of the voters find it valid.",
+        "see who has voted with the command in the error, and check the voters' validators (docs/guides/validation.md)";
+    ObjectInvalid: "object-invalid" =>
+        "An object is held back because more than half of the voters find it invalid.",
+        "read their reasons with the command in the error; replace the object at its author, or change the votes \
+         (docs/guides/validation.md)";
     DeletesHeld: "deletes-held" =>
         "A mass delete by the author is waiting for confirmation.",
         "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
@@ -396,6 +403,23 @@ causes! {
         "Referenced blobs were dropped after a day of retries, or because too many were pending.",
         "find the hashes and reasons in the log, then republish the messages; this clears 15 minutes after the last \
          occurrence";
+
+    // Collections
+
+    CollectionFailed: "collection-failed" =>
+        "A collection cannot read or write its streams.",
+        "rhio retries automatically; if this persists, run `rhio check`, and check JetStream's limits and the \
+         permissions of rhio's NATS user";
+    CollectionSyncFailed: "collection-sync-failed" =>
+        "Comparing a collection with another member, or fetching its deltas, fails.",
+        "rhio retries automatically; if this persists, check that member's status and log";
+    CollectionMismatch: "collection-mismatch" =>
+        "Another member defines a collection differently, so the two views can differ.",
+        "give the collection the same members, 'former_members', 'schema' and 'resolve' at every site";
+    ValidatorFailed: "validator-failed" =>
+        "The site's validator is missing, slow or failing, so objects have no vote from this node.",
+        "check that a validator replies on 'validation.subject' within 'validation.timeout', and that rhio's NATS user \
+         may publish to it; rhio retries automatically, and `rhio vote` settles one object (docs/guides/validation.md)";
 
     // The node
 

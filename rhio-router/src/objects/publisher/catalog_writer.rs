@@ -209,6 +209,7 @@ impl<'a> CatalogWriter<'a> {
         };
         let is_complete = census.said(&mut publication.inventory_mut(), changes);
         entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.given(key));
+        self.cx.validation.report(changes.iter().filter_map(|entry| publication.candidate(self.cx.me, entry)));
         (self.view.total, self.view.head) = (self.log.total(), self.log.head());
         let bytes = operation.body().content.amount().bytes;
         let messages = if matches!(self.source, Source::Marks) { changes.len() } else { entries.len() } as u64;

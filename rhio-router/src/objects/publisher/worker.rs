@@ -44,6 +44,7 @@ impl Worker for BucketPublisher {
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
         let (cx, publication) = (&*self.cx, &*self.publication);
         let (mut catalog, census) = CatalogWriter::recover(cx, publication, self.recovery).await?;
+        cx.validation.catalog_loaded();
         let mut scanner = Scanner::new(cx, publication, census);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

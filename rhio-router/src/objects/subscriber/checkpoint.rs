@@ -200,5 +200,7 @@ pub fn show(subscription: &BucketSubscription, catalog: &mut FollowedBucket) {
     let total = Count { messages: total.items, bytes: total.bytes };
     subscription.status.set_end(LogEnd { log: copy.log(), head, total, source: None }, None);
     let missing_since = catalog.missing_since().map(|micros| UNIX_EPOCH + Duration::from_micros(micros));
-    subscription.status.set_missing_since(missing_since);
+    let (lag, denied) = (catalog.plan.lag(), catalog.plan.screened().denied);
+    let lacks_only_invalid = denied > 0 && lag.objects + lag.removals == denied;
+    subscription.status.set_missing_since(missing_since.filter(|_| !lacks_only_invalid));
 }

@@ -11,6 +11,7 @@ pub mod replica_source;
 pub mod replicas;
 pub mod resync;
 pub mod scheduler;
-pub mod session;
+pub mod screening;
+mod session;
 pub mod transfer;
 pub mod worker;

@@ -328,6 +328,9 @@ impl<'a> Scheduler<'a> {
                 if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= SMALL) {
                     self.depth.landed(self.connection.round_trip(), self.started.elapsed());
                 }
+                if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
+                    self.destination.cx.validation.report(std::iter::once_with(|| subscription.candidate(put, true)));
+                }
                 catalog.settle(&task, outcome, now_millis());
                 return Ok(true);
             }

@@ -25,6 +25,7 @@ use super::error::{STALL_TIMEOUT, SubscribeError};
 use super::missing::{self, AuthorBacklog};
 use super::resync::Comparison;
 use super::scheduler::Scheduler;
+use super::screening::Screening;
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::Fence;
 use crate::objects::subscription::BucketSubscription;
@@ -83,6 +84,7 @@ pub struct Session<'a> {
     pub catalog: FollowedBucket,
     feed: Feed,
     scheduler: Scheduler<'a>,
+    screening: Screening<'a>,
     resync: Comparison<'a>,
     /// At most one of each kind.
     writes: FuturesUnordered<BoxFuture<'static, Result<Durable, StateError>>>,
@@ -96,13 +98,14 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub fn new(destination: &'a Arc<Destination>, provider: &'a Provider, catalog: FollowedBucket) -> Self {
+    pub fn new(destination: &'a Arc<Destination>, provider: &'a Provider, mut catalog: FollowedBucket) -> Self {
         let now = Instant::now();
         Self {
             cx: &destination.cx,
             fence: destination.fence.as_ref(),
             subscription: &destination.subscription,
             provider,
+            screening: Screening::new(&destination.subscription, &destination.cx.validation, &mut catalog.plan),
             catalog,
             feed: Feed::Closed,
             scheduler: Scheduler::new(destination, &provider.connection),
@@ -129,6 +132,7 @@ impl<'a> Session<'a> {
             if !is_outdated {
                 self.scheduler.dispatch(&mut self.catalog);
             }
+            self.screening.start(&mut self.catalog.plan);
             self.start_writes();
             // The next plan learns from the checkpoint what is stored.
             if is_outdated && self.writes.is_empty() {
@@ -158,10 +162,12 @@ impl<'a> Session<'a> {
                     subscription.queries.notify();
                     self.show_lag();
                 }
+                event = self.screening.next() => self.screening.handle(event, &mut self.catalog.plan),
                 () = subscription.confirmed.notified() => self.confirm_deletes(),
                 Some(query) = queries.recv() => query(&mut self.catalog),
                 _ = tick.tick() => {
                     self.check_health()?;
+                    self.screening.list_held(&self.catalog.plan);
                     self.scheduler.recheck(&self.catalog);
                     self.drop_old_epochs().await?;
                 }
@@ -376,9 +382,12 @@ impl<'a> Session<'a> {
             self.author_backlog.update(failures, 0);
             return status.set_lag(Lag::default());
         }
-        let (Some(lag), Some(listed)) = (self.catalog.lag(), self.catalog.listed()) else { return };
+        let (Some(mut lag), Some(listed)) = (self.catalog.lag(), self.catalog.listed()) else { return };
         // The lag is unknown until the author has listed its whole bucket.
         let Some(pending) = listed.pending else { return status.set_lag(Lag::default()) };
+        // An invalid object is not expected to arrive.
+        let screened = self.catalog.plan.screened();
+        (lag.items, lag.bytes) = (lag.items - screened.denied, lag.bytes.saturating_sub(screened.denied_bytes));
         status.set_lag(Lag::new(lag.items, lag.bytes, Some(pending)));
         self.author_backlog.update(failures, pending);
         let objects = lag.items + pending;

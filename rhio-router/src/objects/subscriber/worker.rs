@@ -137,6 +137,7 @@ impl LogConsumer for BucketSubscriber {
         }
         catalog.plan.unread().for_each(|(key, reason)| missing::report_unreadable(subscription, key, reason));
         show(subscription, &mut catalog);
+        destination.cx.validation.catalog_loaded();
         Ok((catalog, opened))
     }
 

@@ -1,0 +1,101 @@
+//! What the router exchanges with whoever validates content: it learns verdicts, and reports the objects that need one.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rhio_core::catalog::Put;
+use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::object::ObjectKey;
+use tokio::sync::{broadcast, watch};
+
+/// How many candidates a slow listener may fall behind before it has to scan.
+const BACKLOG: usize = 4096;
+
+/// What the voters have decided about some content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// More than half say that it is valid.
+    Valid,
+    /// More than half say that it is invalid.
+    Invalid,
+    /// Neither.
+    Undecided,
+}
+
+/// The source of verdicts.
+pub trait Verdicts: Send + Sync {
+    /// One verdict per hash, or why they are unavailable.
+    fn verdicts(&self, hashes: Vec<BlobHash>) -> BoxFuture<'static, Result<Vec<Verdict>, String>>;
+
+    /// The hashes whose verdict may have changed. `None` and a lag mean that any may have.
+    fn changes(&self) -> broadcast::Receiver<Option<BlobHash>>;
+}
+
+/// An object that this node publishes, has stored, or holds back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// Who publishes it.
+    pub author: PublicKey,
+    /// The author's bucket.
+    pub bucket: String,
+    /// The author's key.
+    pub key: ObjectKey,
+    /// Its content.
+    pub hash: BlobHash,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its media type.
+    pub content_type: Option<String>,
+    /// The local bucket and key; `None` while it is held back.
+    pub local: Option<(String, String)>,
+}
+
+/// The objects that a subscription does not store, by their verdict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldBack {
+    /// Those without one. They count as lag.
+    pub undecided: u64,
+    /// Those that are invalid.
+    pub invalid: u64,
+}
+
+/// Both directions.
+pub struct Validation {
+    pub verdicts: watch::Sender<Option<Arc<dyn Verdicts>>>,
+    pub candidates: broadcast::Sender<Option<Arc<Candidate>>>,
+}
+
+impl Default for Validation {
+    fn default() -> Self {
+        Self { verdicts: watch::Sender::new(None), candidates: broadcast::Sender::new(BACKLOG) }
+    }
+}
+
+impl Validation {
+    /// Reports candidates. The iterator runs only if there is a listener.
+    pub fn report(&self, candidates: impl IntoIterator<Item = Candidate>) {
+        if self.candidates.receiver_count() > 0 {
+            candidates.into_iter().for_each(|candidate| drop(self.candidates.send(Some(Arc::new(candidate)))));
+        }
+    }
+
+    /// A catalog was loaded, with candidates that are not reported one by one.
+    pub fn catalog_loaded(&self) {
+        let _ = self.candidates.send(None);
+    }
+}
+
+impl Candidate {
+    pub(crate) fn of(author: PublicKey, bucket: &str, put: &Put, local: Option<(String, String)>) -> Self {
+        let content_type = put.attributes.get("content-type").map(str::to_owned);
+        Self {
+            author,
+            bucket: bucket.to_owned(),
+            key: put.key.clone(),
+            hash: put.hash,
+            size: put.size,
+            content_type,
+            local,
+        }
+    }
+}
