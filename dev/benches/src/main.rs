@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod blobs;
+mod collections;
 mod fan_out;
 mod footprint;
 mod forwarder;
@@ -106,6 +107,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         eprintln!("signed messages");
         keep(&mut failed, "signing", signing::run(report).await);
     }
+    collections::run(options, report, &mut failed).await;
     blobs::run(options, report, &mut failed).await;
     links::run(options, report, &mut failed).await;
     fan_out::run(options, report, &mut failed).await;

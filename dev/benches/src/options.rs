@@ -104,6 +104,8 @@ pub enum Part {
     Footprint,
     /// What an app's own signature costs
     Signing,
+    /// Collection writes beside plain KV puts; memory and restart time with many entities
+    Collections,
     /// One large object from bucket to bucket
     Large,
     /// Objects of 20 MiB from bucket to bucket, as many at once as there are
@@ -148,7 +150,14 @@ impl Part {
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
             Self::LinkMessages | Self::LinkObjects | Self::Providers | Self::OnDemand => Some(Self::Links),
             Self::NoForwarding => Some(Self::FanOut),
-            Self::Messages | Self::Blobs | Self::Huge | Self::Many | Self::Scale | Self::Links | Self::FanOut => None,
+            Self::Messages
+            | Self::Blobs
+            | Self::Collections
+            | Self::Huge
+            | Self::Many
+            | Self::Scale
+            | Self::Links
+            | Self::FanOut => None,
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::options::{Options, Side};
 use crate::stats::{median, range};
 
 pub mod blobs;
+pub mod collections;
 pub mod fan_out;
 pub mod links;
 pub mod on_demand;
@@ -111,6 +112,8 @@ pub struct Report {
     datagrams: Vec<Value>,
     /// What was measured of buckets.
     pub blobs: BlobReport,
+    /// What was measured of collections.
+    pub collections: collections::CollectionReport,
     /// What was measured over links.
     pub links: LinkReport,
     /// What was measured of an author with many readers.
@@ -162,7 +165,7 @@ impl Report {
     pub fn is_empty(&self) -> bool {
         let of_many = self.fan_out.is_empty() && self.providers.is_empty() && self.scale.is_empty();
         let of_links = self.links.is_empty() && self.on_demand.is_empty();
-        self.samples.is_empty() && self.blobs.is_empty() && of_links && of_many
+        self.samples.is_empty() && self.blobs.is_empty() && self.collections.is_empty() && of_links && of_many
     }
 
     /// Turn by turn, what rhio made of what NATS did.
@@ -211,6 +214,10 @@ impl Report {
             line(String::new());
             line(providers::table(&self.providers));
         }
+        if !self.collections.is_empty() {
+            line(String::new());
+            line(self.collections.table());
+        }
         if !self.scale.is_empty() {
             line(String::new());
             line(scale::table(&self.scale));
@@ -256,6 +263,7 @@ impl Report {
             "fan_out": fan_out::json(&self.fan_out),
             "providers": providers::json(&self.providers),
             "on_demand": on_demand::json(&self.on_demand),
+            "collections": self.collections.json(),
             "scale": scale::json(&self.scale),
             "threads": self.threads,
             "datagrams": self.datagrams,

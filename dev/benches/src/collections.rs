@@ -1,0 +1,168 @@
+//! Collection writes beside plain KV puts, and memory and restart time as a collection grows.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use async_nats::jetstream::{self, kv};
+use serde_json::{Value, json};
+use testkit::Cluster;
+use tokio::task::JoinSet;
+
+use crate::options::{Options, Part};
+use crate::report::Report;
+use crate::report::collections::{Size, Writes};
+
+const TOKEN: &str = "benchmark-token-0123456789";
+const IN_FLIGHT: [usize; 2] = [32, 256];
+/// How many entities the updates go to.
+const HOT_ENTITIES: u64 = 100;
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// One way to store a record.
+#[derive(Clone)]
+enum Writer {
+    Kv(Box<kv::Store>),
+    Nats(async_nats::Client),
+    Http(reqwest::Client, String),
+}
+
+impl Writer {
+    async fn put(&self, id: &str, number: u64) -> anyhow::Result<()> {
+        let properties = json!({"name": format!("meter {number}"), "site": "hamburg", "reading": number});
+        let body = json!({"id": id, "properties": properties}).to_string();
+        match self {
+            Self::Kv(bucket) => drop(bucket.put(id, body.into()).await?),
+            Self::Nats(client) => {
+                let reply = client.request("rhio.collections.meters.put", body.into()).await?;
+                let error = reply.headers.as_ref().and_then(|headers| headers.get("Nats-Service-Error"));
+                ensure!(error.is_none(), "a write failed: {error:?}");
+            }
+            Self::Http(client, url) => {
+                let request = client.put(format!("{url}/{id}")).bearer_auth(TOKEN).body(body);
+                request.send().await?.error_for_status()?.bytes().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes each number to the entity `id(number)`. Returns writes per second.
+    async fn rate(&self, numbers: Range<u64>, in_flight: usize, id: fn(u64) -> String) -> anyhow::Result<f64> {
+        let (next, started, mut tasks) = (Arc::new(AtomicU64::new(numbers.start)), Instant::now(), JoinSet::new());
+        for _ in 0..in_flight {
+            let (writer, next) = (self.clone(), Arc::clone(&next));
+            tasks.spawn(async move {
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= numbers.end {
+                        return anyhow::Ok(());
+                    }
+                    writer.put(&id(number), number).await?;
+                }
+            });
+        }
+        while let Some(result) = tasks.join_next().await {
+            result??;
+        }
+        Ok((numbers.end - numbers.start) as f64 / started.elapsed().as_secs_f64())
+    }
+}
+
+fn new_entity(number: u64) -> String {
+    format!("meter-{number}")
+}
+
+fn hot_entity(number: u64) -> String {
+    format!("hot-{}", number % HOT_ENTITIES)
+}
+
+/// Measures both, if this part is wanted.
+pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
+    if options.wants(Part::Collections) {
+        eprintln!("collections");
+        crate::keep(failed, "collection writes", writes(options, report).await);
+        crate::keep(failed, "collection sizes", sizes(options, report).await);
+    }
+}
+
+/// A site that has never run. Its only fellow member is offline, so that no second site competes for the processors.
+async fn site() -> Cluster {
+    let (mut site, other) = tokio::join!(Cluster::with_folder("a"), Cluster::with_folder("b"));
+    let reading = json!({"type": "integer", "minimum": 0});
+    let schema = json!({"type": "object", "properties": {"name": {"type": "string"}, "reading": reading}});
+    let nodes = json!([{"name": "b", "public_key": other.rhio.public_key()}]);
+    let collections = json!([{"name": "meters", "members": ["b"], "schema": schema}]);
+    let extra = format!("api: {{token: {TOKEN}}}\nnodes: {nodes}\ncollections: {collections}");
+    site.rhio.allow_text("");
+    site.rhio.rewrite_config(|config| config.extra = extra);
+    site
+}
+
+/// Starts the daemon. Returns the time until it has acknowledged a write.
+async fn start(site: &mut Cluster) -> anyhow::Result<Duration> {
+    let (writer, started) = (Writer::Nats(site.client().await), Instant::now());
+    site.rhio.spawn()?;
+    while let Err(error) = writer.put("probe", fastrand::u64(..1 << 50)).await {
+        if started.elapsed() > START_TIMEOUT {
+            bail!("the collection has not started: {error:#}");
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(started.elapsed())
+}
+
+async fn writes(options: &Options, report: &mut Report) -> anyhow::Result<()> {
+    let mut site = site().await;
+    start(&mut site).await?;
+    let client = site.client().await;
+    let plain = kv::Config { bucket: "plain".into(), history: 1, ..Default::default() };
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let writers = [
+        Writer::Kv(Box::new(jetstream::new(client.clone()).create_key_value(plain).await?)),
+        Writer::Nats(client),
+        Writer::Http(
+            reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(START_TIMEOUT).build()?,
+            format!("{}/api/v1/collections/meters/entities", site.rhio.http_url()),
+        ),
+    ];
+    let (count, mut written) = (if options.quick { 4_000 } else { 20_000 }, 0);
+    for (work, id) in [("new entities", new_entity as fn(u64) -> String), ("updates of 100 entities", hot_entity)] {
+        for in_flight in IN_FLIGHT {
+            let mut turns = Vec::new();
+            for _ in 0..options.repetitions() {
+                let mut rates = [0.0; 3];
+                for (writer, rate) in writers.iter().zip(&mut rates) {
+                    *rate = writer.rate(written..written + count, in_flight, id).await?;
+                    written += count;
+                }
+                turns.push(rates);
+            }
+            report.collections.writes.push(Writes { work, in_flight, turns });
+        }
+    }
+    Ok(())
+}
+
+async fn sizes(options: &Options, report: &mut Report) -> anyhow::Result<()> {
+    let mut site = site().await;
+    start(&mut site).await?;
+    let (writer, mut written) = (Writer::Nats(site.client().await), 0);
+    for entities in if options.quick { [1_000, 10_000] } else { [10_000, 100_000] } {
+        writer.rate(written..entities, 256, new_entity).await?;
+        written = entities;
+        let writing_peak = site.rhio.rss_peak_bytes();
+        site.rhio.kill();
+        let after_kill = start(&mut site).await?;
+        let count = site.rhio.request("GET", "/api/v1/collections/meters/deltas/count", Some(TOKEN), "").await;
+        let deltas = serde_json::from_str::<Value>(&count.body)?["count"].as_u64().context("no count")?;
+        ensure!(deltas >= entities, "{deltas} deltas are left of {entities}");
+        site.rhio.terminate().await;
+        let restart = start(&mut site).await?;
+        let restarted = site.rhio.rss_bytes();
+        report.collections.sizes.push(Size { entities, writing_peak, restarted, restart, after_kill });
+    }
+    Ok(())
+}
