@@ -7,7 +7,7 @@ use crate::files::OUT;
 use crate::screen::Screen;
 
 /// Runs a command at a site, shows it and its output, and returns the standard output.
-async fn call(screen: Screen, site: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
+pub async fn call(screen: Screen, site: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
     screen.line(format_args!("{}$ rhio {}", site.rhio.name().to_uppercase(), arguments.join(" ")));
     let output = site.rhio.cli(arguments).await;
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();

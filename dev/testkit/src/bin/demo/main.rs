@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod collections;
 mod datasets;
 mod files;
 mod screen;
@@ -119,6 +120,7 @@ async fn set_up(screen: Screen) -> anyhow::Result<(Cluster, Cluster)> {
     b.subscribe(FILTER, STREAM, &a);
     b.subscribe_bucket(files::OUT, files::IN, &a);
     link(&mut a, &mut b);
+    collections::configure(&mut a, &mut b);
     let folder = import_folder(&a);
     std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     a.rhio.rewrite_config(|config| config.import_dirs.push(folder.display().to_string()));
@@ -209,6 +211,7 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     }
     datasets::show(screen, a, b, (IMPORT.0, &files::content(200, IMPORT.1))).await?;
     signatures::show(screen, a, b, &mut arrivals, ARRIVED_WITHIN).await?;
+    collections::show(screen, a, b).await?;
     *shown = true;
     if once {
         return Ok(());
