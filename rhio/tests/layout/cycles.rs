@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The crates that are looked at: those of the program, and what tests and measurements stand on.
-const CRATES: [&str; 18] = [
+const CRATES: [&str; 19] = [
     "rhio-core",
     "rhio-failpoint",
     "rhio-identity",
