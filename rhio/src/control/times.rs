@@ -1,12 +1,15 @@
 //! Times as the API writes them: RFC 3339 in UTC, with milliseconds.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use time::OffsetDateTime;
 
-/// Writes a time.
+/// The last instant of the year 9999, where RFC 3339 ends.
+const MAX_TIME: Duration = Duration::from_millis(253_402_300_799_999);
+
+/// Writes a time. A peer can sign any time, so later ones are clamped.
 pub fn rfc3339(at: SystemTime) -> String {
-    let at = OffsetDateTime::from(at);
+    let at = OffsetDateTime::from(at.min(SystemTime::UNIX_EPOCH + MAX_TIME));
     let (year, month, day) = at.to_calendar_date();
     let (hour, minute, second, millis) = at.to_hms_milli();
     let month = u8::from(month);
@@ -20,8 +23,6 @@ pub fn epoch_seconds(at: SystemTime) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -29,5 +30,6 @@ mod tests {
         let at = SystemTime::UNIX_EPOCH + Duration::from_micros(1_700_000_000_123_456);
         assert_eq!(rfc3339(at), "2023-11-14T22:13:20.123Z");
         assert_eq!(rfc3339(SystemTime::UNIX_EPOCH), "1970-01-01T00:00:00.000Z");
+        assert_eq!(rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(u64::MAX)), "9999-12-31T23:59:59.999Z");
     }
 }

@@ -11,9 +11,6 @@ use crate::control::output;
 use crate::control::times::rfc3339;
 use crate::terminal;
 
-/// The last instant of the year 9999, where RFC 3339 ends.
-const MAX_TIME: Duration = Duration::from_millis(253_402_300_799_999);
-
 #[derive(Serialize)]
 pub(super) struct Report {
     valid: bool,
@@ -42,9 +39,8 @@ struct SignerReport {
     binding: &'static str,
 }
 
-/// A signer may have written any number.
 fn time(since_epoch: Duration) -> String {
-    rfc3339(UNIX_EPOCH + since_epoch.min(MAX_TIME))
+    rfc3339(UNIX_EPOCH + since_epoch)
 }
 
 impl Report {

@@ -29,8 +29,6 @@ use crate::control::{command, model};
 
 /// The header with an upload's expected hash.
 pub const HASH_HEADER: HeaderName = HeaderName::from_static("x-rhio-hash");
-/// The last second of the year 9999. An author can sign any time.
-const MAX_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 type Shared = State<Arc<Overview>>;
 
@@ -84,7 +82,7 @@ fn describe(object: CatalogObject) -> model::CatalogObject {
         key: object.key.as_str().to_owned(),
         size: object.size,
         hash: object.hash.map(|hash| hash.to_string()),
-        modified: rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(object.modified).min(MAX_TIME)),
+        modified: rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(object.modified)),
         local: object.is_local,
         content_type: object.content_type,
     }
