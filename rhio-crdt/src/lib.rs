@@ -1,1 +1,45 @@
 //! Signed deltas and their order-independent fold into entities; free of IO.
+//!
+//! [`plan`] turns a [`Write`] into a [`Delta`], which travels as a [`SignedDelta`]. Every site checks it with
+//! [`Definition::admit`] and folds it into an [`EntityState`], from which the resolved and lossless views are read.
+//! Times are microseconds since the Unix epoch. `docs/design/collections.md` describes the format and the fold.
+
+mod decimal;
+mod definition;
+mod delta;
+mod error;
+mod ids;
+mod json;
+mod limits;
+mod plan;
+mod property;
+mod ranges;
+mod reference;
+mod resolver;
+mod schema;
+mod seen;
+mod signed;
+mod state;
+mod stored;
+mod value;
+mod view;
+mod write;
+
+pub use definition::{Definition, Digests, VOTES};
+pub use delta::{Delta, DeltaOp, Observed};
+pub use error::{DecodeError, Invalid, WriteError};
+pub use ids::{DeltaId, Key, Token, check_id, entity_token, id_from_kv_key, kv_key};
+pub use json::from_json;
+pub use limits::*;
+pub use plan::plan;
+pub use reference::{Reference, references, replace_references};
+pub use resolver::Resolver;
+pub use schema::Schema;
+pub use seen::Seen;
+pub use signed::SignedDelta;
+pub use state::{EntityState, KeyLookup};
+pub use view::{Change, Entry};
+pub use write::{Op, Write};
+
+/// The properties of an entity, by name.
+pub type Properties = serde_json::Map<String, serde_json::Value>;

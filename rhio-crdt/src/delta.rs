@@ -1,0 +1,131 @@
+//! A change to one entity.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Properties;
+use crate::decimal::{Decimal, Tally};
+use crate::error::Invalid;
+use crate::ids::{Author, DeltaId, Key, check_id};
+use crate::limits::{MAX_AUTHORS, MAX_TIME};
+use crate::value::check_depth;
+
+/// What a delta does to the entity's existence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DeltaOp {
+    /// Creates or changes the entity.
+    Write,
+    /// Deletes what its author observed.
+    Delete,
+    /// Only records an idempotency key.
+    Noop,
+}
+
+/// A change to one entity. [`plan`](crate::plan) builds it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Delta {
+    /// The collection's name.
+    pub collection: String,
+    /// The entity's id.
+    pub entity: String,
+    /// Its id, which names the author.
+    pub id: DeltaId,
+    /// The entity's hybrid logical clock, in microseconds since the Unix epoch.
+    pub time: u64,
+    /// Its effect on the entity's existence.
+    pub op: DeltaOp,
+    /// The idempotency key of its request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Key>,
+    /// New values.
+    #[serde(default, skip_serializing_if = "Properties::is_empty")]
+    pub set: Properties,
+    /// Numbers to add to counters, and arrays of elements to add to sets.
+    #[serde(default, skip_serializing_if = "Properties::is_empty")]
+    pub add: Properties,
+    /// What it supersedes.
+    #[serde(default)]
+    pub observed: Observed,
+}
+
+/// What a delta's author had seen. Each list has one item for each of `authors`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Observed {
+    /// The time of the author's previous delta for this entity, or 0. It reveals gaps.
+    pub(crate) previous: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) authors: Vec<Author>,
+    /// Supersedes a property's sets and elements up to these times.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) properties: BTreeMap<String, Vec<u64>>,
+    /// Supersedes these numeric adds.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) counters: BTreeMap<String, Vec<Tally>>,
+    /// Writes up to these times no longer make the entity exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) entity: Option<Vec<u64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sweep: Option<Sweep>,
+}
+
+/// Supersedes the sets and elements of all properties but `keep`, which makes their tombstones redundant.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Sweep {
+    pub(crate) floor: Vec<u64>,
+    pub(crate) keep: BTreeSet<String>,
+}
+
+impl Observed {
+    /// Every list of times.
+    pub(crate) fn clocks(&self) -> impl Iterator<Item = &Vec<u64>> {
+        self.properties.values().chain(&self.entity).chain(self.sweep.as_ref().map(|sweep| &sweep.floor))
+    }
+}
+
+impl Delta {
+    /// The properties that a write removes. Empty for a delete.
+    pub fn removed(&self) -> impl Iterator<Item = &str> {
+        let names = self.observed.properties.keys().map(String::as_str);
+        names.filter(|name| self.op == DeltaOp::Write && !self.set.contains_key(*name))
+    }
+
+    /// Whether it adds to a counter. For any other delta, `is_twin` makes no difference.
+    pub fn has_counter(&self) -> bool {
+        self.add.values().any(serde_json::Value::is_number)
+    }
+
+    /// Whether both deltas come from the same request with the same idempotency key.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        self.key.is_some() && self.key == other.key && self.id != other.id && self.id.author == other.id.author
+    }
+
+    /// Checks the rules that hold in every collection.
+    pub(crate) fn check(&self) -> Result<(), Invalid> {
+        let observed = &self.observed;
+        let require = |holds, path, rule| if holds { Ok(()) } else { Err(Invalid::new(path, rule)) };
+        check_id(&self.entity)?;
+        check_depth("/properties", &self.set)?;
+        check_depth("/add", &self.add)?;
+        if let Some((name, _)) = self.add.iter().find(|(_, value)| !value.is_array() && Decimal::of(value).is_none()) {
+            return Err(Invalid::at("/add", name, "must be an array, or a number of at most 1e20"));
+        }
+        require(self.id.n > 0, "", "delta ids count from 1")?;
+        require(observed.previous < self.time && self.time <= MAX_TIME, "", "the delta's time is out of range")?;
+        let width = observed.authors.len();
+        let consistent = width <= MAX_AUTHORS
+            && observed.authors.is_sorted_by(|a, b| a < b)
+            && observed.clocks().all(|clock| clock.len() == width && clock.iter().all(|time| *time <= MAX_TIME))
+            && observed.counters.iter().all(|(name, all)| all.len() == width && observed.properties.contains_key(name));
+        require(consistent, "", "the delta's observations are inconsistent or name too many authors")?;
+        let has_values = !self.set.is_empty() || !self.add.is_empty();
+        let fits_op = match self.op {
+            DeltaOp::Write => observed.entity.is_none(),
+            DeltaOp::Delete => !has_values && observed.entity.is_some(),
+            DeltaOp::Noop => !has_values && observed.clocks().next().is_none(),
+        };
+        require(fits_op, "", "the delta's changes contradict its operation")
+    }
+}

@@ -1,0 +1,107 @@
+//! The signed form of a delta: `{"v":1,"delta":BODY,"signature":"HEX"}`, with exactly this framing.
+//!
+//! The signature covers a hash of BODY's bytes, derived under a context of its own.
+
+use bytes::Bytes;
+use p2panda_core::{Signature, SigningKey, VerifyingKey};
+
+use crate::delta::Delta;
+use crate::error::DecodeError;
+use crate::json::from_json;
+use crate::limits::MAX_DELTA_BYTES;
+
+const CONTEXT: &str = "rhio collection delta v1";
+const VERSION_PREFIX: &[u8] = br#"{"v":"#;
+const PREFIX: &[u8] = br#"{"v":1,"delta":"#;
+const INFIX: &[u8] = br#","signature":""#;
+const SUFFIX: &[u8] = br#""}"#;
+const SIGNATURE_DIGITS: usize = 128;
+
+/// The bytes that signing adds to a delta's JSON.
+pub(crate) const FRAMING_BYTES: usize = PREFIX.len() + INFIX.len() + SIGNATURE_DIGITS + SUFFIX.len();
+
+/// A delta with the exact bytes that its author signed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SignedDelta {
+    delta: Delta,
+    bytes: Bytes,
+}
+
+impl SignedDelta {
+    /// Signs a delta whose author is `key`, without verifying the result.
+    pub fn sign(key: &SigningKey, delta: Delta) -> Self {
+        let mut bytes = Vec::with_capacity(768);
+        bytes.extend_from_slice(PREFIX);
+        // Every map has string keys and a vector accepts every write, so this cannot fail.
+        _ = serde_json::to_writer(&mut bytes, &delta);
+        let signature = key.sign(&blake3::derive_key(CONTEXT, bytes.get(PREFIX.len()..).unwrap_or_default()));
+        bytes.extend_from_slice(INFIX);
+        bytes.extend_from_slice(hex::encode(signature.to_bytes()).as_bytes());
+        bytes.extend_from_slice(SUFFIX);
+        Self { delta, bytes: bytes.into() }
+    }
+
+    /// Reads a delta and verifies its author's signature.
+    ///
+    /// # Errors
+    /// When the bytes are too long, malformed or not signed by the author they name.
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let (body, digits) = split(&bytes)?;
+        let delta = parse(body)?;
+        let mut signature = [0; SIGNATURE_DIGITS / 2];
+        hex::decode_to_slice(digits, &mut signature).map_err(|_| DecodeError::Signature)?;
+        let author = VerifyingKey::from_bytes(delta.id.author.as_bytes()).map_err(|_| DecodeError::Signature)?;
+        if !author.verify(&blake3::derive_key(CONTEXT, body), &Signature::from_bytes(&signature)) {
+            return Err(DecodeError::Signature);
+        }
+        Ok(Self { delta, bytes })
+    }
+
+    /// Reads a delta without verifying its signature: for bytes verified before, or to filter before verifying.
+    ///
+    /// # Errors
+    /// When the bytes are too long or malformed.
+    pub fn peek(bytes: &[u8]) -> Result<Delta, DecodeError> {
+        parse(split(bytes)?.0)
+    }
+
+    /// The delta.
+    pub fn delta(&self) -> &Delta {
+        &self.delta
+    }
+
+    /// The message to store and send.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// The delta and its message.
+    pub fn into_parts(self) -> (Delta, Bytes) {
+        (self.delta, self.bytes)
+    }
+}
+
+/// The body and the signature's digits.
+fn split(bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
+    if bytes.len() > MAX_DELTA_BYTES {
+        return Err(DecodeError::TooLarge(MAX_DELTA_BYTES));
+    }
+    let parts = || {
+        let inner = bytes.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
+        let (body, digits) = inner.split_last_chunk::<SIGNATURE_DIGITS>()?;
+        Some((body.strip_suffix(INFIX)?, digits.as_slice()))
+    };
+    parts().ok_or_else(|| {
+        let digits = bytes.strip_prefix(VERSION_PREFIX).and_then(|rest| rest.split(|byte| *byte == b',').next());
+        match digits.and_then(rhio_core::codec::decimal) {
+            Some(version) if version != 1 => DecodeError::Version(version),
+            _ => DecodeError::malformed("not a signed delta"),
+        }
+    })
+}
+
+fn parse(body: &[u8]) -> Result<Delta, DecodeError> {
+    let delta: Delta = from_json(body).map_err(DecodeError::malformed)?;
+    delta.check().map_err(DecodeError::malformed)?;
+    Ok(delta)
+}

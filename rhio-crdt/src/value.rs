@@ -1,0 +1,103 @@
+//! Order, equality, size and depth of JSON values. Numbers compare by value, so `1` equals `1.0`.
+
+use std::cmp::Ordering;
+
+use serde::Serialize;
+use serde_json::{Number, Value};
+
+use crate::Properties;
+use crate::error::Invalid;
+use crate::limits::MAX_DEPTH;
+
+/// Orders the types: numbers, strings, booleans, arrays, objects, null.
+pub(crate) fn type_rank(value: &Value) -> u8 {
+    match value {
+        Value::Number(_) => 0,
+        Value::String(_) => 1,
+        Value::Bool(_) => 2,
+        Value::Array(_) => 3,
+        Value::Object(_) => 4,
+        Value::Null => 5,
+    }
+}
+
+/// A total order.
+pub(crate) fn compare(a: &Value, b: &Value) -> Ordering {
+    match (a, b) {
+        (Value::Number(a), Value::Number(b)) => compare_numbers(a, b),
+        (Value::String(a), Value::String(b)) => a.cmp(b),
+        (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
+        (Value::Array(a), Value::Array(b)) => {
+            a.iter().zip(b).map(|(a, b)| compare(a, b)).find(|order| order.is_ne()).unwrap_or(a.len().cmp(&b.len()))
+        }
+        (Value::Object(a), Value::Object(b)) => {
+            let mut members = a.iter().zip(b).map(|(a, b)| a.0.cmp(b.0).then_with(|| compare(a.1, b.1)));
+            members.find(|order| order.is_ne()).unwrap_or(a.len().cmp(&b.len()))
+        }
+        _ => type_rank(a).cmp(&type_rank(b)),
+    }
+}
+
+pub(crate) fn equal(a: &Value, b: &Value) -> bool {
+    compare(a, b).is_eq()
+}
+
+fn compare_numbers(a: &Number, b: &Number) -> Ordering {
+    // Integers beyond 2^53 share a float, so their exact values break the tie.
+    let by_float = a.as_f64().partial_cmp(&b.as_f64()).unwrap_or(Ordering::Equal);
+    by_float.then_with(|| whole(a).cmp(&whole(b)))
+}
+
+/// The number, if it has no fraction and is not far beyond 64 bits.
+fn whole(number: &Number) -> Option<i128> {
+    number.as_i128().or_else(|| number.as_f64().filter(|f| f.fract() == 0.0 && f.abs() < 1e30).map(|f| f as i128))
+}
+
+/// JSON text that is identical for equal values.
+pub(crate) fn canonical(value: &Value) -> String {
+    fn normalize(value: &Value) -> Value {
+        match value {
+            Value::Number(n) => Value::Number(whole(n).and_then(Number::from_i128).unwrap_or_else(|| n.clone())),
+            Value::Array(items) => items.iter().map(normalize).collect(),
+            Value::Object(members) => members.iter().map(|(name, member)| (name.clone(), normalize(member))).collect(),
+            other => other.clone(),
+        }
+    }
+    text(&normalize(value))
+}
+
+/// Compact JSON text.
+pub(crate) fn text(value: &Value) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// The length of the compact JSON text.
+pub(crate) fn size(value: &impl Serialize) -> usize {
+    struct Counter(usize);
+    impl std::io::Write for Counter {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0 += bytes.len();
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    let mut counter = Counter(0);
+    serde_json::to_writer(&mut counter, value).map_or(usize::MAX, |()| counter.0)
+}
+
+/// Refuses a value nested deeper than [`MAX_DEPTH`]. `parent` is the pointer to `properties`.
+pub(crate) fn check_depth(parent: &str, properties: &Properties) -> Result<(), Invalid> {
+    fn fits(value: &Value, levels: usize) -> bool {
+        match value {
+            Value::Array(items) => levels > 0 && items.iter().all(|item| fits(item, levels - 1)),
+            Value::Object(members) => levels > 0 && members.values().all(|member| fits(member, levels - 1)),
+            _ => true,
+        }
+    }
+    match properties.iter().find(|(_, value)| !fits(value, MAX_DEPTH)) {
+        Some((name, _)) => Err(Invalid::at(parent, name, format!("is nested deeper than {MAX_DEPTH} levels"))),
+        None => Ok(()),
+    }
+}
