@@ -12,6 +12,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use rhio_core::headers;
+use rhio_crdt::entity_token;
 use rhio_nats::client::Client;
 use rhio_nats::fault::ServerFault;
 use rhio_nats::lease::Lease;
@@ -24,7 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 mod subjects;
 
-pub use subjects::{Origin, Slot, bucket, deltas_stream, index_stream, published_filter};
+pub use subjects::{Origin, Slot, bucket, deltas_stream, index_stream, published_filter, streams};
 pub(crate) use subjects::{SHARD_DEPTH, shard};
 
 /// Scans that queries run at once. Each takes a connection and a consumer.
@@ -142,16 +143,16 @@ impl Store {
     /// [`writer`](Self::writer).
     pub async fn ensure(&self) -> Result<(), StoreError> {
         let Shared { client, state, name, .. } = &*self.0;
-        let open = |stream, prefix, content: &str, layout| {
+        let open = |(stream, prefix), content: &str, layout| {
             let spec =
                 Spec { name: stream, prefix, description: format!("rhio: {content} of collection {name}"), layout };
             Box::pin(async move { ManagedStream::open(client, state, &spec).await })
         };
         // The bucket's name is the likeliest to be taken; nothing is created then.
-        let bucket = bucket(name);
-        let view = open(format!("KV_{bucket}"), format!("$KV.{bucket}"), "resolved view", Layout::Bucket).await?;
-        let deltas = open(deltas_stream(name), subjects::deltas_prefix(name), "deltas", Layout::Log).await?;
-        let index = open(index_stream(name), format!("rhio-index.{name}"), "index", Layout::Table).await?;
+        let [view, deltas, index] = streams(name);
+        let view = open(view, "resolved view", Layout::Bucket).await?;
+        let deltas = open(deltas, "deltas", Layout::Log).await?;
+        let index = open(index, "index", Layout::Table).await?;
         *self.0.streams.write().unwrap_or_else(PoisonError::into_inner) =
             Some(Arc::new(Streams { deltas, index, view }));
         Ok(())
@@ -235,8 +236,7 @@ impl Store {
 
     /// Reads the delta stream, or one entity's part, from a sequence to its end. Messages are unverified and may repeat.
     pub async fn scan(&self, entity: Option<&str>, from: u64) -> Result<Scan, StoreError> {
-        let filter =
-            entity.map_or(">".into(), |id| format!("{}{}.>", self.0.deltas_prefix, subjects::entity_token(id)));
+        let filter = entity.map_or(">".into(), |id| format!("{}{}.>", self.0.deltas_prefix, entity_token(id)));
         Box::pin(self.streams()?.deltas.scan(&filter, from, false)).await
     }
 

@@ -1,10 +1,8 @@
 //! The names of a collection's streams and subjects. Stored data and peers depend on them.
 
-use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use rhio_core::id::PublicKey;
+use data_encoding::BASE64URL_NOPAD;
+use rhio_crdt::{Delta, Token, entity_token};
 
-/// The longest id that is its own token in a delta's subject.
-const MAX_PLAIN_TOKEN: usize = 64;
 /// Hex digits of an id's hash that lead its index subject, one token each.
 pub(crate) const SHARD_DEPTH: u32 = 4;
 /// The index key of the checkpoint.
@@ -23,6 +21,16 @@ pub fn index_stream(collection: &str) -> String {
 /// The KV bucket of its resolved view.
 pub fn bucket(collection: &str) -> String {
     format!("rhio_{collection}")
+}
+
+/// The name and subject prefix of each of its streams: the KV bucket's, the deltas' and the index's.
+pub fn streams(collection: &str) -> [(String, String); 3] {
+    let bucket = bucket(collection);
+    [
+        (format!("KV_{bucket}"), format!("$KV.{bucket}")),
+        (deltas_stream(collection), deltas_prefix(collection)),
+        (index_stream(collection), format!("rhio-index.{collection}")),
+    ]
 }
 
 /// The subjects that members replicate.
@@ -59,15 +67,15 @@ impl Origin {
 pub struct Slot(String);
 
 impl Slot {
-    /// The slot of an entity's deltas with this author and idempotency key, or without a key.
-    pub fn new(entity: &str, key: Option<(&PublicKey, &[u8])>) -> Self {
-        let mut tokens = entity_token(entity);
-        tokens.push('.');
-        match key {
-            Some((author, key)) => tokens.push_str(&digest(&[author.as_bytes(), key])),
-            None => tokens.push('_'),
-        }
-        Self(tokens)
+    /// The slot of an entity's deltas with this idempotency key, or without one.
+    pub fn new(entity: &str, key: Option<&Token>) -> Self {
+        let entity = entity_token(entity);
+        Self(key.map_or_else(|| format!("{entity}._"), |key| format!("{entity}.{key}")))
+    }
+
+    /// The slot of a delta.
+    pub fn of(delta: &Delta) -> Self {
+        Self::new(&delta.entity, delta.key.as_ref().map(|key| &key.token))
     }
 
     /// The subject after the stream's prefix.
@@ -79,24 +87,6 @@ impl Slot {
         let origin = key.strip_prefix(self.0.as_bytes()).and_then(|rest| rest.strip_prefix(b"."));
         Origin::ALL.iter().any(|known| origin == Some(known.token().as_bytes()))
     }
-}
-
-/// A short and simple id is its own token; any other is hashed.
-pub(super) fn entity_token(id: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    if (1..=MAX_PLAIN_TOKEN).contains(&id.len()) && id.bytes().all(is_plain) {
-        id.to_owned()
-    } else {
-        format!("={}", digest(&[id.as_bytes()]))
-    }
-}
-
-fn digest(parts: &[&[u8]]) -> String {
-    let mut hasher = blake3::Hasher::new();
-    for part in parts {
-        hasher.update(part);
-    }
-    HEXLOWER.encode(&hasher.finalize().as_bytes()[..16])
 }
 
 /// The index shard of an entity. Shards let a listing read a bounded part of the index.

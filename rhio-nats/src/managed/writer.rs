@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::codec::put_decimal;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::error::Error;
 use super::stream::ManagedStream;
@@ -24,6 +24,10 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 const WINDOW: usize = 1024;
 /// Bytes in flight, except for a single larger message.
 const WINDOW_BYTES: usize = 8 << 20;
+/// The first and last delay before messages that the server dropped are sent again. A new stream's subjects take a moment
+/// to reach other servers.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(320);
 /// How long a previous writer's connection may stay before it is flooded.
 const FLOOD_DELAY: Duration = Duration::from_secs(1);
 /// The same after a failover, where the standby's eviction closes it.
@@ -95,8 +99,8 @@ impl Writer {
         Ok(Self { exchange, lease: lease.clone(), window: WINDOW })
     }
 
-    /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that an
-    /// overloaded server dropped: they are sent again after the others.
+    /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that the
+    /// server dropped: they are sent again after the others.
     ///
     /// # Errors
     /// When the lease has expired, a stream is missing, or NATS fails. Any part of the batch may be stored.
@@ -131,15 +135,19 @@ async fn pipeline(
     puts: &[Put<'_>],
 ) -> Result<Vec<Result<u64, Rejection>>, Error> {
     let mut items: Vec<_> = puts.iter().map(|put| Item { put, result: None }).collect();
+    let mut backoff = MIN_BACKOFF;
     while items.iter().any(|item| item.result.is_none()) {
         check(lease)?;
         let pending = items.iter_mut().filter(|item| item.result.is_none());
-        if Round::new(exchange, pending.collect()).run(*window).await? {
-            if *window == 1 {
-                return Err(Error::new(ServerFault::Overrun, "JetStream drops messages: its ingest queue is full"));
-            }
+        let Some(dropped) = Round::new(exchange, pending.collect()).run(*window).await? else { continue };
+        if backoff > MAX_BACKOFF {
+            return Err(dropped);
+        }
+        if dropped.fault() == ServerFault::Overrun {
             *window = (*window / 4).max(1);
         }
+        sleep(backoff).await;
+        backoff *= 2;
     }
     Ok(items.into_iter().filter_map(|item| item.result).collect())
 }
@@ -153,23 +161,24 @@ struct Round<'r, 'a> {
     first_mark: u64,
     in_flight: usize,
     bytes: usize,
-    is_overrun: bool,
+    /// Why the server dropped a message. Nothing more is sent then.
+    dropped: Option<Error>,
 }
 
 impl<'r, 'a> Round<'r, 'a> {
     fn new(exchange: &'r mut Exchange, items: Vec<&'r mut Item<'a>>) -> Self {
         let (sent, first_mark) = (Vec::with_capacity(items.len()), exchange.next_mark() + 1);
-        Self { exchange, items, sent, first_mark, in_flight: 0, bytes: 0, is_overrun: false }
+        Self { exchange, items, sent, first_mark, in_flight: 0, bytes: 0, dropped: None }
     }
 
-    /// Returns whether the server dropped a message.
-    async fn run(mut self, window: usize) -> Result<bool, Error> {
+    /// Returns why the server dropped a message, if it did.
+    async fn run(mut self, window: usize) -> Result<Option<Error>, Error> {
         let (mut subject, mut headers, empty) = (Vec::new(), Vec::new(), Bytes::new());
         loop {
-            let has_room = self.in_flight < window && self.bytes < WINDOW_BYTES && !self.is_overrun;
+            let has_room = self.in_flight < window && self.bytes < WINDOW_BYTES && self.dropped.is_none();
             let Some(item) = self.items.get_mut(self.sent.len()).filter(|_| has_room) else {
                 if self.in_flight == 0 {
-                    return Ok(self.is_overrun);
+                    return Ok(self.dropped);
                 }
                 self.receive().await?;
                 continue;
@@ -226,18 +235,21 @@ impl<'r, 'a> Round<'r, 'a> {
             PubReply::Refused { stream, error } if stream == own.name() => {
                 let error = Error::from(error).on(own.name());
                 match error.fault() {
-                    ServerFault::Overrun => None,
+                    ServerFault::Overrun => {
+                        self.dropped = Some(error);
+                        None
+                    }
                     ServerFault::Full(Limit::MessageSize) => Some(Err(Rejection::TooLarge(error))),
                     fault if fault.is_outdated() => Some(Err(Rejection::Conflict)),
                     _ => Some(Err(Rejection::Refused(error))),
                 }
             }
             PubReply::Nobody => {
-                return Err(Error::new(ServerFault::Missing, "it is missing or has no leader").on(own.name()));
+                self.dropped = Some(Error::new(ServerFault::Missing, "it is missing or has no leader").on(own.name()));
+                None
             }
             PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => return Ok(()),
         };
-        self.is_overrun |= item.result.is_none();
         self.in_flight -= 1;
         self.bytes -= sent.take().unwrap_or_default();
         Ok(())
