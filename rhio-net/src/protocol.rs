@@ -7,6 +7,7 @@ mod header;
 pub mod join;
 pub mod partial;
 pub mod receipts;
+pub mod service;
 pub mod shard;
 pub mod token;
 mod version;

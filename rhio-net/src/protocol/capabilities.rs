@@ -15,6 +15,7 @@ const LOCAL: &[&str] = &[
     join::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,
+    super::service::CAPABILITY,
     super::shard::CAPABILITY,
 ];
 /// The frame's kind.

@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::layers::Layers;
+use super::peer_requests::PeerRequests;
 use super::{pull, replica_watch};
 use crate::messages::publisher::watch;
 use crate::objects::publisher::content_server::{self, BlobError};
@@ -30,7 +31,13 @@ const FIRST_FRAME: Duration = Duration::from_secs(10);
 const MAX_STREAMS: (usize, usize) = (8192, 2048);
 
 /// Serves the streams that peers open.
-pub fn serve(cx: Layers, mut incoming: mpsc::Receiver<Incoming>, stop: CancellationToken, tasks: TaskTracker) -> Job {
+pub fn serve(
+    cx: Layers,
+    services: PeerRequests,
+    mut incoming: mpsc::Receiver<Incoming>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+) -> Job {
     Box::pin(async move {
         let shares = Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1);
         loop {
@@ -44,11 +51,11 @@ pub fn serve(cx: Layers, mut incoming: mpsc::Receiver<Incoming>, stop: Cancellat
                 turn_away(&cx, opened);
                 continue;
             };
-            let (cx, stop) = (cx.clone(), stop.clone());
+            let (cx, services, stop) = (cx.clone(), services.clone(), stop.clone());
             tasks.spawn(async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
-                    () = serve_stream(&cx, opened) => {}
+                    () = serve_stream(&cx, &services, opened) => {}
                 }
                 drop(share);
             });
@@ -75,7 +82,7 @@ fn turn_away(cx: &Layers, mut incoming: Incoming) {
     incoming.writer.reset(CloseCode::Unavailable);
 }
 
-async fn serve_stream(cx: &Layers, mut incoming: Incoming) {
+async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incoming) {
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
     let deadline = Instant::now() + FIRST_FRAME;
@@ -93,6 +100,7 @@ async fn serve_stream(cx: &Layers, mut incoming: Incoming) {
         }
         Ok(Ok(Some(rhio_net::protocol::receipts::REQUEST))) => Box::pin(super::receipts::serve(cx, incoming)).await,
         Ok(Ok(Some(rhio_net::protocol::receipts::AUDIT_REQUEST))) => Box::pin(super::audits::serve(cx, incoming)).await,
+        Ok(Ok(Some(rhio_net::protocol::service::REQUEST))) => Box::pin(services.serve(incoming)).await,
         Ok(Ok(_)) => serve_request(cx, incoming, deadline).await,
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(StreamError::Timeout.into()),

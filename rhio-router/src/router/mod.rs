@@ -44,6 +44,7 @@ mod layers;
 mod membership;
 mod names;
 mod object_listing;
+mod peer_requests;
 mod pin_commands;
 mod proofs;
 mod pull;
@@ -60,6 +61,7 @@ mod snapshot;
 mod startup;
 mod subscription_commands;
 mod tasks;
+mod validation;
 mod waits;
 
 use advertised_logs::AdvertisedLogs;
@@ -68,6 +70,7 @@ pub use commands::Command;
 use layers::Layers;
 use membership::Membership;
 pub use object_listing::{ObjectInfo, ObjectPage};
+pub use peer_requests::{PeerHandler, PeerRequestError, PeerRequests};
 pub use proofs::ProofRequest;
 pub use receipts::ReaderReceipts;
 use reconciler::Reconciler;
@@ -75,6 +78,7 @@ pub use reply::Reply;
 pub use snapshot::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
 use startup::Gate;
 use tasks::Tasks;
+pub use validation::CandidateCursor;
 pub use waits::{AuditState, NodeAudit, WaitPart, WaitProgress, WaitRequest};
 
 /// Peers' streams that wait for the dispatcher.
@@ -113,6 +117,7 @@ pub struct Router {
     membership: Arc<Membership>,
     reads: objects::reader::Reads,
     waits: waits::Waits,
+    peer_requests: PeerRequests,
 }
 
 impl Router {
@@ -160,6 +165,7 @@ impl Router {
             store: Arc::new(store.for_term(lease, tasks.stop.clone())),
             blob_requests: Arc::new(BlobRequests::new(Arc::clone(&state))),
             poll_interval: settings.s3.as_ref().and_then(|s3| s3.poll_interval),
+            validation: Default::default(),
             has_notifications: settings.s3.as_ref().is_some_and(|s3| s3.events.is_some()),
             settle: settings.s3.as_ref().map_or(Duration::ZERO, S3::settle),
             started,
@@ -184,6 +190,7 @@ impl Router {
         let membership = Arc::new(Membership::new(Arc::clone(&layers.replication), Arc::clone(&reconciler), &settings));
         layers.replication.links.set_inviter(Arc::<Membership>::downgrade(&membership));
         let router = Self {
+            peer_requests: PeerRequests::new(layers.clone()),
             layers,
             settings,
             tasks,
@@ -194,7 +201,8 @@ impl Router {
         };
         router.reconcile(desired);
         router.spawn_background(connections, gate);
-        router.tasks.spawn(|stop| dispatch::serve(router.layers.clone(), incoming, stop, router.tasks.tracker.clone()));
+        let (layers, services) = (router.layers.clone(), router.peer_requests());
+        router.tasks.spawn(|stop| dispatch::serve(layers, services, incoming, stop, router.tasks.tracker.clone()));
         router
     }
 
@@ -231,6 +239,11 @@ impl Router {
         self.reconciler.set_configured(desired);
     }
 
+    /// The configured and the joined peers, and their changes. Joined peers are loaded shortly after the start.
+    pub fn nodes(&self) -> tokio::sync::watch::Receiver<Vec<crate::settings::Node>> {
+        self.reconciler.nodes.subscribe()
+    }
+
     /// The state of every entry and peer. It does no IO.
     pub fn status(&self) -> Status {
         let mut status = self.reconciler.with_view(|view| snapshot::take(&self.layers, view));
@@ -257,6 +270,11 @@ impl Router {
     /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
     pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<ObjectFailure>> {
         object_listing::failures(&self.layers.objects, id, after, max)
+    }
+
+    /// Requests to and from the services of peers.
+    pub fn peer_requests(&self) -> PeerRequests {
+        self.peer_requests.clone()
     }
 
     /// The S3 client's request counters. `None` without an S3 server.

@@ -1,0 +1,23 @@
+//! A request to a named service above the router. Each service defines its own bodies.
+
+use bytes::Bytes;
+
+/// The node responds to [`REQUEST`].
+pub const CAPABILITY: &str = "services";
+/// The kind of the request's frame. Its payload is the service's name, a zero byte and the body.
+pub const REQUEST: u8 = 29;
+/// The kind of the response's frame. Its payload is the body.
+pub const RESPONSE: u8 = 30;
+/// The longest payload of either.
+pub const MAX_LEN: usize = 5 * 1024 * 1024;
+
+/// The payload of a request.
+pub fn join(service: &str, body: &[u8]) -> Vec<u8> {
+    [service.as_bytes(), &[0], body].concat()
+}
+
+/// The service's name and the body.
+pub fn split(payload: &Bytes) -> Option<(&str, Bytes)> {
+    let name = payload.split(|byte| *byte == 0).next().filter(|name| name.len() < payload.len())?;
+    Some((std::str::from_utf8(name).ok()?, payload.slice(name.len() + 1..)))
+}

@@ -1,0 +1,141 @@
+//! Bounded requests between the layers above the router, on the connections that replication uses.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rhio_core::id::PublicKey;
+use rhio_core::wire::CloseCode;
+use rhio_net::connection::Connection;
+use rhio_net::links::Incoming;
+use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN, REQUEST, RESPONSE};
+use rhio_net::stream::{self, StreamError};
+use thiserror::Error;
+use tokio::time::timeout;
+
+use super::layers::Layers;
+use crate::replication::session_error::SessionError;
+use crate::runtime::quotas::Quotas;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, PeerTimeout, RESPONSE_TIMEOUT, within};
+use crate::status::Report;
+
+/// Requests that are served at once: in total, and for one peer.
+const MAX_CONCURRENT: (usize, usize) = (32, 8);
+/// How long a request may wait for its turn, and then for its handler.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Responds to a peer, which the connection has authenticated. Any admitted peer can call it, so it checks access itself.
+/// `None` means that the service is unavailable.
+pub type PeerHandler = Arc<dyn Fn(PublicKey, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+
+/// Why a peer sent no response.
+#[derive(Debug, Error)]
+pub enum PeerRequestError {
+    /// There is no connection.
+    #[error("not connected to the peer")]
+    NotConnected,
+    /// The peer lacks the capability.
+    #[error("the peer runs an older release")]
+    Unsupported,
+    /// The request failed, and may be retried.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Sends requests to peers' services and serves this node's. Cheap to clone.
+#[derive(Clone)]
+pub struct PeerRequests {
+    layers: Layers,
+    handlers: Arc<Mutex<HashMap<&'static str, PeerHandler>>>,
+    quotas: Arc<Quotas>,
+}
+
+impl PeerRequests {
+    pub(super) fn new(layers: Layers) -> Self {
+        Self { layers, handlers: Arc::default(), quotas: Arc::new(Quotas::new(MAX_CONCURRENT.0, MAX_CONCURRENT.1)) }
+    }
+
+    /// Serves `service` for as long as the router runs. The handler must not own this value.
+    pub fn register(&self, service: &'static str, handler: PeerHandler) {
+        self.handlers.lock().unwrap_or_else(PoisonError::into_inner).insert(service, handler);
+    }
+
+    /// Whether there is a connection with a peer.
+    pub fn is_connected(&self, peer: &PublicKey) -> bool {
+        self.layers.replication.links.get(peer).is_some()
+    }
+
+    /// The report of the subscription that replicates an author's messages into a stream.
+    pub fn subscription(&self, stream: &str, author: &PublicKey) -> Option<Report> {
+        let subscriptions = self.layers.messages.registry.subscriptions();
+        subscriptions.iter().find(|one| one.stream == stream && one.author == *author).map(|one| one.status.report())
+    }
+
+    /// Sends one request to a connected peer. It does not dial.
+    ///
+    /// # Errors
+    /// When the peer is not connected, is too old, fails or does not respond in time.
+    pub async fn request(&self, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
+        let payload = service::join(service, body);
+        if payload.len() > MAX_LEN {
+            return Err(PeerRequestError::Failed(format!("the request exceeds {MAX_LEN} bytes")));
+        }
+        let connection = self.layers.replication.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
+        if !connection.supports(CAPABILITY).await {
+            let is_known = connection.capabilities().is_some() && connection.close_reason().is_none();
+            return Err(if is_known { PeerRequestError::Unsupported } else { PeerRequestError::NotConnected });
+        }
+        let exchange = async {
+            let (mut writer, mut reader) = stream::open(&connection).await?;
+            writer.send_extension(REQUEST, &payload).await?;
+            reader.next_extension(RESPONSE, MAX_LEN).await?.ok_or(StreamError::Truncated)
+        };
+        while_active(&connection, exchange).await.map_err(|error| match connection.close_reason() {
+            Some(_) => PeerRequestError::NotConnected,
+            None => PeerRequestError::Failed(error.to_string()),
+        })
+    }
+
+    /// Serves one request.
+    pub(super) async fn serve(&self, mut incoming: Incoming) -> Result<(), SessionError> {
+        let outcome = self.respond(&mut incoming).await;
+        match &outcome {
+            Ok(()) => incoming.writer.finish().await,
+            Err(error) => {
+                incoming.reader.stop(error.code());
+                incoming.writer.reset(error.code());
+            }
+        }
+        outcome
+    }
+
+    async fn respond(&self, incoming: &mut Incoming) -> Result<(), SessionError> {
+        let unavailable = || SessionError::Refused(CloseCode::Unavailable);
+        let _share = timeout(HANDLER_TIMEOUT, self.quotas.take(incoming.peer)).await.map_err(|_| unavailable())?;
+        let reading = incoming.reader.next_extension(REQUEST, MAX_LEN);
+        let payload = while_active(&incoming.connection, reading).await?.unwrap_or_default();
+        let (service, body) = service::split(&payload).ok_or(StreamError::Unexpected)?;
+        let handler = self.handlers.lock().unwrap_or_else(PoisonError::into_inner).get(service).cloned();
+        let response = timeout(HANDLER_TIMEOUT, handler.ok_or_else(unavailable)?(incoming.peer, body)).await;
+        let response = response.ok().flatten().filter(|body| body.len() <= MAX_LEN).ok_or_else(unavailable)?;
+        within(FRAME_TIMEOUT, incoming.writer.send_extension(RESPONSE, &response)).await
+    }
+}
+
+/// Runs `operation` with a timeout that traffic on the connection extends, because a slow link needs long for a large frame.
+async fn while_active<T>(
+    connection: &Connection,
+    operation: impl Future<Output = Result<T, StreamError>>,
+) -> Result<T, SessionError> {
+    let (mut operation, mut idle) = (pin!(operation), IdleTimeout::new(RESPONSE_TIMEOUT, FRAME_TIMEOUT));
+    loop {
+        match timeout(Duration::from_secs(1), &mut operation).await {
+            Ok(outcome) => return Ok(outcome?),
+            Err(_) if idle.is_over(connection) => return Err(PeerTimeout.into()),
+            Err(_) => {}
+        }
+    }
+}
