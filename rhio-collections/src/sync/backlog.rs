@@ -1,0 +1,98 @@
+//! Decides which missing deltas to fetch, and which to leave to replication, which would store them a second time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rhio_core::id::PublicKey;
+use rhio_crdt::Seen;
+use tokio::time::Instant;
+
+/// How long replication may bring none of an author's oldest missing deltas.
+const SHORT_GRACE: Duration = Duration::from_secs(3);
+const LONG_GRACE: Duration = Duration::from_secs(15);
+
+/// Whether replication will bring an author's deltas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outlook {
+    /// They are this node's or a former member's.
+    Never,
+    /// The subscription has caught up, or the author is away.
+    Unlikely,
+    /// The subscription has a backlog, or is about to resume.
+    Likely,
+    /// The operator has paused it, which anti-entropy respects.
+    Paused,
+}
+
+/// For each author, the deltas that have been missing longest, and when one of them last arrived. Newer ones do not count as
+/// progress: an author that keeps writing would hide those that it has lost.
+#[derive(Debug, Default)]
+pub struct Backlog(BTreeMap<PublicKey, (Seen, Instant)>);
+
+impl Backlog {
+    /// Takes what is missing at `now`, and returns the part to fetch.
+    pub fn due(&mut self, missing: &Seen, outlook: impl Fn(&PublicKey) -> Outlook, now: Instant) -> Seen {
+        let authors: BTreeSet<_> = missing.ranges().map(|(author, ..)| author).collect();
+        self.0.retain(|author, _| authors.contains(author));
+        let mut due = Seen::default();
+        for author in authors {
+            let grace = match outlook(&author) {
+                Outlook::Never => Duration::ZERO,
+                Outlook::Unlikely => SHORT_GRACE,
+                Outlook::Likely => LONG_GRACE,
+                Outlook::Paused => {
+                    self.0.remove(&author);
+                    continue;
+                }
+            };
+            let (oldest, since) = self.0.entry(author).or_insert_with(|| (Seen::default(), now));
+            let left = oldest.intersection(missing);
+            if left.is_empty() || grace.is_zero() {
+                (*oldest, *since) = (missing.clone(), now);
+                oldest.retain_authors(|other| *other == author);
+            } else if left != *oldest {
+                (*oldest, *since) = (left, now);
+            }
+            if now.duration_since(*since) >= grace {
+                due.merge(oldest);
+            }
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ranges: &[std::ops::RangeInclusive<u64>]) -> Seen {
+        let (mut seen, author) = (Seen::default(), p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key());
+        ranges.iter().for_each(|range| seen.insert_range(author.into(), 7, range.clone()));
+        seen
+    }
+
+    /// The first second in which something is due, and what.
+    fn first_due(outlook: Outlook, missing_at: impl Fn(u64) -> Seen) -> Option<(u64, Seen)> {
+        let (mut backlog, start) = (Backlog::default(), Instant::now());
+        let due = |second| (second, backlog.due(&missing_at(second), |_| outlook, start + Duration::from_secs(second)));
+        (0..100).map(due).find(|(_, due)| !due.is_empty())
+    }
+
+    #[test]
+    fn the_wait_depends_on_the_subscription() {
+        let waits = [Outlook::Never, Outlook::Unlikely, Outlook::Likely, Outlook::Paused]
+            .map(|outlook| first_due(outlook, |_| ids(&[1..=2, 4..=5])).map(|(second, _)| second));
+        assert_eq!(waits, [Some(0), Some(3), Some(15), None]);
+    }
+
+    #[test]
+    fn replication_that_makes_progress_is_left_alone() {
+        assert_eq!(first_due(Outlook::Unlikely, |second| ids(&[second + 1..=500, 600..=700])), None);
+    }
+
+    #[test]
+    fn new_deltas_in_flight_neither_hide_lost_ones_nor_are_fetched_with_them() {
+        let due = first_due(Outlook::Unlikely, |second| ids(&[1..=2, 4..=5, 100 + second..=100 + second]));
+        assert_eq!(due, Some((4, ids(&[1..=2, 4..=5]))));
+    }
+}

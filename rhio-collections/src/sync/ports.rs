@@ -1,0 +1,80 @@
+//! What anti-entropy needs from the collection and from the network.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rhio_core::id::PublicKey;
+use rhio_crdt::{Definition, Seen};
+
+use crate::store::Store;
+
+/// This node's copy of a collection.
+pub trait Local: Send + Sync {
+    /// The definition in effect.
+    fn definition(&self) -> Arc<Definition>;
+    /// Names and keys of the members, without this node and former members.
+    fn other_members(&self) -> Vec<(String, Option<PublicKey>)>;
+    /// Its streams.
+    fn store(&self) -> &Store;
+    /// How far the fold is. It does no IO.
+    fn progress(&self) -> Progress;
+    /// The ids of all deltas that were stored before the call.
+    fn seen(&self) -> impl Future<Output = Result<Seen, String>> + Send;
+}
+
+/// Changes whenever [`Local::seen`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// What can be compared.
+    pub phase: Phase,
+    /// Changes when the fold is reloaded or starts over.
+    pub generation: u64,
+    /// The number of ids.
+    pub deltas: u64,
+}
+
+/// What can be compared with other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Nothing: the collection is starting or has failed.
+    Unavailable,
+    /// The definition.
+    Rebuilding,
+    /// The definition and the deltas.
+    Ready,
+}
+
+/// The other nodes.
+pub trait Peers: Send + Sync {
+    /// Whether there is a connection. It does no IO.
+    fn is_connected(&self, peer: &PublicKey) -> bool;
+    /// The state of the subscription that replicates an author's deltas into a stream. It does no IO.
+    fn replication(&self, stream: &str, author: &PublicKey) -> Replication;
+    /// Sends a request to the peer's [`serve`](super::serve), with a timeout.
+    fn request(&self, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Result<Bytes, PeerError>>;
+}
+
+/// The state of a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replication {
+    /// It is active and has no lag.
+    CaughtUp,
+    /// It is active, and its lag is not known to be zero.
+    Behind,
+    /// It is starting or retrying.
+    Waiting,
+    /// An operator has paused it.
+    Paused,
+}
+
+/// Why a peer sent no response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerError {
+    /// There is no connection.
+    NotConnected,
+    /// Its release has no collections.
+    Unsupported,
+    /// The request failed, and may be retried.
+    Failed(String),
+}
