@@ -91,7 +91,8 @@ def test_each_write_is_applied_once_although_its_response_is_lost(node):
     written_back = lossy(users.put, created.id, patched.properties, if_match=patched.version)
     assert written_back.properties == patched.properties
 
-    first, *_ = users.deltas(created.id)
+    first, second, third = users.deltas(created.id)
+    assert (second.add, second.remove, third.op) == ({"visits": 1, "tags": ["y"]}, ["grant"], "noop")
     [name] = users.get_lossless(created.id).properties["name"]
     assert (name.value, name.op, name.node, name.delta, name.concurrent) == ("Ada", "set", "berlin", first.id, False)
     assert users.get(created.id, at=first.time, author="berlin").properties == ada

@@ -81,7 +81,7 @@ impl Client {
             if !is_refused && !std::mem::replace(&mut is_reached, true) {
                 retry.progressed();
             }
-            may_have_run |= !is_refused && matches!(error.status(), None | Some(500 | 502..=504));
+            may_have_run |= !is_refused && matches!(error.status(), None | Some(500 | 502 | 504));
             if let Some(backoff) = retry.backoff(&error, self.node.timeout) {
                 tokio::time::sleep(backoff).await;
                 continue;

@@ -22,6 +22,7 @@ use crate::datasets::address;
 /// A collection whose entities have the properties `T`, from [`Client::collection`].
 ///
 /// Members write concurrently, so a merged entity can lack a property that each of them wrote. Give such fields a default.
+/// `create` and `put` store `None` as null, which a schema may refuse; `#[serde(skip_serializing_if)]` leaves it out.
 pub struct Collection<T = Properties> {
     client: Client,
     path: String,

@@ -42,7 +42,7 @@ pub use client::Client;
 pub use collection::Collection;
 pub use error::Error;
 pub use listing::Listing;
-pub use model::{Candidate, CollectionInfo, Delta, Entity, Listed, Lossless, Op, Properties, Version};
+pub use model::{Candidate, CollectionInfo, Delta, DeltaOp, Entity, Listed, Lossless, Op, Properties, Version};
 pub use patch::Patch;
 pub use query::Query;
 pub use votes::{Vote, Votes};

@@ -101,9 +101,30 @@ pub struct Delta {
     pub node: Option<String>,
     /// When it was written, in RFC 3339.
     pub time: String,
-    /// The other fields, such as the changes.
-    #[serde(flatten)]
-    pub details: Map<String, Value>,
+    /// What it does to the entity.
+    pub op: DeltaOp,
+    /// The properties that it sets.
+    pub set: Properties,
+    /// What it adds to `sum` and `union` properties.
+    pub add: Properties,
+    /// The properties that it removes.
+    pub remove: Vec<String>,
+}
+
+/// What a delta does to its entity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DeltaOp {
+    /// Creates or changes it.
+    Write,
+    /// Deletes it.
+    Delete,
+    /// Only records the idempotency key of a write that changed nothing.
+    Noop,
+    /// An operation of a newer node.
+    #[serde(other)]
+    Unknown,
 }
 
 /// A collection of a node.

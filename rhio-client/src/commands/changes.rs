@@ -59,7 +59,11 @@ impl Input {
 
     /// The same for a write that cannot add.
     pub async fn read_whole(self) -> Result<(Option<String>, Properties), Failure> {
-        let Changes { id, patch } = self.read(Vec::new()).await?;
+        let removals: Vec<_> =
+            self.set.iter().filter(|(_, value)| value.is_null()).map(|(name, _)| name.clone()).collect();
+        let Changes { id, mut patch } = self.read(Vec::new()).await?;
+        // Such a write stores null as a value.
+        patch.properties.retain(|name, value| !(value.is_null() && removals.contains(name)));
         if patch.add.is_empty() { Ok((id, patch.properties)) } else { Err(Failure::usage("only patch takes \"add\"")) }
     }
 }

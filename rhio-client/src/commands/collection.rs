@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::changes::{Assignment, Input, assignment};
 use super::console::{Console, Failure, to_json};
 use super::ls::{short_name, whole_seconds};
-use crate::collections::{Client, CollectionInfo, Delta, Listed, Listing, Properties, Query, Write};
+use crate::collections::{Client, CollectionInfo, Delta, DeltaOp, Listed, Listing, Properties, Query, Write};
 
 const WRITE_HELP: &str = "\
 JSON is the properties themselves, or the API's body with \"properties\" (and \"add\" for patch), so
@@ -404,8 +404,18 @@ fn entity_line<T: Serialize>(Listed { id, properties, .. }: &Listed<T>) -> Strin
     format!("{}  {}", visible(id.as_bytes()), to_json(properties))
 }
 
-fn delta_line(Delta { entity, author, node, time, details, .. }: &Delta) -> String {
+fn delta_line(Delta { entity, author, node, time, op, set, add, remove, .. }: &Delta) -> String {
     let key = author.to_string();
     let head = format!("{}  {}  {entity}", whole_seconds(time), short_name(node.as_deref().unwrap_or(&key), author));
-    format!("{}  {}", visible(head.as_bytes()), to_json(details))
+    let mut parts = vec![visible(head.as_bytes())];
+    match op {
+        DeltaOp::Delete => parts.push("delete".to_owned()),
+        DeltaOp::Noop => parts.push("no change".to_owned()),
+        _ => {
+            parts.extend((!set.is_empty()).then(|| format!("set {}", to_json(set))));
+            parts.extend((!add.is_empty()).then(|| format!("add {}", to_json(add))));
+            parts.extend((!remove.is_empty()).then(|| format!("remove {}", to_json(remove))));
+        }
+    }
+    parts.join("  ")
 }

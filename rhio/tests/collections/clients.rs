@@ -201,7 +201,8 @@ async fn the_commands_write_read_and_vote_and_escape_what_a_peer_wrote() {
     let rest = ok(&a, &format!("collection ids users --cursor {}", page["next"].as_str().unwrap())).await;
     assert_eq!((&page["ids"], rest.as_str()), (&json!(["ada"]), "eve\\u{202e}"));
     assert_eq!(ok(&a, "collection ids users --at 2001-01-01T00:00:00+01:00").await, "");
-    assert_eq!(ok(&a, "collection deltas users").await.lines().count(), 4);
+    let deltas = ok(&a, "collection deltas users").await;
+    assert!(deltas.lines().count() == 4 && deltas.contains("  a  ada  remove [\"zip\"]\n"), "{deltas}");
     assert_eq!(ok(&a, "collection deltas users ada --count").await, "3");
     assert_eq!(ok(&a, "collection delete users ada").await, "");
     fails(&a, "collection get users ada", 1).await;

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from functools import partial
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import Any, Generic, Literal, Optional, TypeVar, overload
 from urllib.parse import quote, urlencode
 
 from ._http import Http
@@ -43,19 +43,22 @@ class Candidate:
     time: str
     delta: str
     concurrent: bool
-    node: str | None = None
+    node: Optional[str] = None  # noqa: UP045 - Python 3.9 evaluates it in `decode`.
 
 
 @dataclass(frozen=True)
 class Delta:
-    """One signed change of an entity. `details` has the other fields, such as the changes."""
+    """One signed change of an entity. `op` is "write", "delete", or "noop" for a write that changed nothing."""
 
     id: str
     entity: str
     author: str
-    node: str | None
+    node: Optional[str]  # noqa: UP045
     time: str
-    details: dict[str, Any]
+    op: str
+    set: dict[str, Any]
+    add: dict[str, Any]
+    remove: list[str]
 
 
 @dataclass(frozen=True)
@@ -183,9 +186,7 @@ class Collection(Generic[_T]):
         self, id: str | None = None, *, author: str | None = None, at: str | datetime | None = None
     ) -> Iterator[Delta]:
         """The deltas of one entity or of all, in the order in which the node stored them."""
-        for fields in self._items("deltas", entity=id, author=author, at=at):
-            named = {name: fields.pop(name, None) for name in ("id", "entity", "author", "node", "time")}
-            yield Delta(**named, details=fields)
+        return map(partial(decode, Delta), self._items("deltas", entity=id, author=author, at=at))
 
     def count_deltas(
         self, id: str | None = None, *, author: str | None = None, at: str | datetime | None = None

@@ -20,7 +20,9 @@ def encode(value: object) -> bytes:
 
 def _plain(value: object) -> object:
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+        # An optional field without a value is absent, since a schema may refuse null.
+        pairs = ((field, getattr(value, field.name)) for field in dataclasses.fields(value))
+        return {field.name: v for field, v in pairs if v is not None or field.default is not None}
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, (set, frozenset)):
