@@ -295,6 +295,11 @@ impl Store {
     }
 }
 
+/// The entity of a state in the index.
+pub(crate) fn record_id(record: &Record) -> Option<String> {
+    subjects::state_id(std::str::from_utf8(&record.subject).ok()?)
+}
+
 /// The key of a message of the KV bucket.
 pub fn view_key(record: &Record) -> Option<&str> {
     std::str::from_utf8(&record.subject).ok()?.splitn(3, '.').nth(2)

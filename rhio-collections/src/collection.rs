@@ -1,0 +1,298 @@
+//! The handle of one collection.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, RwLock, Weak};
+use std::time::Duration;
+
+use rhio_core::id::PublicKey;
+use rhio_crdt::{Definition, EntityState, Seen, Write};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::error::Error;
+use crate::request::{Barrier, Claim, QUEUE_BYTES, QueuedRead, QueuedWrite, Request, Written, size_of_write, weight};
+use crate::spec::{Member, Resolved, Spec};
+use crate::status::{State, Status};
+use crate::store::Store;
+use crate::sync::{Local, Phase, Progress};
+
+/// How long a request waits for the worker.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer a write may take once it has started. It exceeds the timeout of an append.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
+/// How far a receiver of changes may fall behind.
+const MAX_CHANGES: usize = 4096;
+/// The entities of one request to the worker.
+const MAX_READ_IDS: usize = 256;
+
+/// A node's collections by name.
+pub(crate) type Registry = RwLock<BTreeMap<String, Collection>>;
+
+/// A notification that reads return something new.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A delta for this entity was applied.
+    Entity(String),
+    /// The collection became ready, and any entity may have changed.
+    Reset,
+}
+
+/// A collection. Cheap to clone, and valid across redefinitions and rebuilds.
+///
+/// Requests fail with 503 when the collection cannot serve them within a few seconds.
+#[derive(Clone, Debug)]
+pub struct Collection(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    name: String,
+    node: PublicKey,
+    store: Store,
+    registry: Weak<Registry>,
+    resolved: watch::Sender<Arc<Resolved>>,
+    status: watch::Sender<Status>,
+    changes: broadcast::Sender<Change>,
+    /// Bounded by `queue_space`.
+    queue: mpsc::UnboundedSender<Request>,
+    queue_space: Arc<Semaphore>,
+}
+
+impl Collection {
+    /// The handle, and the queue for its worker.
+    pub(crate) fn new(
+        spec: Spec,
+        node: PublicKey,
+        store: Store,
+        registry: Weak<Registry>,
+    ) -> (Self, mpsc::UnboundedReceiver<Request>) {
+        let (queue, requests) = mpsc::unbounded_channel();
+        let shared = Shared {
+            name: spec.name.clone(),
+            node,
+            store,
+            registry,
+            resolved: watch::Sender::new(Arc::new(Resolved::new(spec, node, &BTreeMap::new()))),
+            status: watch::Sender::default(),
+            changes: broadcast::Sender::new(MAX_CHANGES),
+            queue,
+            queue_space: Arc::new(Semaphore::new(QUEUE_BYTES)),
+        };
+        (Self(Arc::new(shared)), requests)
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// This node's key.
+    pub fn node(&self) -> PublicKey {
+        self.0.node
+    }
+
+    /// Its streams.
+    pub fn store(&self) -> &Store {
+        &self.0.store
+    }
+
+    /// Its members' keys, schema and resolvers.
+    pub fn definition(&self) -> Arc<Definition> {
+        self.0.resolved.borrow().definition.clone()
+    }
+
+    /// Its members, this node first. An unresolved name has the key that it had last, if any.
+    pub fn members(&self) -> Vec<Member> {
+        self.0.resolved.borrow().members.clone()
+    }
+
+    /// Its former members.
+    pub fn former_members(&self) -> Vec<Member> {
+        self.0.resolved.borrow().former_members.clone()
+    }
+
+    /// The name of a member or former member.
+    pub fn member_name(&self, key: &PublicKey) -> Option<String> {
+        let resolved = self.0.resolved.borrow();
+        let member = resolved.authors().find(|member| member.key.as_ref() == Some(key) && !member.name.is_empty());
+        member.map(|member| member.name.clone())
+    }
+
+    /// The key of a member or former member.
+    pub fn member_key(&self, name: &str) -> Option<PublicKey> {
+        self.0.resolved.borrow().authors().find(|member| member.name == name)?.key
+    }
+
+    /// A collection of the same node.
+    pub fn sibling(&self, name: &str) -> Option<Self> {
+        self.0.registry.upgrade()?.read().ok()?.get(name).cloned()
+    }
+
+    /// Whether it serves requests.
+    pub fn is_ready(&self) -> bool {
+        self.0.status.borrow().state == State::Ready
+    }
+
+    /// The number of admitted, distinct deltas: all, or one author's.
+    pub fn delta_count(&self, author: Option<&PublicKey>) -> u64 {
+        let deltas = &self.0.status.borrow().deltas;
+        author.map_or_else(|| deltas.values().sum(), |author| deltas.get(author).copied().unwrap_or(0))
+    }
+
+    /// Local and remote changes. A receiver that lags must treat that as [`Change::Reset`].
+    pub fn changes(&self) -> broadcast::Receiver<Change> {
+        self.0.changes.subscribe()
+    }
+
+    /// Waits until it serves requests.
+    pub async fn ready(&self) -> Result<(), Error> {
+        let mut status = self.0.status.subscribe();
+        let is_ready = timeout(QUEUE_TIMEOUT, status.wait_for(|status| status.state == State::Ready)).await.is_ok();
+        if is_ready { Ok(()) } else { Err(Error::unavailable(self.delay())) }
+    }
+
+    /// Writes, and returns once the delta is durable and readable here. If the future is dropped, the write may still
+    /// be applied.
+    pub async fn write(&self, write: Write) -> Result<Written, Error> {
+        write.check()?;
+        let deadline = Instant::now() + QUEUE_TIMEOUT;
+        let permit = self.reserve(size_of_write(&write), deadline).await.map_err(Error::not_applied)?;
+        let (claim, (reply, mut response)) = (Claim::default(), oneshot::channel());
+        // A closed queue drops the request, and its sender with it.
+        let _ = self.0.queue.send(Request::Write(Box::new(QueuedWrite { write, claim: claim.clone(), reply, permit })));
+        match timeout_at(deadline, &mut response).await {
+            Ok(Ok(result)) => result,
+            _ if claim.take() => Err(Error::not_applied(self.delay())),
+            Ok(Err(_)) => Err(Error::unknown_outcome(self.delay())),
+            Err(_) => match timeout(COMMIT_TIMEOUT, response).await {
+                Ok(Ok(result)) => result,
+                _ => Err(Error::unknown_outcome("timed out waiting for NATS to store the write")),
+            },
+        }
+    }
+
+    /// An entity's state. That of an unknown entity is empty.
+    pub async fn state(&self, id: &str) -> Result<Arc<EntityState>, Error> {
+        Ok(self.states(vec![id.to_owned()]).await?.pop().unwrap_or_default())
+    }
+
+    /// The states of entities, in their order.
+    pub async fn states(&self, ids: Vec<String>) -> Result<Vec<Arc<EntityState>>, Error> {
+        ids.iter().try_for_each(|id| rhio_crdt::check_id(id))?;
+        let (mut states, mut ids) = (Vec::with_capacity(ids.len()), ids.into_iter());
+        while ids.len() > 0 {
+            let ids: Vec<_> = ids.by_ref().take(MAX_READ_IDS).collect();
+            let bytes = ids.iter().map(|id| size_of::<String>() + id.len()).sum();
+            states
+                .extend(self.request(bytes, |reply, _permit| Request::Read(QueuedRead { ids, reply, _permit })).await?);
+        }
+        Ok(states)
+    }
+
+    /// The ids of the deltas that the stream held at the call, including signed ones that were rejected.
+    pub async fn seen(&self) -> Result<Seen, Error> {
+        self.request(0, |reply, permit| Request::Barrier(Barrier::Seen(reply), permit)).await
+    }
+
+    /// Writes the index, which otherwise lags behind acknowledged writes. Returns the sequence of the delta stream that
+    /// it covers.
+    pub async fn applied(&self) -> Result<u64, Error> {
+        self.request(0, |reply, permit| Request::Barrier(Barrier::Flush(reply), permit)).await
+    }
+
+    async fn request<T>(
+        &self,
+        bytes: usize,
+        build: impl FnOnce(oneshot::Sender<T>, OwnedSemaphorePermit) -> Request,
+    ) -> Result<T, Error> {
+        let deadline = Instant::now() + QUEUE_TIMEOUT;
+        let permit = self.reserve(bytes, deadline).await.map_err(Error::unavailable)?;
+        let (reply, response) = oneshot::channel();
+        let _ = self.0.queue.send(build(reply, permit));
+        timeout_at(deadline, response).await.ok().and_then(Result::ok).ok_or_else(|| Error::unavailable(self.delay()))
+    }
+
+    async fn reserve(&self, bytes: usize, deadline: Instant) -> Result<OwnedSemaphorePermit, String> {
+        let permit = timeout_at(deadline, self.0.queue_space.clone().acquire_many_owned(weight(bytes))).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| self.delay())
+    }
+
+    /// Why a request was not served.
+    fn delay(&self) -> String {
+        let (name, status) = (self.name(), self.0.status.borrow());
+        match (status.state, &status.error) {
+            _ if self.0.queue.is_closed() => format!("collection {name} has stopped"),
+            (State::Rebuilding, _) => format!("collection {name} is rebuilding"),
+            (_, Some(error)) => format!("collection {name} is unavailable: {}", error.message),
+            (State::Ready, None) => format!("collection {name} is overloaded, or NATS is not responding"),
+            (State::Starting | State::Failed, None) => format!("collection {name} is starting"),
+        }
+    }
+
+    /// Replaces the spec, and returns whether that changed anything.
+    pub(crate) fn redefine(&self, spec: Spec) -> bool {
+        self.resolve(|current| Resolved::new(spec, self.node(), &current.names()))
+    }
+
+    /// Gives unresolved names the keys that a checkpoint remembers.
+    pub(crate) fn remember(&self, mut names: BTreeMap<String, PublicKey>) {
+        self.resolve(|current| {
+            names.extend(current.names());
+            Resolved::new(current.spec.clone(), self.node(), &names)
+        });
+    }
+
+    fn resolve(&self, next: impl FnOnce(&Resolved) -> Resolved) -> bool {
+        self.0.resolved.send_if_modified(|current| {
+            let next = next(current);
+            let is_changed = next.definition != current.definition || !next.authors().eq(current.authors());
+            *current = Arc::new(next);
+            is_changed
+        })
+    }
+
+    pub(crate) fn watch_spec(&self) -> watch::Receiver<Arc<Resolved>> {
+        self.0.resolved.subscribe()
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        self.0.status.borrow().clone()
+    }
+
+    pub(crate) fn report(&self, update: impl FnOnce(&mut Status)) {
+        self.0.status.send_modify(update);
+    }
+
+    pub(crate) fn notify(&self, change: impl FnOnce() -> Change) {
+        if self.0.changes.receiver_count() > 0 {
+            let _ = self.0.changes.send(change());
+        }
+    }
+}
+
+impl Local for Collection {
+    fn definition(&self) -> Arc<Definition> {
+        self.definition()
+    }
+
+    fn other_members(&self) -> Vec<(String, Option<PublicKey>)> {
+        self.members().into_iter().skip(1).map(|member| (member.name, member.key)).collect()
+    }
+
+    fn store(&self) -> &Store {
+        self.store()
+    }
+
+    fn progress(&self) -> Progress {
+        let status = self.0.status.borrow();
+        let phase = match status.state {
+            State::Ready => Phase::Ready,
+            State::Rebuilding => Phase::Rebuilding,
+            State::Starting | State::Failed => Phase::Unavailable,
+        };
+        Progress { phase, generation: status.generation, deltas: status.seen }
+    }
+
+    async fn seen(&self) -> Result<Seen, String> {
+        self.seen().await.map_err(|error| error.message)
+    }
+}

@@ -1,0 +1,179 @@
+//! A node's collections, and the tasks that run them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use p2panda_core::SigningKey;
+use rhio_core::id::PublicKey;
+use rhio_nats::client::Client;
+use rhio_nats::lease::Lease;
+use rhio_nats::settings;
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::collection::{Collection, Registry};
+use crate::spec::Spec;
+use crate::status::{Failure, State};
+use crate::store::Store;
+use crate::sync::{self, MemberStatus, Peers};
+use crate::worker;
+
+/// What an operator sees of a collection.
+#[derive(Clone, Debug)]
+pub struct CollectionStatus {
+    /// Its name.
+    pub name: String,
+    /// Whether it serves requests.
+    pub state: State,
+    /// Its last failure, until it is ready again.
+    pub error: Option<Failure>,
+    /// Entities that exist.
+    pub entities: u64,
+    /// Admitted, distinct deltas.
+    pub deltas: u64,
+    /// Messages of the delta stream that do not count.
+    pub rejected: u64,
+    /// The last of them, and why.
+    pub last_rejection: Option<String>,
+    /// Rebuilds of the index by this process.
+    pub rebuilds: u64,
+    /// KV keys that this process found wrong and rewrote.
+    pub view_repairs: u64,
+    /// Deltas that this process wrote.
+    pub writes: u64,
+    /// How it compares with the other members.
+    pub members: Vec<MemberStatus>,
+}
+
+/// The tasks of one collection, which stop when this is dropped.
+struct Running {
+    collection: Collection,
+    sync: Arc<sync::State>,
+    _stop: DropGuard,
+}
+
+/// A node's collections.
+pub struct Collections {
+    key: SigningKey,
+    client: Client,
+    state: settings::State,
+    lease: Lease,
+    peers: Arc<dyn Peers>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+    running: Mutex<BTreeMap<String, Running>>,
+    registry: Arc<Registry>,
+    names: watch::Sender<BTreeSet<String>>,
+}
+
+impl fmt::Debug for Collections {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Collections").field(&*self.names.borrow()).finish()
+    }
+}
+
+impl Collections {
+    /// Starts without any collection, and does no IO.
+    pub fn start(
+        key: SigningKey,
+        client: Client,
+        state: settings::State,
+        lease: Lease,
+        peers: Arc<dyn Peers>,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            key,
+            client,
+            state,
+            lease,
+            peers,
+            stop: stop.child_token(),
+            tasks: TaskTracker::new(),
+            running: Mutex::default(),
+            registry: Arc::default(),
+            names: watch::Sender::default(),
+        })
+    }
+
+    /// Starts, redefines and stops collections to match the specs. Stopping one deletes nothing.
+    pub fn reconcile(&self, specs: Vec<Spec>) {
+        let names: BTreeSet<_> = specs.iter().map(|spec| spec.name.clone()).collect();
+        let mut running = self.running();
+        let mut is_changed = !running.keys().eq(&names);
+        running.retain(|name, _| names.contains(name));
+        for spec in specs {
+            match running.get(&spec.name) {
+                Some(running) => is_changed |= running.collection.redefine(spec),
+                None => drop(running.insert(spec.name.clone(), self.spawn(spec))),
+            }
+        }
+        if is_changed {
+            let handles = running.iter().map(|(name, running)| (name.clone(), running.collection.clone()));
+            *self.registry.write().unwrap_or_else(PoisonError::into_inner) = handles.collect();
+            self.names.send_replace(names);
+        }
+    }
+
+    fn spawn(&self, spec: Spec) -> Running {
+        let store = Store::new(&self.client, &self.state, &spec.name, self.lease.clone());
+        let node = self.key.verifying_key().into();
+        let (collection, requests) = Collection::new(spec, node, store, Arc::downgrade(&self.registry));
+        let (stop, sync) = (self.stop.child_token(), Arc::<sync::State>::default());
+        self.tasks.spawn(worker::run(collection.clone(), self.key.clone(), requests, stop.clone()));
+        let anti_entropy = sync::run(collection.clone(), sync.clone(), self.peers.clone());
+        self.tasks.spawn(stop.clone().run_until_cancelled_owned(anti_entropy));
+        Running { collection, sync, _stop: stop.drop_guard() }
+    }
+
+    fn running(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The collection with this name.
+    pub fn get(&self, name: &str) -> Option<Collection> {
+        self.registry.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+    }
+
+    /// The names of the collections. It also notifies when one is redefined.
+    pub fn names(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.names.subscribe()
+    }
+
+    /// Every collection's status, by name. Does no IO.
+    pub fn status(&self) -> Vec<CollectionStatus> {
+        let describe = |(name, running): (&String, &Running)| {
+            let status = running.collection.status();
+            CollectionStatus {
+                name: name.clone(),
+                state: status.state,
+                error: status.error,
+                entities: status.entities,
+                deltas: status.deltas.values().sum(),
+                rejected: status.rejected,
+                last_rejection: status.last_rejection,
+                rebuilds: status.rebuilds,
+                view_repairs: status.view_repairs,
+                writes: status.writes,
+                members: running.sync.members(),
+            }
+        };
+        self.running().iter().map(describe).collect()
+    }
+
+    /// Responds to a peer's anti-entropy request.
+    pub async fn serve(&self, peer: PublicKey, request: Bytes) -> Bytes {
+        let find = |name: &str| self.running().get(name).map(|found| (found.collection.clone(), found.sync.clone()));
+        sync::serve(peer, request, find).await
+    }
+
+    /// Stops every collection, after at most two seconds for its last checkpoint.
+    pub async fn shutdown(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}

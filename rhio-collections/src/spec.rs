@@ -1,0 +1,83 @@
+//! A collection's configuration, and the definition that follows from it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rhio_core::id::PublicKey;
+use rhio_crdt::{Definition, Resolver, Schema};
+
+/// A node whose deltas count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its label at this site.
+    pub name: String,
+    /// `None` while the name is unresolved.
+    pub key: Option<PublicKey>,
+}
+
+/// One configured collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Spec {
+    /// Its name.
+    pub name: String,
+    /// This node's label.
+    pub node_name: String,
+    /// The members. This node is one, whether listed or not.
+    pub members: Vec<Member>,
+    /// Nodes whose deltas count, but with which nothing is replicated.
+    pub former_members: Vec<Member>,
+    /// The schema of an entity's properties.
+    pub schema: Option<Schema>,
+    /// By property. The default is `lww`.
+    pub resolvers: BTreeMap<String, Resolver>,
+}
+
+impl Spec {
+    /// A collection of this node alone, without schema or resolvers.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+}
+
+/// A spec whose unresolved names have the keys that they had last.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Resolved {
+    pub(crate) spec: Spec,
+    /// This node first.
+    pub(crate) members: Vec<Member>,
+    pub(crate) former_members: Vec<Member>,
+    pub(crate) definition: Arc<Definition>,
+}
+
+impl Resolved {
+    pub(crate) fn new(spec: Spec, node: PublicKey, remembered: &BTreeMap<String, PublicKey>) -> Self {
+        let fill = |member: &Member| Member {
+            name: member.name.clone(),
+            key: member.key.or_else(|| remembered.get(&member.name).copied()),
+        };
+        let mut members = vec![Member { name: spec.node_name.clone(), key: Some(node) }];
+        for member in spec.members.iter().map(fill) {
+            if member.key.is_none() || members.iter().all(|listed| listed.key != member.key) {
+                members.push(member);
+            }
+        }
+        let former_members: Vec<_> = spec.former_members.iter().map(fill).collect();
+        let definition = Arc::new(Definition {
+            name: spec.name.clone(),
+            members: members.iter().chain(&former_members).filter_map(|member| member.key).collect(),
+            schema: spec.schema.clone(),
+            resolvers: spec.resolvers.clone(),
+        });
+        Self { spec, members, former_members, definition }
+    }
+
+    /// Members, then former members.
+    pub(crate) fn authors(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().chain(&self.former_members)
+    }
+
+    /// The keys of the other nodes, by name.
+    pub(crate) fn names(&self) -> BTreeMap<String, PublicKey> {
+        self.authors().skip(1).filter_map(|member| Some((member.name.clone(), member.key?))).collect()
+    }
+}

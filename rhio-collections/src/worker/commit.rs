@@ -1,0 +1,208 @@
+//! Group commit: plans the waiting writes, appends their deltas in one pipeline, applies them and replies.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rhio_crdt::{Key, KeyLookup, SignedDelta};
+
+use super::admission::find_key;
+use super::checkpoint::Anchor;
+use super::draft::{Author, Draft, Plan};
+use super::fold::{Message, Own};
+use super::session::{Fault, Session};
+use crate::error::Error;
+use crate::request::{QueuedWrite, Written};
+use crate::store::{Op, Rejection, Slot};
+
+/// The queue space that one batch takes: at most 512 writes.
+const MAX_BATCH_WEIGHT: usize = 2 << 20;
+
+/// A write that waits for its batch.
+pub(super) struct Pending {
+    queued: Box<QueuedWrite>,
+    /// Set once it was deferred.
+    is_claimed: bool,
+}
+
+impl Pending {
+    pub(super) fn new(queued: Box<QueuedWrite>) -> Self {
+        Self { queued, is_claimed: false }
+    }
+
+    fn id(&self) -> &str {
+        &self.queued.write.id
+    }
+
+    fn reply(self, result: Result<Written, Error>) {
+        let _ = self.queued.reply.send(result);
+    }
+}
+
+/// A planned write whose reply depends on the append.
+struct InFlight {
+    pending: Pending,
+    result: Result<Written, Error>,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Its delta is in the append.
+    Appended,
+    /// NATS refused its delta.
+    Refused,
+    /// It has no delta.
+    Provisional,
+}
+
+impl Session {
+    /// Commits the first batch of `queue`. A fault before the append leaves the queue as it is.
+    pub(super) async fn commit(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
+        queue.retain(|pending| !pending.queued.reply.is_closed());
+        let mut weight = 0;
+        let fits = |pending: &&Pending| {
+            let has_room = weight < MAX_BATCH_WEIGHT;
+            weight += pending.queued.permit.num_permits();
+            has_room
+        };
+        let batch: Vec<_> = queue.iter().take_while(fits).collect();
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<_> = batch.iter().map(|pending| pending.id()).collect();
+        if self.load_checked(ids.clone()).await? {
+            self.catch_up().await?;
+            self.load(ids).await?;
+        }
+        let keys = self.find_keys(&batch, author).await?;
+
+        let (mut in_flight, mut deltas, mut deferred) = (Vec::new(), Vec::new(), Vec::new());
+        let mut draft = Draft::new(&self.definition, author, now());
+        for (mut pending, key) in queue.drain(..keys.len()).zip(keys) {
+            if !pending.is_claimed && !pending.queued.claim.take() {
+                continue;
+            }
+            pending.is_claimed = true;
+            match draft.plan(&pending.queued.write, self.cache.state(pending.id()), key) {
+                Plan::Append(delta, written) => {
+                    deltas.push(*delta);
+                    in_flight.push(InFlight { pending, result: Ok(written), stage: Stage::Appended });
+                }
+                Plan::Provisional(result) => in_flight.push(InFlight { pending, result, stage: Stage::Provisional }),
+                Plan::Reply(result) => pending.reply(result),
+                Plan::Defer => deferred.push(pending),
+            }
+        }
+        drop(draft);
+        deferred.into_iter().rev().for_each(|pending| queue.push_front(pending));
+        if deltas.is_empty() { Ok(()) } else { self.append(deltas, in_flight, queue).await }
+    }
+
+    /// Each write's idempotency key, and what the applied deltas say of it.
+    async fn find_keys(&self, batch: &[&Pending], author: &Author) -> Result<Vec<Option<(Key, KeyLookup)>>, Fault> {
+        let (mut keys, mut slots) = (Vec::with_capacity(batch.len()), Vec::new());
+        for pending in batch {
+            let key = pending.queued.write.key(&author.public_key());
+            let key = key.map(|key| (key, self.cache.state(pending.id()).find_key(&key)));
+            if let Some((key, KeyLookup::Unknown)) = &key {
+                slots.push(Slot::new(pending.id(), Some(&key.token)));
+            }
+            keys.push(key);
+        }
+        if !slots.is_empty() {
+            let unknown = keys.iter_mut().flatten().filter(|(_, lookup)| *lookup == KeyLookup::Unknown);
+            for ((key, lookup), records) in unknown.zip(self.store.keyed(&slots).await?) {
+                *lookup = find_key(&self.store, &self.definition, &records, key, self.progress.anchor.seq);
+            }
+        }
+        Ok(keys)
+    }
+
+    async fn append(
+        &mut self,
+        deltas: Vec<SignedDelta>,
+        mut in_flight: Vec<InFlight>,
+        queue: &mut VecDeque<Pending>,
+    ) -> Result<(), Fault> {
+        let slots: Vec<_> = deltas.iter().map(|signed| Slot::of(signed.delta())).collect();
+        let append = |(slot, signed): (_, &SignedDelta)| Op::Append { slot, payload: signed.bytes().clone() };
+        let ops: Vec<_> = slots.iter().zip(&deltas).map(append).collect();
+        let results = match self.writer.write(&ops).await {
+            Ok(results) => results,
+            Err(error) => return Err(abort(in_flight, queue, error.into())),
+        };
+
+        let (mut stored, mut refused) = (Vec::new(), HashSet::new());
+        let appended = in_flight.iter_mut().filter(|write| write.stage == Stage::Appended);
+        for ((write, signed), result) in appended.zip(deltas).zip(results) {
+            let (delta, bytes) = signed.into_parts();
+            match result {
+                Ok(seq) => {
+                    stored.push(Message { anchor: Anchor::new(seq, &bytes), size: bytes.len(), delta: Ok(delta) })
+                }
+                Err(rejection) => {
+                    (write.result, write.stage) = (Err(refusal(&rejection)), Stage::Refused);
+                    refused.insert(delta.entity);
+                }
+            }
+        }
+        self.collection.report(|status| status.writes += stored.len() as u64);
+        let first = self.progress.anchor.seq + 1;
+        let last = stored.iter().map(|message| message.anchor.seq).max().unwrap_or_default();
+        let outcome = if stored.iter().zip(first..).all(|(message, seq)| message.anchor.seq == seq) {
+            self.apply(&stored, &HashSet::new()).await
+        } else if stored.iter().all(|message| message.anchor.seq >= first) {
+            let mut own: Own = stored.into_iter().map(|message| (message.anchor.seq, message)).collect();
+            self.fold_until(last, u64::MAX, &mut own).await
+        } else {
+            return Err(abort(in_flight, queue, Fault::Deltas));
+        };
+        match outcome {
+            Err(fault) if self.progress.anchor.seq < last => Err(abort(in_flight, queue, fault)),
+            // The deltas are durable and applied. If the view failed, the next session writes it.
+            outcome => {
+                in_flight.into_iter().for_each(|write| self.finish(write, &refused, queue));
+                outcome
+            }
+        }
+    }
+
+    /// Replies. A write that was planned together with a refused one may have seen a state that never existed.
+    fn finish(&mut self, write: InFlight, refused: &HashSet<String>, queue: &mut VecDeque<Pending>) {
+        let InFlight { pending, mut result, stage } = write;
+        if refused.contains(pending.id()) {
+            if stage == Stage::Provisional {
+                return queue.push_back(pending);
+            }
+            if let Ok(written) = &mut result
+                && self.cache.touch(pending.id())
+            {
+                let state = self.cache.state(pending.id());
+                (written.entity, written.version) = (state.resolved(&self.definition), state.version());
+            }
+        }
+        pending.reply(result);
+    }
+}
+
+/// Ends a batch whose deltas may or may not be stored, and returns the fault.
+fn abort(in_flight: Vec<InFlight>, queue: &mut VecDeque<Pending>, fault: Fault) -> Fault {
+    for InFlight { pending, result, stage } in in_flight {
+        match stage {
+            Stage::Appended => pending.reply(Err(Error::unknown_outcome(&fault))),
+            Stage::Refused => pending.reply(result),
+            Stage::Provisional => queue.push_back(pending),
+        }
+    }
+    fault
+}
+
+fn refusal(rejection: &Rejection) -> Error {
+    let status = if matches!(rejection, Rejection::TooLarge(_)) { 413 } else { 503 };
+    Error { status, ..Error::not_applied(rejection) }
+}
+
+/// Microseconds since the Unix epoch.
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros().try_into().unwrap_or(u64::MAX))
+}

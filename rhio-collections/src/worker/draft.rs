@@ -1,0 +1,102 @@
+//! Plans a batch of writes on speculative copies of the states, so that each write sees those before it.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use p2panda_core::SigningKey;
+use rhio_core::id::PublicKey;
+use rhio_crdt::{Definition, DeltaId, EntityState, Key, KeyLookup, Op, SignedDelta, Token, Write, WriteError, plan};
+
+use crate::error::Error;
+use crate::request::Written;
+
+/// Signs this node's deltas. An id is never used twice, even if its append failed.
+pub(super) struct Author {
+    key: SigningKey,
+    next: DeltaId,
+}
+
+impl Author {
+    pub(super) fn new(key: SigningKey) -> Self {
+        Self { next: DeltaId { author: key.verifying_key().into(), session: fastrand::u64(..), n: 1 }, key }
+    }
+
+    pub(super) fn public_key(&self) -> PublicKey {
+        self.next.author
+    }
+}
+
+/// What becomes of a write.
+pub(super) enum Plan {
+    /// It succeeds once this delta is stored.
+    Append(Box<SignedDelta>, Written),
+    /// It needs no delta.
+    Reply(Result<Written, Error>),
+    /// The same, but the reply holds only if the entity's earlier deltas in the batch are stored.
+    Provisional(Result<Written, Error>),
+    /// It must wait for the next batch.
+    Defer,
+}
+
+struct Speculative {
+    state: EntityState,
+    has_counter: bool,
+    keys: HashSet<Token>,
+}
+
+/// One batch.
+pub(super) struct Draft<'a> {
+    definition: &'a Definition,
+    author: &'a mut Author,
+    /// Microseconds since the Unix epoch.
+    now: u64,
+    entities: HashMap<String, Speculative>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(definition: &'a Definition, author: &'a mut Author, now: u64) -> Self {
+        Self { definition, author, now, entities: HashMap::new() }
+    }
+
+    /// Plans a write on the entity's `applied` state. `key` is its idempotency key, and what the applied deltas say of it.
+    pub(super) fn plan(&mut self, write: &Write, applied: Arc<EntityState>, key: Option<(Key, KeyLookup)>) -> Plan {
+        match key {
+            Some((_, KeyLookup::Same(delta))) => {
+                return Plan::Reply(Ok(written(&applied, self.definition, write.op == Op::Create, Some(delta))));
+            }
+            Some((_, KeyLookup::Different)) => return Plan::Reply(Err(WriteError::KeyReused.into())),
+            _ => {}
+        }
+        let earlier = self.entities.get(&write.id);
+        if let Some(earlier) = earlier {
+            // A set or a delete subtracts the adds that it observed, so those must be stored first.
+            let observes_counter = earlier.has_counter && (write.op != Op::Patch || !write.properties.is_empty());
+            if observes_counter || key.is_some_and(|(key, _)| earlier.keys.contains(&key.token)) {
+                return Plan::Defer;
+            }
+        }
+        let state = earlier.map_or(&*applied, |earlier| &earlier.state);
+        let reply = if earlier.is_some() { Plan::Provisional } else { Plan::Reply };
+        let delta = match plan(self.definition, state, write, self.author.next, self.now) {
+            Ok(Some(delta)) => delta,
+            Ok(None) => return reply(Ok(written(state, self.definition, false, None))),
+            Err(error) => return reply(Err(error.into())),
+        };
+        self.author.next.n += 1;
+        let created = !state.exists();
+        let entity = self.entities.entry(write.id.clone()).or_insert_with(|| Speculative {
+            state: EntityState::clone(&applied),
+            has_counter: false,
+            keys: HashSet::new(),
+        });
+        entity.state.apply(&delta, false);
+        entity.has_counter |= delta.has_counter();
+        entity.keys.extend(delta.key.map(|key| key.token));
+        let written = written(&entity.state, self.definition, created, Some(delta.id));
+        Plan::Append(Box::new(SignedDelta::sign(&self.author.key, delta)), written)
+    }
+}
+
+fn written(state: &EntityState, definition: &Definition, created: bool, delta: Option<DeltaId>) -> Written {
+    Written { entity: state.resolved(definition), version: state.version(), created, delta }
+}

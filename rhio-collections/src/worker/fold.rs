@@ -1,0 +1,213 @@
+//! Applies the delta stream to the cached states, in stream order.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use rhio_crdt::{Delta, DeltaOp, KeyLookup};
+use rhio_nats::fault::ServerFault;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use super::admission::{Rejected, admit, find_key};
+use super::checkpoint::Anchor;
+use super::index::FLUSH_DELAY;
+use super::session::{Fault, Session};
+use crate::collection::Change;
+use crate::store::{Record, Slot, StoreError};
+
+const MAX_BATCH: usize = 512;
+const MAX_BATCH_BYTES: usize = 2 << 20;
+/// How long a stored message may take to arrive before the stream is checked.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeouts in a row that end the session.
+const MAX_STALLS: usize = 8;
+/// How often rejections are logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A message of the delta stream.
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) anchor: Anchor,
+    pub(super) size: usize,
+    pub(super) delta: Result<Delta, Rejected>,
+}
+
+/// Own deltas by sequence. They need no verification.
+pub(super) type Own = HashMap<u64, Message>;
+
+impl Session {
+    /// The next message that is not applied yet. Cancel-safe.
+    pub(super) async fn next_record(&mut self) -> Result<Record, Fault> {
+        loop {
+            let Some(record) = self.follower.next_unbroken().await.map_err(Fault::store)? else {
+                let message = format!("reading the delta stream was interrupted: {}", self.follower.interruption());
+                return Err(StoreError::new(ServerFault::Lost, message).into());
+            };
+            if record.seq > self.progress.anchor.seq {
+                return Ok(record);
+            }
+        }
+    }
+
+    /// A batch of the messages that have arrived.
+    pub(super) fn ready_records(&mut self, first: Option<Record>) -> Result<Vec<Record>, Fault> {
+        let (mut records, mut bytes) = (Vec::from_iter(first), 0);
+        while records.len() < MAX_BATCH
+            && bytes < MAX_BATCH_BYTES
+            && let Some(record) = self.next_record().now_or_never().transpose()?
+        {
+            bytes += record.payload.len();
+            records.push(record);
+        }
+        Ok(records)
+    }
+
+    /// Applies everything that the delta stream holds. Entities must be loaded again afterwards.
+    pub(super) async fn catch_up(&mut self) -> Result<(), Fault> {
+        let info = self.check_deltas().await?;
+        self.fold_until(info.last_seq, info.messages, &mut Own::new()).await
+    }
+
+    /// Applies messages until a sequence or a number of messages is reached. The last sequences may have no message.
+    pub(super) async fn fold_until(&mut self, seq: u64, messages: u64, own: &mut Own) -> Result<(), Fault> {
+        let mut stalls = 0;
+        while self.progress.anchor.seq < seq && self.progress.messages < messages {
+            if let Ok(first) = timeout(DELIVERY_TIMEOUT, self.next_record()).await {
+                stalls = 0;
+                let records = self.ready_records(Some(first?))?;
+                self.fold_records(records, own).await?;
+                self.flush_if_due().await?;
+                continue;
+            }
+            stalls += 1;
+            if self.check_deltas().await?.last_seq < seq {
+                return Err(Fault::Deltas);
+            }
+            if stalls == MAX_STALLS {
+                return Err(StoreError::new(ServerFault::Silent, "timed out reading the delta stream").into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Verifies and applies the next messages of the stream.
+    pub(super) async fn fold_records(&mut self, records: Vec<Record>, own: &mut Own) -> Result<(), Fault> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let read = |record: Record| {
+            let anchor = Anchor::new(record.seq, &record.payload);
+            own.remove(&record.seq).filter(|own| own.anchor == anchor).unwrap_or_else(|| Message {
+                anchor,
+                size: record.payload.len(),
+                delta: admit(&self.store, &self.definition, &record),
+            })
+        };
+        let messages: Vec<_> = records.into_iter().map(read).collect();
+        let is_new = |(_, delta): &(u64, &Delta)| !self.progress.seen.contains(&delta.id);
+        let new: Vec<_> = deltas(&messages).filter(is_new).collect();
+        self.load_checked(new.iter().map(|(_, delta)| delta.entity.as_str()).collect()).await?;
+        let twins = self.find_twins(&new).await?;
+        self.apply(&messages, &twins).await
+    }
+
+    /// The sequences of counter deltas whose idempotency key an earlier delta has.
+    async fn find_twins(&self, deltas: &[(u64, &Delta)]) -> Result<HashSet<u64>, Fault> {
+        let (mut twins, mut in_batch, mut unknown) = (HashSet::new(), HashSet::new(), Vec::new());
+        for &(seq, delta) in deltas {
+            let Some(key) = delta.key else { continue };
+            let is_repeated = !in_batch.insert((&delta.entity, key));
+            match self.cache.state(&delta.entity).find_key(&key) {
+                _ if !delta.has_counter() => {}
+                lookup if is_repeated || matches!(lookup, KeyLookup::Same(_)) => drop(twins.insert(seq)),
+                KeyLookup::Unknown => unknown.push((seq, key, Slot::of(delta))),
+                _ => {}
+            }
+        }
+        if !unknown.is_empty() {
+            let slots: Vec<_> = unknown.iter().map(|(_, _, slot)| slot.clone()).collect();
+            for ((seq, key, _), records) in unknown.iter().zip(self.store.keyed(&slots).await?) {
+                if let KeyLookup::Same(_) = find_key(&self.store, &self.definition, &records, key, seq - 1) {
+                    twins.insert(*seq);
+                }
+            }
+        }
+        Ok(twins)
+    }
+
+    /// Applies the next messages, whose entities are loaded, and then writes the view.
+    pub(super) async fn apply(&mut self, messages: &[Message], twins: &HashSet<u64>) -> Result<(), Fault> {
+        let mut changed = Vec::new();
+        for message in messages {
+            let seq = message.anchor.seq;
+            match &message.delta {
+                Err(rejected) => self.reject(seq, rejected),
+                Ok(delta) if self.progress.seen.insert(delta.id) => {
+                    if self.apply_delta(seq, message.size, delta, twins.contains(&seq))? {
+                        changed.push(delta.entity.as_str());
+                    }
+                }
+                Ok(_) => {
+                    self.duplicates.push(seq);
+                    self.progress.index_entries += 1;
+                }
+            }
+            self.progress.anchor = message.anchor;
+            self.progress.messages += 1;
+            if let Some(horizon) = self.progress.horizon.take_if(|horizon| horizon.anchor.seq <= seq) {
+                self.progress.entities = horizon.entities;
+            }
+        }
+        self.flush_at.get_or_insert_with(|| Instant::now() + FLUSH_DELAY);
+        self.publish_counts();
+        changed.sort_unstable();
+        changed.dedup();
+        if self.is_live {
+            changed.iter().for_each(|id| self.collection.notify(|| Change::Entity((*id).to_owned())));
+        }
+        self.update_view(&changed).await
+    }
+
+    /// Returns whether the entity's KV key must be written.
+    fn apply_delta(&mut self, seq: u64, size: usize, delta: &Delta, is_twin: bool) -> Result<bool, Fault> {
+        let unloaded = || Fault::Index(format!("the state of entity {:?} is not loaded", delta.entity));
+        let (entry, progress) = (self.cache.change(&delta.entity, size).ok_or_else(unloaded)?, &mut self.progress);
+        *progress.deltas.entry(delta.id.author).or_default() += 1;
+        // After an interrupted flush, the state may include this delta.
+        if seq > entry.state.sequence {
+            let state = Arc::make_mut(&mut entry.state);
+            let existed = state.exists();
+            state.apply(delta, is_twin);
+            state.sequence = seq;
+            progress.entities = (progress.entities + u64::from(state.exists())).saturating_sub(u64::from(existed));
+        }
+        if entry.first == 0 {
+            entry.first = seq;
+        }
+        if entry.first == seq {
+            progress.index_entries += 1;
+            progress.view.messages += 1;
+        }
+        Ok(entry.first == seq || delta.op != DeltaOp::Noop)
+    }
+
+    fn reject(&mut self, seq: u64, rejected: &Rejected) {
+        let reason = format!("message {seq}: {}", rejected.reason);
+        if self.rejection_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            self.rejection_logged = Some(Instant::now());
+            let collection = self.collection.name();
+            warn!(code = "collection_delta_rejected", collection, "ignoring a message of the delta stream: {reason}");
+        }
+        if let Some(id) = rejected.id.filter(|id| self.progress.track(id.author)) {
+            self.progress.seen.insert(id);
+        }
+        self.progress.rejected += 1;
+        self.progress.last_rejection = Some(reason);
+    }
+}
+
+fn deltas(messages: &[Message]) -> impl Iterator<Item = (u64, &Delta)> {
+    messages.iter().filter_map(|message| Some((message.anchor.seq, message.delta.as_ref().ok()?)))
+}

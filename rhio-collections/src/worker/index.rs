@@ -1,0 +1,140 @@
+//! Loads states from the index, and writes changed ones behind the replies.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use rhio_crdt::{EntityState, Seen};
+use tokio::time::Instant;
+
+use super::admission::admit;
+use super::cache::Entry;
+use super::checkpoint::{Checkpoint, Horizon};
+use super::session::{Fault, Session};
+use super::stored::Stored;
+use crate::store::{Op, Rejection};
+
+/// How long the index may lag.
+pub(super) const FLUSH_DELAY: Duration = Duration::from_secs(1);
+/// The messages by which it may lag, and that a restart replays.
+const MAX_LAG: u64 = 8192;
+
+impl Session {
+    /// Brings entities into the cache.
+    pub(super) async fn load(&mut self, ids: Vec<&str>) -> Result<(), Fault> {
+        let missing = self.uncached(ids);
+        let entries = self.fetch(&missing).await?;
+        self.keep(&missing, entries);
+        Ok(())
+    }
+
+    /// The same, while [checking the delta stream](Self::check_deltas). Returns whether that has unread messages.
+    pub(super) async fn load_checked(&mut self, ids: Vec<&str>) -> Result<bool, Fault> {
+        let missing = self.uncached(ids);
+        let (entries, info) = tokio::try_join!(self.fetch(&missing), self.check_deltas())?;
+        self.keep(&missing, entries);
+        Ok(info.messages > self.progress.messages)
+    }
+
+    fn uncached<'a>(&mut self, mut ids: Vec<&'a str>) -> Vec<&'a str> {
+        ids.retain(|id| !self.cache.touch(id));
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    fn keep(&mut self, ids: &[&str], entries: Vec<Entry>) {
+        ids.iter().zip(entries).for_each(|(id, entry)| self.cache.insert((*id).to_owned(), entry));
+    }
+
+    async fn fetch(&self, ids: &[&str]) -> Result<Vec<Entry>, Fault> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let records = self.store.states(ids).await?;
+        // A state that is absent or old may be the result of a loss.
+        self.check_index().await?;
+        let mut entries = Vec::with_capacity(ids.len());
+        for (id, record) in ids.iter().zip(records) {
+            let Some(record) = record else {
+                entries.push(Entry::default());
+                continue;
+            };
+            let unreadable = || Fault::Index(format!("the index has an unreadable state for entity {id:?}"));
+            entries.push(match Stored::decode(&record.payload).ok_or_else(unreadable)? {
+                Stored { first, state: Some(state), .. } => Entry::new(state, first, record.payload.len()),
+                Stored { first, last, state: None } => {
+                    Entry::new(Box::pin(self.refold(id, first, last)).await?, first, self.store.max_payload())
+                }
+            });
+        }
+        Ok(entries)
+    }
+
+    /// Folds a state that is too large for the index from the entity's deltas.
+    async fn refold(&self, id: &str, first: u64, last: u64) -> Result<EntityState, Fault> {
+        let (mut state, mut seen, mut keys) = (EntityState::default(), Seen::default(), HashSet::new());
+        let mut scan = self.store.scan(Some(id), first).await?;
+        while let Some(record) = scan.next().await.map_err(Fault::store)?.filter(|record| record.seq <= last) {
+            if let Ok(delta) = admit(&self.store, &self.definition, &record)
+                && seen.insert(delta.id)
+            {
+                state.apply(&delta, delta.key.is_some_and(|key| !keys.insert(key)));
+            }
+        }
+        self.check_deltas().await?;
+        state.sequence = last;
+        Ok(state)
+    }
+
+    /// Flushes and evicts as needed. Entities must be loaded again afterwards.
+    pub(super) async fn flush_if_due(&mut self) -> Result<(), Fault> {
+        let is_due = self.flush_at.is_some_and(|at| at <= Instant::now());
+        if is_due || self.cache.is_full() || self.progress.messages - self.stored.messages >= MAX_LAG {
+            self.flush().await?;
+        }
+        if self.cache.is_full() {
+            self.cache.rotate();
+        }
+        Ok(())
+    }
+
+    /// Writes the changed states, then the checkpoint. The old checkpoint first gets a horizon, so that a session after
+    /// a crash can tell whether the stream still has the deltas in those states.
+    pub(super) async fn flush(&mut self) -> Result<(), Fault> {
+        self.flush_at = None;
+        let max_payload = self.store.max_payload();
+        let states = self.cache.take_dirty(|entry| Stored::encode(entry.first, &entry.state, max_payload));
+        let states = states.iter().map(|(id, payload)| Op::State { id, payload: payload.clone(), expected: None });
+        let ops: Vec<_> = states.chain(self.duplicates.drain(..).map(|seq| Op::Duplicate { seq })).collect();
+        if !ops.is_empty() {
+            let here = Horizon { anchor: self.progress.anchor, entities: self.progress.entities };
+            let mut intent = self.stored.clone();
+            intent.horizon = Some(self.progress.horizon.unwrap_or(here));
+            self.write_checkpoint(intent).await?;
+            self.write_index(&ops).await?;
+        }
+        if self.progress != self.stored {
+            self.write_checkpoint(self.progress.clone()).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), Fault> {
+        self.write_index(&[Op::Checkpoint { payload: checkpoint.encode(), expected: Some(self.stored_seq) }]).await?;
+        (self.stored, self.stored_seq) = (checkpoint, self.index_seq);
+        Ok(())
+    }
+
+    async fn write_index(&mut self, ops: &[Op<'_>]) -> Result<(), Fault> {
+        let expected = self.index_seq + 1..=self.index_seq + ops.len() as u64;
+        for result in self.writer.write(ops).await? {
+            match result {
+                Ok(seq) if expected.contains(&seq) => {}
+                Ok(_) | Err(Rejection::Conflict) => return Err(Fault::index_changed()),
+                Err(rejection) => return Err(Fault::store(rejection)),
+            }
+        }
+        self.index_seq = *expected.end();
+        Ok(())
+    }
+}

@@ -1,0 +1,229 @@
+//! The task that owns a collection's state. It commits local writes in batches and folds all deltas in stream order.
+//!
+//! A *session* lasts from loading the checkpoint to the first fault. Nothing in memory outlives it, so recovery from a
+//! failed write, a lost stream or a crash is one path: open another session.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `open` | resumes from the checkpoint or rebuilds |
+//! | `commit` | stores a batch of writes |
+//! | `draft` | plans that batch on speculative states |
+//! | `view` | writes and repairs the KV bucket |
+//! | `fold` | applies the delta stream |
+//! | `index` | loads and flushes states |
+//! | `session` | the state that these share, and the checks for lost data |
+//! | `admission`, `cache`, `checkpoint`, `stored` | decisions and formats, without IO |
+
+pub(crate) mod admission;
+mod cache;
+mod checkpoint;
+mod commit;
+mod draft;
+mod fold;
+mod index;
+mod open;
+mod session;
+mod stored;
+mod view;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use p2panda_core::SigningKey;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use self::commit::Pending;
+use self::draft::Author;
+use self::session::{Fault, Session};
+use crate::collection::{Change, Collection};
+use crate::request::{Barrier, QueuedRead, Request};
+use crate::spec::Resolved;
+use crate::status::{Failure, State};
+
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+/// How often the streams are checked for loss and the KV bucket for foreign writes.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the batch in flight and the last checkpoint may take.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a lasting failure is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The entities that one batch of reads loads, roughly.
+const MAX_READ_BATCH: usize = 512;
+
+/// Runs a collection until `stop`.
+pub(crate) async fn run(
+    collection: Collection,
+    key: SigningKey,
+    requests: mpsc::UnboundedReceiver<Request>,
+    stop: CancellationToken,
+) {
+    let mut worker = Worker {
+        spec: collection.watch_spec(),
+        collection,
+        author: Author::new(key),
+        requests,
+        writes: VecDeque::new(),
+        reads: VecDeque::new(),
+        barriers: Vec::new(),
+        stop: stop.clone(),
+        failure_logged: None,
+    };
+    let deadline = async {
+        stop.cancelled().await;
+        sleep(SHUTDOWN_TIMEOUT).await;
+    };
+    tokio::select! {
+        () = Box::pin(worker.supervise()) => {}
+        () = deadline => {}
+    }
+}
+
+/// What outlives a session. Requests wait here, so those that a fault interrupts are served by the next session.
+struct Worker {
+    collection: Collection,
+    spec: watch::Receiver<Arc<Resolved>>,
+    author: Author,
+    requests: mpsc::UnboundedReceiver<Request>,
+    writes: VecDeque<Pending>,
+    reads: VecDeque<QueuedRead>,
+    barriers: Vec<(Barrier, OwnedSemaphorePermit)>,
+    stop: CancellationToken,
+    failure_logged: Option<Instant>,
+}
+
+impl Worker {
+    async fn supervise(&mut self) {
+        let (mut backoff, mut damage) = (MIN_BACKOFF, None);
+        loop {
+            let opening = Session::open(&self.collection, &mut self.spec, &mut damage);
+            let Some(opened) = self.stop.run_until_cancelled(opening).await else { return };
+            let was_ready = opened.is_ok();
+            let outcome = match opened {
+                Ok(session) => self.serve(session).await,
+                Err(fault) => Err(fault),
+            };
+            if self.stop.is_cancelled() {
+                return;
+            }
+            let Err(fault) = outcome else {
+                self.collection.report(|status| status.state = State::Starting);
+                continue;
+            };
+            if let Fault::Index(reason) = &fault {
+                damage = Some(reason.clone());
+            }
+            backoff = if was_ready { MIN_BACKOFF } else { MAX_BACKOFF.min(backoff * 2) };
+            self.report(&fault, was_ready);
+            let jittered = backoff.mul_f64(0.75 + fastrand::f64() / 4.0);
+            if self.stop.run_until_cancelled(sleep(jittered)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// A collection has failed only when it cannot reopen.
+    fn report(&mut self, fault: &Fault, was_ready: bool) {
+        let failure = Failure { message: fault.to_string(), fault: fault.server_fault() };
+        if self.failure_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            self.failure_logged = Some(Instant::now());
+            let (collection, error) = (self.collection.name(), &failure.message);
+            warn!(code = "collection_interrupted", collection, "collection interrupted: {error}; retrying");
+        }
+        self.collection.report(|status| {
+            status.state = if was_ready { State::Starting } else { State::Failed };
+            status.error = Some(failure);
+        });
+    }
+
+    /// Serves requests until the collection is stopped or redefined.
+    async fn serve(&mut self, mut session: Session) -> Result<(), Fault> {
+        if self.collection.status().state == State::Failed {
+            info!(code = "collection_recovered", collection = self.collection.name(), "collection recovered");
+        }
+        session.is_live = true;
+        session.publish_counts();
+        self.collection.report(|status| (status.state, status.error) = (State::Ready, None));
+        self.collection.notify(|| Change::Reset);
+        let mut audit_at = Instant::now() + AUDIT_INTERVAL;
+        loop {
+            let mut first = None;
+            if self.writes.is_empty() && self.reads.is_empty() && self.barriers.is_empty() {
+                let wake_at = session.flush_at.map_or(audit_at, |at| at.min(audit_at));
+                tokio::select! {
+                    () = self.stop.cancelled() => {}
+                    _ = self.spec.changed() => self.spec.mark_changed(),
+                    Some(request) = self.requests.recv() => self.accept(request),
+                    record = session.next_record() => first = Some(record?),
+                    () = sleep_until(wake_at) => {}
+                }
+            }
+            while let Ok(request) = self.requests.try_recv() {
+                self.accept(request);
+            }
+            // Checked after the queue is drained, so a request that follows a redefinition gets the new definition.
+            if self.stop.is_cancelled() || self.spec.has_changed().unwrap_or(false) {
+                return session.flush().await;
+            }
+            let records = session.ready_records(first)?;
+            session.fold_records(records, &mut Default::default()).await?;
+            session.commit(&mut self.writes, &mut self.author).await?;
+            self.serve_reads(&mut session).await?;
+            self.serve_barriers(&mut session).await?;
+            if audit_at <= Instant::now() {
+                session.catch_up().await?;
+                session.check_index().await?;
+                session.repair_view().await?;
+                audit_at = Instant::now() + AUDIT_INTERVAL;
+            }
+            session.flush_if_due().await?;
+        }
+    }
+
+    fn accept(&mut self, request: Request) {
+        match request {
+            Request::Write(write) => self.writes.push_back(Pending::new(write)),
+            Request::Read(read) => self.reads.push_back(read),
+            Request::Barrier(barrier, permit) => self.barriers.push((barrier, permit)),
+        }
+    }
+
+    async fn serve_reads(&mut self, session: &mut Session) -> Result<(), Fault> {
+        self.reads.retain(|read| !read.reply.is_closed());
+        let (mut ids, mut count) = (Vec::new(), 0);
+        for read in &self.reads {
+            if ids.len() >= MAX_READ_BATCH {
+                break;
+            }
+            ids.extend(read.ids.iter().map(String::as_str));
+            count += 1;
+        }
+        session.load(ids).await?;
+        for read in self.reads.drain(..count) {
+            let _ = read.reply.send(read.ids.iter().map(|id| session.cache.state(id)).collect());
+        }
+        Ok(())
+    }
+
+    async fn serve_barriers(&mut self, session: &mut Session) -> Result<(), Fault> {
+        if self.barriers.is_empty() {
+            return Ok(());
+        }
+        session.catch_up().await?;
+        if self.barriers.iter().any(|(barrier, _)| matches!(barrier, Barrier::Flush(_))) {
+            session.check_index().await?;
+            session.flush().await?;
+        }
+        for (barrier, _permit) in self.barriers.drain(..) {
+            match barrier {
+                Barrier::Seen(reply) => drop(reply.send(session.progress.seen.clone())),
+                Barrier::Flush(reply) => drop(reply.send(session.progress.anchor.seq)),
+            }
+        }
+        Ok(())
+    }
+}

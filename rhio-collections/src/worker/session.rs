@@ -1,0 +1,99 @@
+//! The state of one session, and the checks that its streams still hold what it has read and written.
+
+use std::sync::Arc;
+
+use rhio_crdt::Definition;
+use rhio_nats::fault::ServerFault;
+use tokio::time::Instant;
+
+use super::cache::Cache;
+use super::checkpoint::{Anchor, Checkpoint};
+use crate::collection::Collection;
+use crate::store::{Part, Store, StoreError, StreamInfo, StreamReader, Writer};
+
+/// What ends a session.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Fault {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the delta stream lost messages")]
+    Deltas,
+    /// The next session rebuilds the index.
+    #[error("{0}")]
+    Index(String),
+}
+
+impl Fault {
+    pub(super) fn store(error: impl Into<StoreError>) -> Self {
+        Self::Store(error.into())
+    }
+
+    pub(super) fn index_changed() -> Self {
+        Self::Index("the index lost messages or was written by another client".into())
+    }
+
+    pub(super) fn server_fault(&self) -> Option<ServerFault> {
+        match self {
+            Self::Store(error) => Some(error.fault()),
+            Self::Deltas | Self::Index(_) => None,
+        }
+    }
+}
+
+pub(super) struct Session {
+    pub(super) collection: Collection,
+    pub(super) store: Store,
+    pub(super) definition: Arc<Definition>,
+    pub(super) writer: Writer,
+    pub(super) follower: StreamReader,
+    pub(super) cache: Cache,
+    /// The fold so far.
+    pub(super) progress: Checkpoint,
+    /// The checkpoint in the index.
+    pub(super) stored: Checkpoint,
+    /// Its sequence there.
+    pub(super) stored_seq: u64,
+    /// The index's last sequence.
+    pub(super) index_seq: u64,
+    /// Duplicates whose markers the index lacks.
+    pub(super) duplicates: Vec<u64>,
+    /// When the index is written next, if it lags.
+    pub(super) flush_at: Option<Instant>,
+    /// False during the initial replay, whose changes the view may have already.
+    pub(super) is_live: bool,
+    pub(super) rejection_logged: Option<Instant>,
+}
+
+impl Session {
+    /// Verifies that the delta stream holds every applied message, and returns its state. A session does this after it
+    /// receives messages or writes and before it applies them, so it never builds on a history that is gone.
+    pub(super) async fn check_deltas(&self) -> Result<StreamInfo, Fault> {
+        let (info, is_held) =
+            tokio::try_join!(self.store.info(Part::Deltas), holds(&self.store, self.progress.anchor))?;
+        if is_held && self.progress.fits_deltas(&info) { Ok(info) } else { Err(Fault::Deltas) }
+    }
+
+    /// Verifies that the index is as this session left it.
+    pub(super) async fn check_index(&self) -> Result<(), Fault> {
+        let info = self.store.info(Part::Index).await?;
+        let is_intact = info.last_seq == self.index_seq && self.stored.fits_index(&info);
+        if is_intact { Ok(()) } else { Err(Fault::index_changed()) }
+    }
+
+    pub(super) fn publish_counts(&self) {
+        self.collection.report(|status| {
+            (status.entities, status.rejected) = (self.progress.entities, self.progress.rejected);
+            status.seen = self.progress.seen.len();
+            status.deltas.clone_from(&self.progress.deltas);
+            status.last_rejection.clone_from(&self.progress.last_rejection);
+        });
+    }
+}
+
+/// Whether the delta stream has this message.
+pub(super) async fn holds(store: &Store, anchor: Anchor) -> Result<bool, StoreError> {
+    if anchor.seq == 0 {
+        return Ok(true);
+    }
+    Ok(store.delta(anchor.seq).await?.is_some_and(|record| Anchor::new(record.seq, &record.payload) == anchor))
+}

@@ -1,0 +1,144 @@
+//! Keeps the KV bucket equal to the resolved view. Repairs write only the keys that differ, so watchers keep working.
+
+use bytes::Bytes;
+use rhio_crdt::{id_from_kv_key, kv_key};
+use tracing::info;
+
+use super::session::{Fault, Session};
+use super::stored::view_value;
+use crate::status::State;
+use crate::store::{Op, Part, Record, Scan, is_deleted, record_id, view_key};
+
+const MAX_PAGE: usize = 512;
+const MAX_PAGE_BYTES: usize = 2 << 20;
+
+/// A key, and its value or `None` for a delete.
+type Update = (String, Option<Bytes>);
+
+impl Session {
+    /// Writes the keys of loaded entities.
+    pub(super) async fn update_view(&mut self, ids: &[&str]) -> Result<(), Fault> {
+        if ids.is_empty() || (self.progress.view.is_stale && !self.is_live) {
+            return Ok(());
+        }
+        let mut updates: Vec<Update> = ids.iter().map(|id| (kv_key(id), self.value(id))).collect();
+        if !self.is_live {
+            let keys: Vec<_> = updates.iter().map(|(key, _)| key).collect();
+            let mut found = self.store.views(&keys).await?.into_iter();
+            updates.retain(|(_, value)| found.next().flatten().is_none_or(|record| !shows(&record, value.as_ref())));
+        }
+        self.write_view(&updates).await
+    }
+
+    /// Checks the keys that others wrote, or all keys after a loss or a change of resolvers.
+    pub(super) async fn repair_view(&mut self) -> Result<(), Fault> {
+        let info = self.store.info(Part::View).await?;
+        self.progress.view.observe(&info);
+        let mark = self.progress.view;
+        if !mark.is_stale && info.last_seq == mark.seq {
+            return Ok(());
+        }
+        let is_rebuild = mark.is_stale && self.progress.index_entries > 0;
+        if is_rebuild {
+            info!(code = "collection_view_rebuild", collection = self.collection.name(), "rebuilding the KV bucket");
+            self.collection.report(|status| status.state = State::Rebuilding);
+        }
+        // No checkpoint is written until the repair is complete.
+        self.flush().await?;
+        (self.progress.view.seq, self.progress.view.is_stale) = (info.last_seq, false);
+        let from = if mark.is_stale { 1 } else { mark.seq + 1 };
+        let shown = if info.messages > 0 { Box::pin(self.check_keys(from, info.last_seq)).await? } else { 0 };
+        // With a history above one, `shown` counts revisions.
+        if is_rebuild && (shown != self.progress.entities || info.messages != info.num_subjects) {
+            Box::pin(self.add_missing_keys()).await?;
+        }
+        self.flush().await?;
+        if is_rebuild && self.is_live {
+            self.collection.report(|status| status.state = State::Ready);
+        }
+        Ok(())
+    }
+
+    /// Corrects the keys of the bucket's messages in a range. Returns how many of them are entities that exist.
+    async fn check_keys(&mut self, from: u64, last: u64) -> Result<u64, Fault> {
+        let (mut scan, mut shown) = (self.store.scan_view(from, false).await?, 0);
+        loop {
+            let (records, is_last) = page(&mut scan, last).await?;
+            let keys = records.iter().filter_map(|record| Some((record, view_key(record)?)));
+            let keys: Vec<_> = keys.map(|(record, key)| (record, key, id_from_kv_key(key))).collect();
+            self.load(keys.iter().filter_map(|(_, _, id)| id.as_deref()).collect()).await?;
+            let mut updates = Vec::new();
+            for (record, key, id) in keys {
+                let value = id.and_then(|id| self.value(&id));
+                shown += u64::from(value.is_some());
+                if !shows(record, value.as_ref()) {
+                    updates.push((key.to_owned(), value));
+                }
+            }
+            self.repair(&updates).await?;
+            if is_last {
+                return Ok(shown);
+            }
+        }
+    }
+
+    /// Writes the entities that the bucket has no key for.
+    async fn add_missing_keys(&mut self) -> Result<(), Fault> {
+        let mut scan = self.store.scan_states(1).await?;
+        loop {
+            let (records, is_last) = page(&mut scan, self.index_seq).await?;
+            let ids: Vec<_> = records.iter().filter_map(record_id).collect();
+            let found = self.store.views(&ids.iter().map(|id| kv_key(id)).collect::<Vec<_>>()).await?;
+            let absent = ids.iter().zip(found).filter(|(_, record)| record.is_none());
+            let absent: Vec<_> = absent.map(|(id, _)| id.as_str()).collect();
+            self.load(absent.clone()).await?;
+            let updates: Vec<_> = absent.iter().filter_map(|id| Some((kv_key(id), Some(self.value(id)?)))).collect();
+            self.progress.view.messages += updates.len() as u64;
+            self.repair(&updates).await?;
+            if is_last {
+                // A scan of a damaged index misses entities.
+                return self.check_index().await;
+            }
+        }
+    }
+
+    /// Writes one page of corrections. No state is dirty during a repair.
+    async fn repair(&mut self, updates: &[Update]) -> Result<(), Fault> {
+        if self.cache.is_full() {
+            self.cache.rotate();
+        }
+        self.write_view(updates).await?;
+        self.collection.report(|status| status.view_repairs += updates.len() as u64);
+        Ok(())
+    }
+
+    async fn write_view(&mut self, updates: &[Update]) -> Result<(), Fault> {
+        let ops: Vec<_> = updates.iter().map(|(key, value)| Op::View { key, value: value.clone() }).collect();
+        let results = self.writer.write(&ops).await?;
+        let mut seqs = results.into_iter().collect::<Result<Vec<_>, _>>().map_err(Fault::store)?;
+        seqs.sort_unstable();
+        seqs.into_iter().for_each(|seq| self.progress.view.wrote(seq));
+        Ok(())
+    }
+
+    fn value(&self, id: &str) -> Option<Bytes> {
+        view_value(&self.cache.state(id), &self.definition, self.store.max_payload())
+    }
+}
+
+fn shows(record: &Record, value: Option<&Bytes>) -> bool {
+    value == (!is_deleted(record)).then_some(&record.payload)
+}
+
+/// The next messages up to a sequence, and whether they are the last.
+async fn page(scan: &mut Scan, last: u64) -> Result<(Vec<Record>, bool), Fault> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    while records.len() < MAX_PAGE && bytes < MAX_PAGE_BYTES {
+        let Some(record) = scan.next().await.map_err(Fault::store)?.filter(|record| record.seq <= last) else {
+            return Ok((records, true));
+        };
+        bytes += record.payload.len();
+        records.push(record);
+    }
+    Ok((records, false))
+}
