@@ -106,7 +106,7 @@ fn rows(
             reader,
             name: cx.replication.links.name(&reader),
             is_unsupported: is_unsupported(cx, &reader),
-            signed_at: time.map(|millis| UNIX_EPOCH + Duration::from_millis(millis.min(MAX_TIME))),
+            signed_at: time.map(|millis| UNIX_EPOCH + Duration::from_millis(millis)),
             missing: lacking
                 .as_ref()
                 .map(|of| of.0.iter().filter(is_its).cloned().collect())
@@ -115,9 +115,6 @@ fn rows(
     };
     readers.into_iter().enumerate().map(row).collect()
 }
-
-/// The last millisecond that RFC 3339 can express. A signer may state any time.
-const MAX_TIME: u64 = 253_402_300_799_999;
 
 /// One row for each publication and reader.
 pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipts> {
