@@ -9,9 +9,12 @@ use crate::delta::{Delta, DeltaOp};
 use crate::error::Invalid;
 use crate::resolver::Resolver;
 use crate::schema::Schema;
+use crate::value::size;
 
-/// The built-in collection of votes. A member can change only the property that is named by its key in hex.
+/// The built-in collection of votes. A member can change only the properties `<its key>` and `<its key>.validator`.
 pub const VOTES: &str = "_votes";
+/// Keeps one voter from filling the entity.
+const MAX_VOTE_BYTES: usize = 4096;
 
 /// What sites must agree on to have equal views.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,12 +82,7 @@ impl Definition {
             return Err(Invalid::new("", format!("the author {} is not a member", delta.id.author)));
         }
         if self.name == VOTES {
-            let own = delta.id.author.to_string();
-            let mut touched = delta.set.keys().chain(delta.observed.properties.keys());
-            let is_wider = delta.op == DeltaOp::Delete || delta.observed.sweep.is_some() || !delta.add.is_empty();
-            if is_wider || touched.any(|name| *name != own) {
-                return Err(Invalid::new("", "a voter can only set or remove its own vote"));
-            }
+            check_vote(delta)?;
         }
         if let Some(schema) = &self.schema {
             schema.check_sets(&delta.set)?;
@@ -92,4 +90,18 @@ impl Definition {
         }
         Ok(())
     }
+}
+
+fn check_vote(delta: &Delta) -> Result<(), Invalid> {
+    let (observed, own) = (&delta.observed, delta.id.author.to_string());
+    let mut names = delta.set.keys().chain(observed.properties.keys());
+    let is_own = names.all(|name| name.strip_suffix(".validator").unwrap_or(name) == own)
+        && observed.authors.iter().all(|author| author.0 == *delta.id.author.as_bytes());
+    if !is_own || delta.op == DeltaOp::Delete || observed.sweep.is_some() || !delta.add.is_empty() {
+        return Err(Invalid::new("", "a voter can only set or remove its own vote"));
+    }
+    if size(&delta.set) > MAX_VOTE_BYTES {
+        return Err(Invalid::new("/properties", format!("a vote must not exceed {MAX_VOTE_BYTES} bytes")));
+    }
+    Ok(())
 }

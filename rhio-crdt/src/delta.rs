@@ -9,7 +9,7 @@ use crate::decimal::{Decimal, Tally};
 use crate::error::Invalid;
 use crate::ids::{Author, DeltaId, Key, check_id};
 use crate::limits::{MAX_AUTHORS, MAX_TIME};
-use crate::value::check_depth;
+use crate::value::check_values;
 
 /// What a delta does to the entity's existence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,10 +79,29 @@ pub(crate) struct Sweep {
 }
 
 impl Observed {
+    /// Names the author of each list item, and drops those of whom nothing was observed.
+    pub(crate) fn name_authors(&mut self, authors: impl Iterator<Item = Author>) {
+        self.authors = authors.collect();
+        let is_observed = |slot: usize| {
+            self.clocks().any(|clock| clock.get(slot).is_some_and(|time| *time > 0))
+                || self.counters.values().any(|tallies| tallies.get(slot).is_some_and(|tally| tally.0 > 0))
+        };
+        let keep: Vec<bool> = (0..self.authors.len()).map(is_observed).collect();
+        let floor = self.sweep.as_mut().map(|sweep| &mut sweep.floor);
+        self.properties.values_mut().chain(&mut self.entity).chain(floor).for_each(|clock| select(clock, &keep));
+        self.counters.values_mut().for_each(|tallies| select(tallies, &keep));
+        select(&mut self.authors, &keep);
+    }
+
     /// Every list of times.
     pub(crate) fn clocks(&self) -> impl Iterator<Item = &Vec<u64>> {
         self.properties.values().chain(&self.entity).chain(self.sweep.as_ref().map(|sweep| &sweep.floor))
     }
+}
+
+fn select<T>(items: &mut Vec<T>, keep: &[bool]) {
+    let mut keep = keep.iter();
+    items.retain(|_| keep.next() == Some(&true));
 }
 
 impl Delta {
@@ -107,8 +126,8 @@ impl Delta {
         let observed = &self.observed;
         let require = |holds, path, rule| if holds { Ok(()) } else { Err(Invalid::new(path, rule)) };
         check_id(&self.entity)?;
-        check_depth("/properties", &self.set)?;
-        check_depth("/add", &self.add)?;
+        check_values("/properties", &self.set)?;
+        check_values("/add", &self.add)?;
         if let Some((name, _)) = self.add.iter().find(|(_, value)| !value.is_array() && Decimal::of(value).is_none()) {
             return Err(Invalid::at("/add", name, "must be an array, or a number of at most 1e20"));
         }

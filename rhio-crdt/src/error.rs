@@ -20,7 +20,7 @@ impl Invalid {
 
     /// An error at the member `name` of the object at `parent`.
     pub(crate) fn at(parent: &str, name: &str, message: impl Into<String>) -> Self {
-        Self::new(format!("{parent}/{}", name.replace('~', "~0").replace('/', "~1")), message)
+        Self::new(pointer_to(parent, name), message)
     }
 }
 
@@ -94,6 +94,11 @@ impl DecodeError {
     pub(crate) fn malformed(reason: impl ToString) -> Self {
         Self::Malformed(shorten(reason.to_string()))
     }
+}
+
+/// The JSON pointer to the member `name` of the object at `parent`.
+pub(crate) fn pointer_to(parent: &str, name: &str) -> String {
+    format!("{parent}/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
 /// Bounds a message that may quote its input.

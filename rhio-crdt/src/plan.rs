@@ -70,9 +70,7 @@ pub fn plan(
             return Ok(None);
         }
     }
-    if delta.observed.clocks().next().is_some() {
-        delta.observed.authors = state.authors.iter().map(|author| author.key).collect();
-    }
+    delta.observed.name_authors(state.authors.iter().map(|author| author.key));
     check_size(&delta)?;
     delta.check()?;
     definition.admit(&delta)?;
@@ -177,11 +175,18 @@ fn is_unchanged(resolver: Resolver, cells: &[Cell], value: &Value, is_patch: boo
     match resolver {
         Resolver::Sum => resolves_to(value),
         Resolver::Union => value.is_array() && resolves_to(&union([value.clone()])),
-        Resolver::All => resolves_to(value) || is_only_value(),
+        Resolver::All => lists_live_values(cells, value) || is_only_value(),
         // A null that a patch writes back is a value, not a removal.
         Resolver::Lww | Resolver::Min | Resolver::Max if is_patch => value.is_null() && resolves_to(value),
         Resolver::Lww | Resolver::Min | Resolver::Max => is_only_value(),
     }
+}
+
+/// Whether this is an `all` property as it was read, even if a concurrent value has arrived since.
+fn lists_live_values(cells: &[Cell], value: &Value) -> bool {
+    let Some(items) = value.as_array().filter(|items| !items.is_empty()) else { return false };
+    let values: Vec<_> = live(cells).into_iter().map(Live::into_value).collect();
+    items.iter().all(|item| values.iter().any(|value| equal(value, item)))
 }
 
 fn check_type(resolver: Resolver, parent: &str, name: &str, value: &Value) -> Result<(), Invalid> {

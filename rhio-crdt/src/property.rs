@@ -38,7 +38,7 @@ impl Cell {
     }
 
     pub(crate) fn set(&mut self, stamp: Stamp, text: String) {
-        if stamp.time > self.superseded && self.set.as_ref().is_none_or(|(newest, _)| *newest < stamp) {
+        if stamp.time > self.superseded && self.set.as_ref().is_none_or(|old| (old.0, &old.1) < (stamp, &text)) {
             self.set = Some((stamp, text));
         }
     }
@@ -84,10 +84,18 @@ impl Cell {
         self.set.is_some() || !self.elements.is_empty() || self.live_total().is_some()
     }
 
+    fn stamps(&self) -> impl Iterator<Item = &Stamp> {
+        self.set.iter().map(|(stamp, _)| stamp).chain(self.elements.values())
+    }
+
+    /// Whether it holds nothing superseded.
+    pub(crate) fn is_pruned(&self) -> bool {
+        self.stamps().all(|stamp| stamp.time > self.superseded)
+    }
+
     /// The time up to which a write here supersedes sets and elements, including those it knows only as superseded.
     pub(crate) fn observed_time(&self) -> u64 {
-        let stamps = self.set.iter().map(|(stamp, _)| stamp).chain(self.elements.values());
-        stamps.map(|stamp| stamp.time).fold(self.superseded, u64::max)
+        self.stamps().map(|stamp| stamp.time).fold(self.superseded, u64::max)
     }
 
     /// The same for numeric adds.

@@ -1,21 +1,29 @@
 //! JSON Schema checks of whole entities and of single deltas.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use jsonschema::error::ValidationErrorKind as Kind;
-use jsonschema::{PatternOptions, Retrieve, Uri, ValidationError, Validator};
+use jsonschema::{PatternOptions, Resource, Retrieve, Uri, ValidationError, Validator};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rhio_core::id::Digest;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::Properties;
-use crate::error::{Invalid, shorten};
+use crate::error::{Invalid, pointer_to, shorten};
 use crate::value::canonical;
+
+/// The URI under which the rules for deltas refer to the configured schema.
+const ORIGINAL: &str = "json-schema:///rhio-entity";
+const FRAGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
 /// A compiled schema for an entity's properties. Clones share it.
 #[derive(Clone)]
 pub struct Schema {
-    validator: Arc<Validator>,
+    entity: Arc<Validator>,
+    /// Only the rules that hold for a property whatever the other properties are.
+    part: Arc<Validator>,
     source: Arc<Value>,
     digest: Digest,
 }
@@ -34,12 +42,14 @@ impl Schema {
     /// # Errors
     /// When it is no valid schema, refers to another document, or has a pattern with look-around or backreferences.
     pub fn compile(source: &Value) -> Result<Self, Invalid> {
-        let options = jsonschema::options().with_retriever(NoRetrieval).with_pattern_options(PatternOptions::regex());
-        let validator = options
-            .build(source)
-            .map_err(|error| Invalid::new(error.instance_path().as_str(), shorten(error.to_string())))?;
+        let options =
+            || jsonschema::options().with_retriever(NoRetrieval).with_pattern_options(PatternOptions::regex());
+        let refuse = |error: ValidationError| Invalid::new(error.instance_path().as_str(), shorten(error.to_string()));
+        let entity = options().build(source).map_err(refuse)?;
+        let original = Resource::from_contents(source.clone());
+        let part = options().with_resource(ORIGINAL, original).build(&property_rules(source)).map_err(refuse)?;
         let digest = Digest::from_bytes(blake3::derive_key("rhio collection schema v1", canonical(source).as_bytes()));
-        Ok(Self { validator: Arc::new(validator), source: Arc::new(source.clone()), digest })
+        Ok(Self { entity: Arc::new(entity), part: Arc::new(part), source: Arc::new(source.clone()), digest })
     }
 
     /// The schema as it was written.
@@ -54,10 +64,10 @@ impl Schema {
     /// Checks all the properties of an entity.
     pub(crate) fn check_entity(&self, properties: Properties) -> Result<(), Invalid> {
         let entity = Value::Object(properties);
-        if self.validator.is_valid(&entity) {
+        if self.entity.is_valid(&entity) {
             return Ok(());
         }
-        self.validator.validate(&entity).map_err(|error| invalid("/properties", &error))
+        self.entity.validate(&entity).map_err(|error| invalid("/properties", &error))
     }
 
     /// Checks a delta's sets against the rules that hold whatever the other properties are.
@@ -83,24 +93,46 @@ impl Schema {
             return Ok(());
         }
         let part = Value::Object(part.clone());
-        if self.validator.is_valid(&part) {
+        if self.part.is_valid(&part) {
             return Ok(());
         }
-        let error = self.validator.iter_errors(&part).find(|error| concerns_one_property(error) && applies(error));
+        let error = self.part.iter_errors(&part).find(applies);
         error.map_or(Ok(()), |error| Err(invalid(parent, &error)))
     }
 }
 
-/// Whether the error stands whatever other properties the entity has.
-fn concerns_one_property(error: &ValidationError) -> bool {
-    for keyword in error.schema_path().as_str().split('/') {
-        match keyword {
-            "properties" | "patternProperties" | "additionalProperties" | "propertyNames" => return true,
-            "then" | "else" | "dependentSchemas" | "dependencies" | "unevaluatedProperties" => return false,
-            _ => {}
+/// A schema that refers to the unconditional rules for single properties in `source`.
+///
+/// Sites change different properties concurrently, so `required`, `if` and the like cannot be decided from one delta.
+fn property_rules(source: &Value) -> Value {
+    let (mut rules, mut visited, mut pending) = (vec![Value::Bool(true)], BTreeSet::new(), vec![String::new()]);
+    while let Some(pointer) = pending.pop() {
+        let Some(Value::Object(schema)) = source.pointer(&pointer) else { continue };
+        if !visited.insert(pointer.clone()) {
+            continue;
         }
+        let link = |path: &str, target: &Value| {
+            let fragment = utf8_percent_encode(&format!("{pointer}/{path}"), FRAGMENT).to_string();
+            if target.is_boolean() { target.clone() } else { json!({ "$ref": format!("{ORIGINAL}#{fragment}") }) }
+        };
+        let rule = schema.iter().filter_map(|(keyword, value)| {
+            let linked = match (keyword.as_str(), value) {
+                ("properties" | "patternProperties", Value::Object(members)) => members
+                    .iter()
+                    .map(|(name, member)| (name.clone(), link(&pointer_to(keyword, name), member)))
+                    .collect(),
+                ("additionalProperties" | "propertyNames", _) => link(keyword, value),
+                _ => return None,
+            };
+            Some((keyword.clone(), linked))
+        });
+        rules.push(rule.collect());
+        let branches = schema.get("allOf").and_then(Value::as_array).map_or(0, Vec::len);
+        pending.extend((0..branches).map(|index| format!("{pointer}/allOf/{index}")));
+        let target = schema.get("$ref").and_then(Value::as_str).and_then(|target| target.strip_prefix('#'));
+        pending.extend(target.map(|target| percent_decode_str(target).decode_utf8_lossy().into_owned()));
     }
-    false
+    json!({ "allOf": rules })
 }
 
 /// Points at the missing or unexpected member where there is one. The message omits the value.

@@ -4,9 +4,11 @@
 
 use bytes::Bytes;
 use p2panda_core::{Signature, SigningKey, VerifyingKey};
+use serde::Deserialize;
 
 use crate::delta::Delta;
 use crate::error::DecodeError;
+use crate::ids::DeltaId;
 use crate::json::from_json;
 use crate::limits::MAX_DELTA_BYTES;
 
@@ -63,6 +65,15 @@ impl SignedDelta {
     /// When the bytes are too long or malformed.
     pub fn peek(bytes: &[u8]) -> Result<Delta, DecodeError> {
         parse(split(bytes)?.0)
+    }
+
+    /// Reads only the id, without verifying the signature.
+    pub fn peek_id(bytes: &[u8]) -> Option<DeltaId> {
+        #[derive(Deserialize)]
+        struct Head {
+            id: DeltaId,
+        }
+        serde_json::from_slice::<Head>(split(bytes).ok()?.0).ok().map(|head| head.id)
     }
 
     /// The delta.

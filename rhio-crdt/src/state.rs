@@ -227,8 +227,9 @@ impl EntityState {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let state: Self = stored::decode(VERSION, bytes)?;
         let consistent = state.authors.is_sorted_by(|a, b| a.key < b.key)
-            && state.properties.values().all(|cells| cells.len() == state.authors.len());
-        if consistent { Ok(state) } else { Err(DecodeError::malformed("the authors do not match the properties")) }
+            && state.properties.values().all(|cells| cells.len() == state.authors.len())
+            && state.properties.values().flatten().all(Cell::is_pruned);
+        if consistent { Ok(state) } else { Err(DecodeError::malformed("the state is inconsistent")) }
     }
 }
 

@@ -87,17 +87,23 @@ pub(crate) fn size(value: &impl Serialize) -> usize {
     serde_json::to_writer(&mut counter, value).map_or(usize::MAX, |()| counter.0)
 }
 
-/// Refuses a value nested deeper than [`MAX_DEPTH`]. `parent` is the pointer to `properties`.
-pub(crate) fn check_depth(parent: &str, properties: &Properties) -> Result<(), Invalid> {
-    fn fits(value: &Value, levels: usize) -> bool {
+/// Refuses values that would not read back: nested too deeply, or with a reserved name. `parent` points to them.
+pub(crate) fn check_values(parent: &str, properties: &Properties) -> Result<(), Invalid> {
+    fn check_member(name: &str, value: &Value, levels: usize) -> Result<(), String> {
+        // serde_json reads an object that starts with such a member as something else.
+        if name.starts_with("$serde_json::private::") {
+            return Err("has a reserved name".into());
+        }
         match value {
-            Value::Array(items) => levels > 0 && items.iter().all(|item| fits(item, levels - 1)),
-            Value::Object(members) => levels > 0 && members.values().all(|member| fits(member, levels - 1)),
-            _ => true,
+            Value::Array(_) | Value::Object(_) if levels == 0 => {
+                Err(format!("is nested deeper than {MAX_DEPTH} levels"))
+            }
+            Value::Array(items) => items.iter().try_for_each(|item| check_member("", item, levels - 1)),
+            Value::Object(members) => members.iter().try_for_each(|(name, item)| check_member(name, item, levels - 1)),
+            _ => Ok(()),
         }
     }
-    match properties.iter().find(|(_, value)| !fits(value, MAX_DEPTH)) {
-        Some((name, _)) => Err(Invalid::at(parent, name, format!("is nested deeper than {MAX_DEPTH} levels"))),
-        None => Ok(()),
-    }
+    properties.iter().try_for_each(|(name, value)| {
+        check_member(name, value, MAX_DEPTH).map_err(|message| Invalid::at(parent, name, message))
+    })
 }

@@ -6,7 +6,7 @@ use crate::Properties;
 use crate::error::{Invalid, WriteError};
 use crate::ids::{Key, Token, check_id};
 use crate::limits::{MAX_ENTITY_BYTES, MAX_KEY_BYTES};
-use crate::value::{canonical, check_depth, size};
+use crate::value::{canonical, check_values, size};
 
 /// The kind of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,8 +62,8 @@ impl Write {
         if self.op == Op::Delete && !self.properties.is_empty() {
             return Err(Invalid::new("/properties", "a delete takes no properties").into());
         }
-        check_depth("/properties", &self.properties)?;
-        check_depth("/add", &self.add)?;
+        check_values("/properties", &self.properties)?;
+        check_values("/add", &self.add)?;
         let parts = [&self.properties, &self.add].into_iter().filter(|part| !part.is_empty());
         if parts.map(size).sum::<usize>() > MAX_ENTITY_BYTES {
             return Err(WriteError::TooLarge { what: "request", max: MAX_ENTITY_BYTES });

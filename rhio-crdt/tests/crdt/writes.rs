@@ -1,0 +1,133 @@
+//! What a local write may do, and how it is refused.
+
+use rhio_crdt::*;
+use serde_json::{Value, json};
+
+use crate::site::*;
+
+#[test]
+fn put_replaces_and_patch_merges() {
+    let [mut site] = sites();
+    assert_eq!(site.refusal(delete()).0, 404);
+    site.write(Write::new(Op::Create, "e"));
+    assert_eq!((site.read(), site.state.id()), (json!({}), "e"));
+    assert_eq!(site.refusal(Write::new(Op::Create, "e")).0, 409);
+    site.write(put(json!({ "a": 1, "b": 2, "c": null })));
+    let delta = site.write(patch(json!({ "a": null, "c": null, "d": 4 })));
+    assert_eq!(delta.removed().collect::<Vec<_>>(), ["a"]);
+    assert_eq!(site.read(), json!({ "b": 2, "c": null, "d": 4 }));
+    site.write(put(json!({ "d": 4, "sum": 1, "union": [2, 1] })));
+    assert_eq!(site.read(), json!({ "d": 4, "sum": 1, "union": [1, 2] }));
+    for unchanged in [
+        put(json!({ "d": 4.0, "sum": 1.0, "union": [2, 1, 2] })),
+        patch(json!({ "x": null })),
+        add(json!({ "union": [] })),
+    ] {
+        assert_eq!(site.try_write(&unchanged), Ok(None));
+    }
+    site.write(Write {
+        properties: object(json!({ "sum": null })),
+        ..add(json!({ "sum": 0.1 + 0.2, "union": [1.0] }))
+    });
+    assert_eq!(site.read(), json!({ "d": 4, "sum": 0.3, "union": [1, 2] }));
+}
+
+#[test]
+fn preconditions_compare_the_version() {
+    let [mut site] = sites();
+    let if_match = |tag: &str| Write { if_match: Some(tag.into()), ..add(json!({ "sum": 1 })) };
+    assert_eq!(site.refusal(if_match("*")).0, 412);
+    assert_eq!(site.refusal(if_match(&site.state.version())).0, 412);
+    site.write(Write { if_none_match: true, ..put(json!({})) });
+    assert_eq!(site.refusal(Write { if_none_match: true, ..put(json!({})) }).0, 412);
+    let stale = site.state.version();
+    site.write(if_match(&stale));
+    assert_eq!(site.refusal(if_match(&stale)).0, 412);
+    assert_eq!(site.refusal(Write { if_match: Some(stale), ..delete() }).0, 412);
+    site.write(if_match(&format!("\"other\", \"{}\"", site.state.version())));
+    site.write(if_match("*"));
+}
+
+#[test]
+fn the_state_lists_the_first_keys() {
+    let [mut site] = sites();
+    let author = site.next.author;
+    let write = |key: usize, amount: Value| keyed(&key.to_string(), add(json!({ "sum": amount })));
+    let find = |site: &Site, write: Write| site.state.find_key(&write.key(&author).unwrap());
+    let first = site.write(write(0, json!(1)));
+    assert_eq!(find(&site, write(0, json!(1.0))), KeyLookup::Same(first.id));
+    assert_eq!(find(&site, write(0, json!(2))), KeyLookup::Different);
+    assert_eq!(find(&site, write(1, json!(1))), KeyLookup::Absent);
+    assert_eq!(site.state.find_key(&write(0, json!(1)).key(&public_key(2)).unwrap()), KeyLookup::Absent);
+    (1..=MAX_LISTED_KEYS).for_each(|key| _ = site.write(write(key, json!(1))));
+    assert_eq!(find(&site, write(0, json!(1))), KeyLookup::Same(first.id));
+    assert_eq!(find(&site, write(MAX_LISTED_KEYS, json!(1))), KeyLookup::Unknown);
+}
+
+#[test]
+fn bad_input_is_refused_with_its_path() {
+    let [mut site] = sites();
+    let nested = |depth| (0..depth).fold(json!(1), |value, _| json!([value]));
+    site.write(put(json!({ "p": nested(MAX_DEPTH) })));
+    let cases = [
+        (put(json!({ "a/b": nested(MAX_DEPTH + 1) })), "/properties/a~1b"),
+        (put(json!({ "p": [{ "$serde_json::private::RawValue": "x" }] })), "/properties/p"),
+        (put(json!({ "sum": "1" })), "/properties/sum"),
+        (put(json!({ "union": 1 })), "/properties/union"),
+        (add(json!({ "sum": 1e21 })), "/add/sum"),
+        (add(json!({ "sum": [1] })), "/add/sum"),
+        (add(json!({ "union": "x" })), "/add/union"),
+        (add(json!({ "max": 1 })), "/add/max"),
+        (Write { op: Op::Put, ..add(json!({ "sum": 1 })) }, "/add"),
+        (keyed("", put(json!({}))), "/idempotency_key"),
+    ];
+    for (write, path) in cases {
+        assert_eq!(site.refusal(write), (422, path.into()));
+    }
+    for id in ["", ".", "..", "a/b", "a\n", &"x".repeat(MAX_ID_BYTES + 1)] {
+        assert_eq!(site.refusal(Write::new(Op::Put, id)), (422, "/id".into()));
+    }
+}
+
+#[test]
+fn an_entity_that_a_merge_made_too_large_can_only_shrink() {
+    let [mut a, mut b] = sites();
+    let filler = |bytes: usize| "x".repeat(bytes - r#"{"a":""}"#.len());
+    assert_eq!(a.refusal(put(json!({ "a": filler(MAX_ENTITY_BYTES + 1) }))).0, 413);
+    a.write(put(json!({ "a": filler(MAX_ENTITY_BYTES) })));
+    assert_eq!(a.refusal(patch(json!({ "c": 1 }))).0, 413);
+    b.write(put(json!({ "b": filler(1000) })));
+    sync(&mut a, &mut b);
+    assert_eq!(a.refusal(add(json!({ "sum": 1 }))).0, 413);
+    a.write(patch(json!({ "b": filler(500) })));
+}
+
+#[test]
+fn a_voter_changes_only_its_own_vote() {
+    let [mut a, mut b] = sites();
+    let (own, other) = (a.next.author.to_string(), b.next.author.to_string());
+    a.definition.name = VOTES.into();
+    b.definition.name = VOTES.into();
+    b.write(patch(json!({ &other: "invalid" })));
+    a.write(patch(json!({ &own: "invalid" })));
+    sync(&mut a, &mut b);
+    a.write(patch(json!({ &own: "valid", format!("{own}.validator"): "invalid" })));
+    let large = patch(json!({ &own: "x".repeat(5000) }));
+    for write in [patch(json!({ &other: "valid" })), patch(json!({ &other: null })), put(json!({})), delete(), large] {
+        assert_eq!(a.refusal(write).0, 422);
+    }
+}
+
+#[test]
+fn references_are_found_and_replaced_at_any_depth() {
+    let mut properties = object(json!({
+        "a": { "$ref": "x" },
+        "b": [1, { "c": { "$ref": "users/y" } }],
+        "not": [{ "$ref": "a/b/c" }, { "$ref": "/x" }, { "$ref": 1 }, { "$ref": "x", "more": 1 }],
+    }));
+    let found = references(&properties);
+    let names: Vec<_> = found.iter().map(|found| (found.collection.as_deref(), found.id.as_str())).collect();
+    assert_eq!(names, [(None, "x"), (Some("users"), "y")]);
+    replace_references(&mut properties, |reference| (reference.id == "y").then(|| json!({ "$ref": "y" })));
+    assert_eq!((&properties["a"], &properties["b"][1]["c"]), (&json!({ "$ref": "x" }), &json!({ "$ref": "y" })));
+}
