@@ -1,0 +1,95 @@
+//! Deltas, entity states, sets of delta ids and JSON numbers of collections.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use rhio_crdt::{Definition, Delta, DeltaId, EntityState, Op, Resolver, Seen, SignedDelta, Write, from_json, plan};
+use serde_json::{Value, json};
+
+const DELTAS: &str = include_str!("../../../rhio-crdt/tests/vectors/deltas.jsonl");
+const DERIVED: &str = include_str!("../../../rhio-crdt/tests/vectors/derived.txt");
+
+static GENUINE: LazyLock<Vec<Delta>> =
+    LazyLock::new(|| DELTAS.lines().map(|line| SignedDelta::peek(line.as_bytes()).expect("a vector")).collect());
+
+fn derived(name: &str) -> Vec<Vec<u8>> {
+    let text = DERIVED.lines().find_map(|line| line.strip_prefix(name)).expect("a vector");
+    vec![hex::decode(text.trim()).expect("hex")]
+}
+
+fn fold<'a>(mut state: EntityState, deltas: impl Iterator<Item = &'a Delta>) -> EntityState {
+    deltas.for_each(|delta| state.apply(delta, false));
+    state
+}
+
+/// Reads the state under every resolver. A delete that is accepted must leave nothing.
+fn exercise(state: &EntityState) {
+    assert_eq!(EntityState::decode(&state.encode()).as_ref(), Ok(state));
+    let id = DeltaId { session: 9, ..GENUINE[0].id };
+    let mut definition = Definition { name: "c".into(), members: [id.author].into(), ..Definition::default() };
+    let lossless = state.lossless();
+    for resolver in Resolver::ALL {
+        definition.resolvers = lossless.iter().flatten().map(|(name, _)| (name.clone(), resolver)).collect();
+        assert_eq!(state.resolved(&definition).is_some(), lossless.is_some());
+    }
+    if let Ok(delete) = plan(&definition, state, &Write::new(Op::Delete, "e"), id, 0) {
+        assert!(!fold(state.clone(), delete.iter()).exists());
+    }
+}
+
+/// Nothing unsigned decodes, and whatever a member might sign commutes with other deltas.
+pub fn delta(input: &[u8]) {
+    if let Ok(signed) = SignedDelta::decode(Bytes::copy_from_slice(input)) {
+        assert!(GENUINE.contains(signed.delta()), "a delta that nobody signed");
+    }
+    let id = SignedDelta::peek_id(input);
+    let Ok(delta) = SignedDelta::peek(input) else { return };
+    assert!(id.is_none_or(|id| id == delta.id));
+    let first = fold(EntityState::default(), [&delta].into_iter().chain(GENUINE.iter()));
+    let last = fold(EntityState::default(), GENUINE.iter().rev().chain([&delta]));
+    assert_eq!((first.lossless(), first.version()), (last.lossless(), last.version()));
+    exercise(&first);
+}
+
+pub fn deltas() -> Vec<Vec<u8>> {
+    DELTAS.lines().map(Vec::from).collect()
+}
+
+pub fn entity_state(input: &[u8]) {
+    if let Ok(state) = EntityState::decode(input) {
+        exercise(&fold(state, GENUINE.iter().take(2)));
+    }
+}
+
+pub fn entity_states() -> Vec<Vec<u8>> {
+    derived("state ")
+}
+
+pub fn seen(input: &[u8]) {
+    let Ok(seen) = Seen::decode(input) else { return };
+    assert_eq!(Seen::decode(&seen.encode()).as_ref(), Ok(&seen));
+    assert_eq!(seen.is_empty(), seen.ranges().next().is_none());
+    let other: Seen = GENUINE.iter().map(|delta| delta.id).collect();
+    let mut parts = seen.difference(&other);
+    assert!(parts.len() <= seen.len() && GENUINE.iter().all(|delta| !parts.contains(&delta.id)));
+    parts.merge(&seen.intersection(&other));
+    assert_eq!(parts, seen);
+}
+
+pub fn seen_sets() -> Vec<Vec<u8>> {
+    derived("seen ")
+}
+
+/// Accepts what `serde_json` accepts, and returns every value unchanged after a round trip.
+pub fn exact_json(input: &[u8]) {
+    match (from_json::<Value>(input), serde_json::from_slice::<Value>(input)) {
+        (Ok(value), _) => assert_eq!(from_json::<Value>(value.to_string().as_bytes()).expect("its own output"), value),
+        (Err(error), Ok(_)) => assert!(error.to_string().contains("out of range"), "{error}"),
+        (Err(_), Err(_)) => {}
+    }
+}
+
+pub fn json_texts() -> Vec<Vec<u8>> {
+    let numbers = json!([0.1 + 0.2, -1e-7, f64::MAX, u64::MAX, { "1e5": "\"2.5\\", "a": [true, false, 1.5] }]);
+    vec![numbers.to_string().into(), b"123456.789012345".into()]
+}
