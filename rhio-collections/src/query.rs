@@ -1,0 +1,212 @@
+//! Reads of a collection: entities, pages of ids and entities, and deltas.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `options` | what a caller asks for, and its parsed form |
+//! | `page` | the bounds of a page |
+//! | `ids` | walks the index in a stable order |
+//! | `history` | reads the deltas that count |
+//! | `view` | folds and renders entities |
+//! | `expand` | replaces references |
+
+use std::time::Duration;
+
+use rhio_crdt::{Delta, check_id};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::collection::Collection;
+use crate::error::Error;
+
+mod expand;
+mod history;
+mod ids;
+mod options;
+mod page;
+mod view;
+
+use history::History;
+use ids::IdWalk;
+pub use options::{DeltaQuery, ListQuery, ReadOptions};
+use options::{Filter, invalid_cursor, timestamp};
+use page::Page;
+pub use view::Found;
+use view::View;
+
+/// How long a query may take. Pages end much sooner, with a cursor.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(25);
+/// States that are read at once.
+const STATE_BATCH: usize = 256;
+/// The same where each entity needs further reads, so that the page's deadline is checked often.
+const SLOW_BATCH: usize = 8;
+
+/// A page of ids.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct IdPage {
+    /// The ids of existing entities.
+    pub ids: Vec<String>,
+    /// The cursor of the next page; `None` on the last one.
+    pub next: Option<String>,
+}
+
+/// A page of entities.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct EntityPage {
+    /// The entities, in the order of [`Collection::ids`].
+    pub entities: Vec<Found>,
+    /// The cursor of the next page; `None` on the last one.
+    pub next: Option<String>,
+}
+
+/// A page of deltas.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct DeltaPage {
+    /// The deltas, in the order in which this site stored them.
+    pub deltas: Vec<Value>,
+    /// The cursor of the next page; `None` on the last one.
+    pub next: Option<String>,
+}
+
+/// Queries fail with 400 for a bad option, 503 while the collection is unavailable, and 504 after 25 s.
+impl Collection {
+    /// An entity; `None` if it is missing or deleted.
+    pub async fn get(&self, id: &str, options: &ReadOptions) -> Result<Option<Found>, Error> {
+        check_entity(id)?;
+        let view = View::new(self, options)?;
+        let reading = async {
+            let states = view.states(self, &[id.to_owned()]).await?;
+            let Some(found) = states.first().and_then(|state| view.render(self, state)) else { return Ok(None) };
+            Ok(Some(if options.expand { expand::expand(self, &view, found).await? } else { found }))
+        };
+        if view.is_filtered() { self.on_index(|_| reading).await } else { bounded(reading).await }
+    }
+
+    /// A page of the ids of existing entities. Paging yields each id at most once, and every entity that exists throughout.
+    /// Ids are sorted in a collection of up to about 10,000 entities; in a larger one, their order is fixed but arbitrary.
+    pub async fn ids(&self, query: &ListQuery, options: &ReadOptions) -> Result<IdPage, Error> {
+        let (found, next) = self.on_index(|_| self.entities(query, options, false)).await?;
+        Ok(IdPage { ids: found.into_iter().map(|found| found.id).collect(), next })
+    }
+
+    /// A page of entities, with the guarantees of [`ids`](Self::ids).
+    pub async fn list(&self, query: &ListQuery, options: &ReadOptions) -> Result<EntityPage, Error> {
+        let (entities, next) = self.on_index(|_| self.entities(query, options, true)).await?;
+        Ok(EntityPage { entities, next })
+    }
+
+    /// A page of the deltas that count: signed, valid, from a member, and each once.
+    pub async fn deltas(&self, query: &DeltaQuery) -> Result<DeltaPage, Error> {
+        self.on_index(|applied| async move {
+            let (filter, entity) = self.delta_filter(query)?;
+            let from = query.cursor.as_deref().filter(|cursor| !cursor.is_empty());
+            let from = from.map_or(Ok(1), str::parse).map_err(|_| invalid_cursor())?;
+            let mut page = Page::new(query.limit, self.store().max_payload())?;
+            let mut history = History::open(self, entity, filter, from..=applied).await?;
+            while let Some(batch) = history.next(page.wanted()).await? {
+                for (seq, delta) in batch {
+                    if !page.push(self.describe(delta)) {
+                        return Ok(DeltaPage { deltas: page.into_items(), next: Some(seq.to_string()) });
+                    }
+                }
+                if page.is_late() {
+                    break;
+                }
+            }
+            Ok(DeltaPage { deltas: page.into_items(), next: history.remaining().map(|seq| seq.to_string()) })
+        })
+        .await
+    }
+
+    /// The number of deltas that [`deltas`](Self::deltas) lists over all pages. `entity` and `at` need a scan.
+    pub async fn count_deltas(&self, query: &DeltaQuery) -> Result<u64, Error> {
+        self.on_index(|applied| async move {
+            let (filter, entity) = self.delta_filter(query)?;
+            if entity.is_none() && filter.at.is_none() {
+                return Ok(self.delta_count(filter.author.as_ref()));
+            }
+            let (mut history, mut count) = (History::open(self, entity, filter, 1..=applied).await?, 0);
+            while let Some(batch) = history.next(usize::MAX).await? {
+                count += batch.len() as u64;
+            }
+            Ok(count)
+        })
+        .await
+    }
+
+    /// Flushes the index, and runs a query with the stream sequence that it covers. A rebuild empties the index, so a result
+    /// that overlaps one is discarded.
+    async fn on_index<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        query: impl FnOnce(u64) -> F,
+    ) -> Result<T, Error> {
+        let applied = self.applied().await?;
+        let generation = self.status().generation;
+        let result = bounded(query(applied)).await?;
+        if !self.is_ready() || self.status().generation != generation {
+            return Err(Error::unavailable("the collection restarted or was rebuilt during the query; retry"));
+        }
+        Ok(result)
+    }
+
+    async fn entities(
+        &self,
+        query: &ListQuery,
+        options: &ReadOptions,
+        with_properties: bool,
+    ) -> Result<(Vec<Found>, Option<String>), Error> {
+        let view = View::new(self, options)?;
+        let mut page = Page::new(query.limit, self.store().max_payload())?;
+        let mut walk = IdWalk::open(self.store(), query).await?;
+        let expands = with_properties && options.expand;
+        let batch = if expands || view.is_filtered() { SLOW_BATCH } else { STATE_BATCH };
+        while let Some(ids) = walk.peek(page.wanted().min(batch)).await? {
+            for state in view.states(self, &ids).await? {
+                let found = if with_properties { view.render(self, &state) } else { Found::id_only(&state) };
+                let found = match found {
+                    Some(found) if expands => Some(expand::expand(self, &view, found).await?),
+                    found => found,
+                };
+                if found.is_some_and(|found| !page.push(found)) {
+                    return Ok((page.into_items(), walk.cursor()));
+                }
+                walk.advance();
+            }
+            if page.is_late() {
+                break;
+            }
+        }
+        Ok((page.into_items(), walk.cursor()))
+    }
+
+    fn delta_filter<'a>(&self, query: &'a DeltaQuery) -> Result<(Filter, Option<&'a str>), Error> {
+        query.entity.as_deref().map(check_entity).transpose()?;
+        Ok((Filter::parse(self, query.author.as_deref(), query.at.as_deref())?, query.entity.as_deref()))
+    }
+
+    fn describe(&self, delta: Delta) -> Value {
+        let removed: Vec<_> = delta.removed().collect();
+        json!({
+            "id": delta.id,
+            "entity": delta.entity,
+            "author": delta.id.author,
+            "node": self.member_name(&delta.id.author),
+            "time": timestamp(delta.time),
+            "op": delta.op,
+            "set": delta.set,
+            "add": delta.add,
+            "remove": removed,
+        })
+    }
+}
+
+async fn bounded<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(QUERY_TIMEOUT, Box::pin(query)).await.map_err(|_| {
+        let advice = "`at`, `author` and `entity` scan the deltas; page through the deltas instead";
+        Error::new(504, format!("the query did not finish in {} s: {advice}", QUERY_TIMEOUT.as_secs()))
+    })?
+}
+
+fn check_entity(id: &str) -> Result<(), Error> {
+    check_id(id).map_err(|invalid| Error::bad_request(invalid.to_string()))
+}
