@@ -18,3 +18,4 @@ pub mod relay;
 pub mod relaying;
 pub mod shutdown;
 pub mod terminal;
+pub mod validation;

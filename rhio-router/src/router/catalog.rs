@@ -254,6 +254,13 @@ impl Router {
         }
     }
 
+    /// The name of this node or a peer, or else its key.
+    pub fn node_name(&self, node: PublicKey) -> String {
+        let cx = &self.layers.replication;
+        let own_name = || self.reconciler.with_configured(|configured| configured.name.clone());
+        (node == cx.me).then(own_name).flatten().or_else(|| cx.links.name(&node)).unwrap_or_else(|| node.to_string())
+    }
+
     /// The matching catalogs in order. It fails if a filter matches none.
     fn catalogs(
         &self,
@@ -282,10 +289,8 @@ impl Router {
                 format!("this node publishes or subscribes to no bucket{bucket}{node}"),
             ));
         }
-        let own_name = self.reconciler.with_configured(|configured| configured.name.clone());
         let info = |((author, bucket), sources): ((PublicKey, String), _)| {
-            let name = own_name.clone().filter(|_| author == cx.me).or_else(|| cx.replication.links.name(&author));
-            (CatalogInfo { author, node: name.unwrap_or_else(|| author.to_string()), bucket }, sources)
+            (CatalogInfo { author, node: self.node_name(author), bucket }, sources)
         };
         Ok(found.into_iter().map(info).collect())
     }

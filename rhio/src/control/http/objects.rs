@@ -25,7 +25,7 @@ use crate::control::ask::cause;
 use crate::control::overview::Overview;
 use crate::control::request::encoded;
 use crate::control::times::rfc3339;
-use crate::control::{command, model};
+use crate::control::{command, model, votes};
 
 /// The header with an upload's expected hash.
 pub const HASH_HEADER: HeaderName = HeaderName::from_static("x-rhio-hash");
@@ -63,9 +63,11 @@ async fn catalog(
     let Listing { node, bucket, prefix, glob, delimiter, cursor, .. } = query;
     let query = CatalogQuery { node, bucket, prefix, glob, delimiter, cursor, limit: limit(query.limit)? };
     let page = command::router(&overview)?.catalog(query).await?;
+    let mut objects: Vec<_> = page.objects.into_iter().map(describe).collect();
+    votes::add_verdicts(&overview, &mut objects).await;
     let catalogs = page.catalogs.into_iter();
     Ok(Json(model::CatalogPage {
-        objects: page.objects.into_iter().map(describe).collect(),
+        objects,
         prefixes: page.prefixes,
         catalogs: catalogs
             .map(|one| model::Catalog { node: one.node, author: one.author.to_string(), bucket: one.bucket })
@@ -85,6 +87,7 @@ fn describe(object: CatalogObject) -> model::CatalogObject {
         modified: rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(object.modified)),
         local: object.is_local,
         content_type: object.content_type,
+        verdict: None,
     }
 }
 

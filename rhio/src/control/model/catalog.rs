@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::votes::ContentVerdict;
+
 /// One page of a listing, sorted by author, bucket and key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CatalogPage {
@@ -48,6 +50,9 @@ pub struct CatalogObject {
     pub local: bool,
     /// The media type that the author recorded; `null` without one.
     pub content_type: Option<String>,
+    /// The voters' verdict. Absent without a `validation` section or a hash, and while the votes are unavailable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<ContentVerdict>,
 }
 
 /// An upload that is stored and in the catalog.

@@ -183,6 +183,8 @@ async fn the_nats_service_is_listed_and_tells_the_status() {
         "resync",
         "status",
         "unpin",
+        "vote",
+        "votes",
     ];
     assert_eq!(subjects, expected.map(|last| format!("rhio.{last}")));
     let answer = client.request("rhio.status", "".into()).await.expect("an answer");
