@@ -167,7 +167,7 @@ impl Service {
         let endpoint = Arc::new(Endpoint { name: name.into(), subject: subject.into(), stats: Mutex::default() });
         locked(&self.about.endpoints).push(Arc::clone(&endpoint));
         let messages = self.inbound.subscribe(vec![subject.into()], Some(GROUP));
-        Ok(Requests { inbound: Arc::clone(&self.inbound), endpoint, messages })
+        Ok(Requests { inbound: Arc::clone(&self.inbound), about: Arc::clone(&self.about), endpoint, messages })
     }
 }
 
@@ -225,12 +225,19 @@ impl Endpoint {
     }
 }
 
-/// The requests under one subject.
+/// The requests under one subject. Dropping it removes the endpoint.
 #[derive(Debug)]
 pub struct Requests {
     inbound: Arc<Inbound>,
+    about: Arc<About>,
     endpoint: Arc<Endpoint>,
     messages: Messages,
+}
+
+impl Drop for Requests {
+    fn drop(&mut self) {
+        locked(&self.about.endpoints).retain(|endpoint| !Arc::ptr_eq(endpoint, &self.endpoint));
+    }
 }
 
 impl Requests {
@@ -283,6 +290,18 @@ impl Request {
     pub async fn refuse(&self, code: u16, reason: String) -> Result<(), ClientError> {
         // The reason may quote the request. A header is one line, and clients print the payload to a terminal.
         let reason = visible(reason.as_bytes());
+        self.send_error(code, &reason, "text/plain", Bytes::from(reason.clone())).await
+    }
+
+    /// Like [`Self::refuse`], with a JSON payload.
+    ///
+    /// # Errors
+    /// As [`Self::answer`].
+    pub async fn refuse_with_json(&self, code: u16, reason: &str, json: Bytes) -> Result<(), ClientError> {
+        self.send_error(code, &visible(reason.as_bytes()), "application/json", json).await
+    }
+
+    async fn send_error(&self, code: u16, line: &str, content_type: &str, payload: Bytes) -> Result<(), ClientError> {
         {
             let mut stats = locked(&self.endpoint.stats);
             stats.errors += 1;
@@ -290,8 +309,8 @@ impl Request {
             stats.last_error = format!("{code}:the request was refused");
         }
         let headers =
-            format!("Nats-Service-Error: {reason}\r\nNats-Service-Error-Code: {code}\r\nContent-Type: text/plain");
-        self.respond(&headers, Bytes::from(reason)).await
+            format!("Nats-Service-Error: {line}\r\nNats-Service-Error-Code: {code}\r\nContent-Type: {content_type}");
+        self.respond(&headers, payload).await
     }
 
     async fn respond(&self, headers: &str, payload: Bytes) -> Result<(), ClientError> {

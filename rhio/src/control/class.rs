@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// How long a long poll may wait before it responds.
 pub const MAX_LONG_POLL: Duration = Duration::from_secs(60);
+/// How long a request to a collection may queue and run. A query has a shorter timeout of its own.
+pub const COLLECTION_TIMEOUT: Duration = Duration::from_secs(26);
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +21,8 @@ pub enum Class {
     LongPoll,
     /// A download or an upload, of any size and duration.
     Transfer,
+    /// A read or a write of a collection. Applications send hundreds at once.
+    Collection,
 }
 
 impl Class {
@@ -28,6 +32,7 @@ impl Class {
         let waits = || uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some("wait"));
         match resource {
             Some("content" | "objects") => Self::Transfer,
+            Some("collections") if uri.path() != "/api/v1/collections" => Self::Collection,
             _ if !method.is_safe() => Self::Command,
             Some(_) if waits() => Self::LongPoll,
             _ => Self::Read,

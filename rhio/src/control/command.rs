@@ -10,6 +10,7 @@ use tracing::{debug, info};
 use super::model::{CommandResult, Invite, JoinedPeer, Outcome};
 use super::overview::{MAX_COMMANDS, Overview};
 use super::request::Request;
+use super::running::Running;
 use super::times::rfc3339;
 
 /// How long a command may run. The router's own timeouts are shorter.
@@ -33,10 +34,18 @@ pub fn require_leader(overview: &Overview) -> Result<(), CommandError> {
 /// # Errors
 /// When this replica is starting or a standby.
 pub fn router(overview: &Overview) -> Result<Arc<Router>, CommandError> {
+    Ok(running(overview)?.router)
+}
+
+/// The parts of the node that serve requests.
+///
+/// # Errors
+/// As [`router`].
+pub fn running(overview: &Overview) -> Result<Running, CommandError> {
     require_leader(overview)?;
     let starting =
         || CommandError::new(503, "the node is starting or waiting for NATS; see `rhio status` and try again");
-    Ok(overview.running().ok_or_else(starting)?.router)
+    overview.running().ok_or_else(starting)
 }
 
 /// Runs a command in a task of its own, so that it completes even if the requester disconnects. `via` names the transport.

@@ -36,6 +36,7 @@ fn max_links(class: Class) -> usize {
         Class::Read => 32,
         Class::Command | Class::LongPoll => 64,
         Class::Transfer => 160,
+        Class::Collection => 256,
     }
 }
 
@@ -128,7 +129,7 @@ impl Server {
                 (is_meant && self.is_accepting()).then(|| Message::Ticket(self.tickets.issue(self.started.elapsed())))
             }
             Message::Open { ticket, access, class } => {
-                if !self.tickets.admit(id, ticket, class == Class::Command, self.started.elapsed()) {
+                if !self.tickets.admit(id, ticket, class, self.started.elapsed()) {
                     return debug!("ignored a replayed or expired API request over NATS");
                 }
                 (!self.open(id, access, class)).then_some(Message::Refused)

@@ -7,6 +7,8 @@
 //! A command is a [`request`] on every transport. The CLI ([`operate`]) sends it with [`remote`]; [`http`] and [`service`]
 //! pass it to [`command`], which runs it.
 //!
+//! `collections` is the same kind of layer for reads and writes of collections.
+//!
 //! A standby's [`http`] sends API requests through `tunnel` to the leader, where [`forward`] serves them. The CLI's
 //! [`transport`] uses HTTP or that tunnel.
 
@@ -14,6 +16,8 @@ mod access;
 pub mod ask;
 pub mod checks;
 pub mod class;
+pub(crate) mod collection_status;
+mod collections;
 pub mod command;
 pub mod conditions;
 pub mod describe;
@@ -40,3 +44,4 @@ mod standby;
 pub mod times;
 pub mod transport;
 mod tunnel;
+pub mod votes;

@@ -3,6 +3,7 @@
 //! Any node of the account may get a request to `rhio.<command>`, and replies with text. Only one gets a request to
 //! `rhio.node.<public key>.<command>`, and replies with the JSON of the HTTP API.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +14,14 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use crate::control::command;
 use crate::control::overview::Overview;
 use crate::control::request::{self, MAX_REQUEST_LEN, Verb, node_subject};
 use crate::control::running::Running;
+use crate::control::votes::{self, VoteVerb};
+use crate::control::{collections, command};
 use rhio_nats::client::ClientError;
 use rhio_nats::service::{Request, Requests, Service, denied_subjects};
 use rhio_router::{Command, CommandError, FileImport, Router};
@@ -42,17 +45,18 @@ struct ImportRequest {
 
 /// Serves requests until stopped.
 pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
-    let mut pending = JoinSet::new();
+    let (mut pending, in_flight) = (JoinSet::new(), TaskTracker::new());
     let register = async {
         loop {
-            if let Err(error) = serve(&node, &overview, &mut pending).await {
+            if let Err(error) = serve(&node, &overview, &mut pending, &in_flight).await {
                 warn!(code = "nats_service_failed", %error, "failed to register the rhio.* NATS service; retrying in 5s");
             }
             tokio::time::sleep(RETRY).await;
         }
     };
     stop.run_until_cancelled(register).await;
-    let _ = tokio::time::timeout(command::GRACE, pending.join_all()).await;
+    in_flight.close();
+    let _ = tokio::time::timeout(command::GRACE, async { tokio::join!(pending.join_all(), in_flight.wait()) }).await;
 }
 
 /// What serves a subject.
@@ -61,29 +65,29 @@ enum Endpoint {
     Import,
     Status,
     Shared(Verb),
+    Votes(VoteVerb),
     /// The status and all commands, by the subject's last token.
     Node,
 }
 
-async fn serve(node: &Running, overview: &Arc<Overview>, pending: &mut JoinSet<()>) -> Result<(), ClientError> {
+async fn serve(
+    node: &Running,
+    overview: &Arc<Overview>,
+    pending: &mut JoinSet<()>,
+    in_flight: &TaskTracker,
+) -> Result<(), ClientError> {
     let description = "rhio: replicates subjects and buckets between clusters";
     let (version, key) = (env!("CARGO_PKG_VERSION"), overview.public_key().to_string());
     let shared = |verb: Verb| (verb.name(), verb.shared_subject(), Endpoint::Shared(verb));
     let (original, added): (Vec<_>, Vec<_>) = Verb::ALL.into_iter().partition(|verb| verb.is_original());
     let mut optional: Vec<_> = added.into_iter().map(shared).collect();
+    optional.extend(VoteVerb::ALL.map(|verb| (verb.name(), format!("rhio.{}", verb.name()), Endpoint::Votes(verb))));
     optional.push(("node", node_subject(&key, "*"), Endpoint::Node));
     let subjects: Vec<_> = optional.iter().map(|(_, subject, _)| subject.as_str()).collect();
     let denied = denied_subjects(&node.client, &subjects).await;
     optional.retain(|(_, subject, _)| !denied.contains(subject));
-    if !denied.is_empty() {
-        info!(
-            code = "nats_commands_denied",
-            subjects = denied.join(", "),
-            "the NATS user may not subscribe to these subjects, so their commands are unavailable over NATS; replication \
-             is not affected; grant the permission and restart rhio"
-        );
-    }
-    overview.set_denied_subjects(denied);
+    log_denied(&denied);
+    overview.set_denied_subjects(denied.clone());
 
     let service = Service::offer(&node.client, NAME, version, description, key).await?;
     let others = [
@@ -97,6 +101,11 @@ async fn serve(node: &Running, overview: &Arc<Overview>, pending: &mut JoinSet<(
         let next = move |mut source: Requests| async move { Some(((endpoint, source.next().await?), source)) };
         requests.push(Box::pin(unfold(source, next)));
     }
+    let collections = collections::nats::serve(&service, node, overview, in_flight, |more| {
+        log_denied(more);
+        overview.set_denied_subjects([&denied, more].concat());
+    });
+    let mut requests = pin!(requests.take_until(collections));
     debug!("registered the NATS service");
     let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
     while let Some((endpoint, request)) = requests.next().await {
@@ -117,6 +126,7 @@ async fn serve(node: &Running, overview: &Arc<Overview>, pending: &mut JoinSet<(
                 }
                 Endpoint::Status => tell(&request, &overview).await,
                 Endpoint::Shared(verb) => run_command(&request, &overview, verb, false).await,
+                Endpoint::Votes(verb) => run_vote(&request, &overview, verb).await,
                 Endpoint::Node => dispatch(&request, &overview).await,
             }
         });
@@ -124,14 +134,29 @@ async fn serve(node: &Running, overview: &Arc<Overview>, pending: &mut JoinSet<(
     Ok(())
 }
 
+fn log_denied(denied: &[String]) {
+    if !denied.is_empty() {
+        info!(
+            code = "nats_commands_denied",
+            subjects = denied.join(", "),
+            "the NATS user may not subscribe to these subjects, so their commands are unavailable over NATS; replication \
+             is not affected; grant the permission and restart rhio"
+        );
+    }
+}
+
 /// Serves a request to this node's own subjects.
 async fn dispatch(request: &Request, overview: &Overview) {
     let last = request.subject().rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+    if let Some(verb) = VoteVerb::ALL.into_iter().find(|verb| verb.name().as_bytes() == last) {
+        return run_vote(request, overview, verb).await;
+    }
     match Verb::ALL.into_iter().find(|verb| verb.name().as_bytes() == last) {
         Some(verb) => run_command(request, overview, verb, true).await,
         None if last == b"status" => tell(request, overview).await,
         None => {
-            let reason = format!("unknown command; expected status, {}", Verb::ALL.map(Verb::name).join(", "));
+            let reason =
+                format!("unknown command; expected status, vote, votes, {}", Verb::ALL.map(Verb::name).join(", "));
             answer(request, Err(CommandError::new(404, reason))).await;
         }
     }
@@ -146,6 +171,16 @@ async fn run_command(request: &Request, overview: &Overview, verb: Verb, as_json
     match command::execute(overview, &request::Request { verb, payload: request.payload().clone() }, "nats").await {
         Ok(outcome) if as_json => _ = send(request, &outcome).await,
         outcome => answer(request, outcome.map(|outcome| outcome.text().to_owned())).await,
+    }
+}
+
+async fn run_vote(request: &Request, overview: &Overview, verb: VoteVerb) {
+    if request.is_replicated() {
+        return debug!(command = verb.name(), "ignored a command that was replicated from a peer");
+    }
+    match votes::execute(overview, verb, request.payload()).await {
+        Ok(votes) => _ = send(request, &votes).await,
+        Err(failure) => answer(request, Err(failure)).await,
     }
 }
 

@@ -8,5 +8,11 @@
     reason = "a test fails by a panic"
 )]
 
+mod api;
+mod anti_entropy;
 mod clients;
+mod cluster;
+mod convergence;
+mod daemon;
 mod sites;
+mod votes;

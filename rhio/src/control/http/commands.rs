@@ -56,11 +56,14 @@ async fn read(verb: Verb, request: HttpRequest) -> Result<Request, CommandError>
 
 /// Reads a body of bounded size in bounded time.
 pub async fn read_body(body: Body) -> Result<Bytes, CommandError> {
-    match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_REQUEST_LEN)).await {
+    read_body_up_to(body, MAX_REQUEST_LEN).await
+}
+
+/// The same with another limit.
+pub async fn read_body_up_to(body: Body, max_len: usize) -> Result<Bytes, CommandError> {
+    match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, max_len)).await {
         Ok(Ok(payload)) => Ok(payload),
-        Ok(Err(_)) => {
-            Err(CommandError::new(413, format!("the body is incomplete or longer than {MAX_REQUEST_LEN} bytes")))
-        }
+        Ok(Err(_)) => Err(CommandError::new(413, format!("the body is incomplete or longer than {max_len} bytes"))),
         Err(_) => Err(CommandError::new(408, "timed out reading the request body")),
     }
 }

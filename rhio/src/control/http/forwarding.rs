@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, Method, StatusCode, header, request::Parts};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use futures_util::future::OptionFuture;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use rhio_router::CommandError;
@@ -16,14 +16,17 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
-use super::commands::{read_body, refusal};
+use super::collections::IDEMPOTENCY_KEY;
+use super::commands::{read_body_up_to, refusal};
+use super::limits::BodyRead;
 use super::objects::HASH_HEADER;
 use crate::control::access::Access;
-use crate::control::class::{Class, MAX_LONG_POLL};
+use crate::control::class::{COLLECTION_TIMEOUT, Class, MAX_LONG_POLL};
 use crate::control::overview::{MAX_COMMANDS, Overview};
+use crate::control::request::MAX_REQUEST_LEN;
 use crate::control::role::Role;
 use crate::control::tunnel::call::{Call, Connection};
-use crate::control::{command, standby};
+use crate::control::{collections, command, standby};
 
 const STATUS: &str = "/api/v1/status";
 const HEALTH: &str = "/health";
@@ -31,10 +34,13 @@ const OPENAPI: &str = "/api/v1/openapi.json";
 
 /// Reads in flight; more wait.
 const MAX_READS: usize = 16;
+/// Requests to collections in flight, and how long more may wait for their turn.
+const MAX_COLLECTION_REQUESTS: usize = 64;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a request that waits for a leader retries.
 const RETRY: Duration = Duration::from_millis(50);
 /// Request headers that are forwarded. Others can hold credentials.
-const HEADERS: [HeaderName; 8] = [
+const HEADERS: [HeaderName; 9] = [
     header::ACCEPT,
     header::CONTENT_RANGE,
     header::CONTENT_TYPE,
@@ -43,6 +49,7 @@ const HEADERS: [HeaderName; 8] = [
     header::IF_RANGE,
     header::RANGE,
     HASH_HEADER,
+    IDEMPOTENCY_KEY,
 ];
 /// Longest response other than a transfer's. These are buffered, so that a lost one can be retried.
 const MAX_RESPONSE_LEN: usize = 32 << 20;
@@ -58,6 +65,8 @@ const STATUS_TIMEOUTS: Timeouts = Timeouts { leader: Duration::from_secs(2), res
 const READ_TIMEOUTS: Timeouts = Timeouts { leader: Duration::from_secs(2), response: Duration::from_secs(7) };
 const COMMAND_TIMEOUTS: Timeouts =
     Timeouts { leader: Duration::from_secs(3), response: command::TIMEOUT.saturating_add(Duration::from_secs(1)) };
+const COLLECTION_TIMEOUTS: Timeouts =
+    Timeouts { leader: Duration::from_secs(3), response: COLLECTION_TIMEOUT.saturating_add(Duration::from_secs(1)) };
 const LONG_POLL_TIMEOUTS: Timeouts =
     Timeouts { leader: Duration::from_secs(2), response: MAX_LONG_POLL.saturating_add(Duration::from_secs(5)) };
 /// A transfer ends when its link does.
@@ -68,6 +77,7 @@ pub struct Forwarding {
     overview: Arc<Overview>,
     reads: Semaphore,
     commands: Semaphore,
+    collections: Semaphore,
 }
 
 /// Where a request ended up.
@@ -118,13 +128,14 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
     let access = Access::check(overview.api_token().as_ref(), request.headers());
     let class = Class::of(request.method(), request.uri());
     // The local routes refuse it, with or without a leader.
-    if matches!(class, Class::Command | Class::Transfer) && access != Access::Granted {
+    if matches!(class, Class::Command | Class::Transfer | Class::Collection) && access != Access::Granted {
         return next.run(request).await;
     }
     let (parts, body) = request.into_parts();
+    let max_len = if class == Class::Collection { collections::MAX_REQUEST_LEN } else { MAX_REQUEST_LEN };
     let mut payload = match class {
         Class::Transfer => Payload::Streamed(body),
-        _ => match read_body(body).await {
+        _ => match read_body_up_to(body, max_len).await {
             Ok(body) => Payload::Buffered(body),
             Err(error) => return refusal(error),
         },
@@ -135,7 +146,7 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
         Outcome::Buffered(response) if parts.method == Method::GET && response.status() == StatusCode::OK => {
             forwarding.combine(path, response.body()).await.unwrap_or_else(|| response.map(Body::from))
         }
-        Outcome::Buffered(response) => response.map(Body::from),
+        Outcome::Buffered(response) => (Extension(BodyRead), response.map(Body::from)).into_response(),
         Outcome::Streamed(response) => response,
         Outcome::Failed(_) if !is_command && matches!(path, STATUS | HEALTH) => forwarding.without_leader(path).await,
         Outcome::Failed(failure) if path != OPENAPI => refusal(forwarding.explain(failure, class, is_command)),
@@ -149,7 +160,12 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
 impl Forwarding {
     /// With no requests in flight.
     pub fn new(overview: Arc<Overview>) -> Arc<Self> {
-        Arc::new(Self { overview, reads: Semaphore::new(MAX_READS), commands: Semaphore::new(MAX_COMMANDS) })
+        Arc::new(Self {
+            overview,
+            reads: Semaphore::new(MAX_READS),
+            commands: Semaphore::new(MAX_COMMANDS),
+            collections: Semaphore::new(MAX_COLLECTION_REQUESTS),
+        })
     }
 
     /// Waits for a leader. Only a plain read is repeated if its response is lost.
@@ -162,7 +178,12 @@ impl Forwarding {
             Class::Command => (COMMAND_TIMEOUTS, Some(&self.commands)),
             Class::LongPoll => (LONG_POLL_TIMEOUTS, None),
             Class::Transfer => (TRANSFER_TIMEOUTS, None),
+            Class::Collection => (COLLECTION_TIMEOUTS, None),
         };
+        // Queueing behind other writers does not count against the wait for a leader.
+        let turn = OptionFuture::from((class == Class::Collection).then(|| self.collections.acquire()));
+        let Ok(_turn) = timeout(QUEUE_TIMEOUT, turn).await else { return Outcome::Busy };
+        let is_repeatable = matches!(class, Class::Read | Class::Collection) && parts.method.is_safe();
         let reach_by = Instant::now() + timeouts.leader;
         while !overview.is_serving() && Instant::now() < reach_by {
             let role = overview.role.get();
@@ -175,7 +196,7 @@ impl Forwarding {
                 if let Some(connection) = call.connect(access, class).await {
                     match timeout(timeouts.response, exchange(connection, request(parts, payload.take()), class)).await
                     {
-                        Ok(Err(Failure::Lost)) | Err(_) if class == Class::Read => {}
+                        Ok(Err(Failure::Lost)) | Err(_) if is_repeatable => {}
                         Ok(outcome) => return outcome.unwrap_or_else(Outcome::Failed),
                         Err(_) => return Outcome::Failed(Failure::Lost),
                     }
@@ -224,6 +245,9 @@ impl Forwarding {
         let (status, reason) = match failure {
             Failure::NotRun => (503, format!("{}; {effect}try again shortly", self.no_leader())),
             Failure::Lost if !is_command => (503, "no response from the leader; try again".to_owned()),
+            Failure::Lost if class == Class::Collection => {
+                (504, format!("no response from the leader; {}", collections::UNKNOWN_OUTCOME))
+            }
             Failure::Lost if class == Class::Transfer => {
                 (504, "no response from the leader; `rhio ls` shows whether the object was stored".to_owned())
             }

@@ -1,4 +1,4 @@
-//! The layer that bounds each request's time, and the number of long requests.
+//! The layer that bounds each request's time, and the number of requests of each class.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,36 +14,55 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::commands::{BODY_TIMEOUT, refusal};
-use crate::control::class::{Class, MAX_LONG_POLL};
+use crate::control::class::{COLLECTION_TIMEOUT, Class, MAX_LONG_POLL};
 use crate::control::command;
 
 /// Open connections; more wait in the system's queue.
-pub const MAX_CONNECTIONS: usize = 256;
+pub const MAX_CONNECTIONS: usize = 2048;
 /// Transfers in flight. As many more may wait for [`DEADLINE`].
 const MAX_TRANSFERS: usize = 64;
 const MAX_LONG_POLLS: usize = 32;
+const MAX_COLLECTION_REQUESTS: usize = 1024;
+/// Reads in flight, until their responses are sent. More wait, except for the probes.
+const MAX_READS: usize = 256;
 /// How long a read may take.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 // Health checks must still get a connection.
-const _: () = assert!(2 * MAX_TRANSFERS + MAX_LONG_POLLS + 64 <= MAX_CONNECTIONS);
+const _: () = assert!(2 * MAX_TRANSFERS + MAX_LONG_POLLS + MAX_COLLECTION_REQUESTS + MAX_READS + 64 <= MAX_CONNECTIONS);
 
 /// The layer's state.
 pub struct Limits {
     transfers: Arc<Semaphore>,
     queued_transfers: Semaphore,
+    reads: Arc<Semaphore>,
     long_polls: Semaphore,
+    collection_requests: Semaphore,
 }
+
+/// Marks a response whose request was read to its end, so that an error need not close the connection.
+#[derive(Clone, Copy)]
+pub struct BodyRead;
 
 /// Applies the limits, and adds the headers that every response has.
 pub async fn layer(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
     let has_body = !request.body().is_end_stream();
     let mut response = match Class::of(request.method(), request.uri()) {
-        Class::Read => within(Duration::ZERO, request, next).await,
+        Class::Read if matches!(request.uri().path(), "/livez" | "/readyz") => {
+            within(Duration::ZERO, request, next).await
+        }
+        Class::Read => match timeout(DEADLINE, Arc::clone(&limits.reads).acquire_owned()).await {
+            Ok(Ok(permit)) => within(Duration::ZERO, request, next).await.map(|body| holding(body, permit)),
+            _ => busy(&format!("{MAX_READS} reads are already in flight")),
+        },
         Class::Command => within(BODY_TIMEOUT + command::TIMEOUT, request, next).await,
         Class::LongPoll => match limits.long_polls.try_acquire() {
             Ok(_permit) => within(MAX_LONG_POLL, request, next).await,
             Err(_) => busy(&format!("{MAX_LONG_POLLS} requests are already waiting")),
+        },
+        Class::Collection => match limits.collection_requests.try_acquire() {
+            Ok(_permit) => within(BODY_TIMEOUT + COLLECTION_TIMEOUT, request, next).await,
+            Err(_) => busy(&format!("{MAX_COLLECTION_REQUESTS} requests to collections are already in flight")),
         },
         // A transfer has no deadline: the router and the connection time out when it stalls.
         Class::Transfer => match limits.admit_transfer().await {
@@ -52,7 +71,7 @@ pub async fn layer(State(limits): State<Arc<Limits>>, request: Request, next: Ne
         },
     };
     // A refusal can leave the body unread, which ends the connection. The client must not send another request on it.
-    if has_body && !response.status().is_success() {
+    if has_body && !response.status().is_success() && response.extensions().get::<BodyRead>().is_none() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let headers = response.headers_mut();
@@ -67,7 +86,9 @@ impl Limits {
         Arc::new(Self {
             transfers: Arc::new(Semaphore::new(MAX_TRANSFERS)),
             queued_transfers: Semaphore::new(MAX_TRANSFERS),
+            reads: Arc::new(Semaphore::new(MAX_READS)),
             long_polls: Semaphore::new(MAX_LONG_POLLS),
+            collection_requests: Semaphore::new(MAX_COLLECTION_REQUESTS),
         })
     }
 

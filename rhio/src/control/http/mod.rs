@@ -5,6 +5,7 @@
 
 mod answers;
 mod authorized;
+mod collections;
 mod commands;
 pub(super) mod connection;
 mod dashboard;
@@ -12,10 +13,12 @@ mod forwarding;
 mod limits;
 mod objects;
 pub mod openapi;
+mod openapi_collections;
 mod openapi_objects;
 mod preconditions;
 mod proofs;
 mod receipts;
+mod votes;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -25,7 +28,7 @@ use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use thiserror::Error;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -34,6 +37,9 @@ use tracing::{debug, info};
 use self::connection::GRACE;
 use self::limits::{Limits, MAX_CONNECTIONS};
 use super::overview::Overview;
+
+/// Connections that wait to be accepted. The default of 128 drops the SYNs of a larger burst, and those clients stall for a second.
+const BACKLOG: u32 = 2048;
 
 /// The port can't be used.
 #[derive(Debug, Error)]
@@ -57,7 +63,7 @@ pub async fn bind(address: Option<IpAddr>, port: u16) -> Result<TcpListener, Bin
     let mut failure = None;
     for address in wanted {
         let address = SocketAddr::new(address, port);
-        match TcpListener::bind(address).await {
+        match listen(address) {
             Ok(listener) => return Ok(listener),
             // Taken is taken: that IPv4 may be free would help nobody.
             Err(reason) if reason.kind() == std::io::ErrorKind::AddrInUse => return Err(BindError { address, reason }),
@@ -68,6 +74,13 @@ pub async fn bind(address: Option<IpAddr>, port: u16) -> Result<TcpListener, Bin
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port),
         reason: std::io::Error::from(std::io::ErrorKind::AddrNotAvailable),
     }))
+}
+
+fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// The routes. On a standby, those of the API lead to the leader.
@@ -104,10 +117,12 @@ fn routes(overview: Arc<Overview>) -> Router {
         .route("/api/v1/transfers", get(answers::transfers))
         .route("/api/v1/history", get(answers::history))
         .route("/api/v1/openapi.json", get(openapi::answer))
+        .merge(collections::routes(&overview))
         .merge(commands::routes())
         .merge(objects::routes())
         .merge(proofs::routes())
         .merge(receipts::routes())
+        .merge(votes::routes())
         .fallback(answers::not_found)
         .method_not_allowed_fallback(answers::wrong_method)
         .with_state(overview)

@@ -50,12 +50,14 @@ pub fn document() -> Value {
         })
         .collect();
     paths.insert(super::proofs::PATH.to_owned(), super::proofs::describe(&mut generator));
+    paths.insert(super::votes::PATH.to_owned(), super::votes::describe(&mut generator));
     for verb in Verb::ALL {
         let (method, path) = verb.route();
         if let Value::Object(methods) = paths.entry(path).or_insert_with(|| json!({})) {
             methods.insert(method.to_lowercase(), command(verb, &mut generator));
         }
     }
+    paths.extend(super::openapi_collections::paths(&mut generator));
     paths.extend(super::openapi_objects::paths(&mut generator));
     let bearer =
         json!({ "type": "http", "scheme": "bearer", "description": "The configured api.token or api.token_file." });
@@ -64,7 +66,7 @@ pub fn document() -> Value {
         "info": {
             "title": "rhio",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Status, commands and objects of a rhio node. Commands, downloads and uploads require a bearer token. Unknown values are null."
+            "description": "Status, commands, objects and collections of a rhio node. Commands, downloads, uploads and entities require a bearer token. Unknown values are null."
         },
         "paths": paths,
         "components": { "schemas": generator.take_definitions(true), "securitySchemes": { "bearer": bearer } },

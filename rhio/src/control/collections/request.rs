@@ -1,0 +1,248 @@
+//! Decodes a request from its named fields, which a transport collects. No IO.
+
+use rhio_collections::Error;
+use rhio_collections::query::{DeltaQuery, ListQuery, ReadOptions};
+use rhio_crdt::{MAX_DEPTH, MAX_ENTITY_BYTES, Op, Properties, Write, WriteError, check_id, from_json};
+use serde_json::Value;
+
+/// Longest body. The allowance for the id and the other fields lets the largest entity be written back.
+pub const MAX_REQUEST_LEN: usize = MAX_ENTITY_BYTES + 2048;
+/// How many characters of a name an error quotes.
+const MAX_QUOTED: usize = 64;
+
+/// A request's fields by name.
+pub type Fields = serde_json::Map<String, Value>;
+
+/// What a request does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Changes an entity.
+    Write(Op),
+    /// Reads an entity.
+    Get,
+    /// Lists ids.
+    Ids,
+    /// Lists entities.
+    List,
+    /// Lists deltas.
+    Deltas,
+    /// Counts deltas.
+    Count,
+}
+
+impl Operation {
+    /// The fields that HTTP carries as query parameters.
+    pub fn parameters(self) -> &'static [&'static str] {
+        match self {
+            Self::Write(_) => &[],
+            Self::Get => &["view", "author", "at", "expand"],
+            Self::Ids => &["prefix", "author", "at", "limit", "cursor"],
+            Self::List => &["prefix", "view", "author", "at", "expand", "limit", "cursor"],
+            Self::Deltas => &["entity", "author", "at", "limit", "cursor"],
+            Self::Count => &["entity", "author", "at"],
+        }
+    }
+
+    /// The fields that name the entity and hold its values. HTTP carries them in the body.
+    pub fn content(self) -> &'static [&'static str] {
+        match self {
+            // `version` is ignored, so that a reply over NATS can be written back.
+            Self::Write(Op::Create | Op::Put | Op::Patch) => &["id", "properties", "add", "version"],
+            Self::Write(Op::Delete) | Self::Get => &["id"],
+            Self::Ids | Self::List | Self::Deltas | Self::Count => &[],
+        }
+    }
+
+    /// The fields that HTTP carries as headers.
+    fn conditions(self) -> &'static [&'static str] {
+        if matches!(self, Self::Write(_)) { &["if_match", "if_none_match", "idempotency_key"] } else { &[] }
+    }
+}
+
+/// A decoded request.
+pub enum Request {
+    /// A write that names its entity.
+    Write(Write),
+    /// A create whose id is to be generated.
+    CreateUnnamed(Write),
+    /// An entity, by id.
+    Get(String, ReadOptions),
+    /// A page of ids.
+    Ids(ListQuery, ReadOptions),
+    /// A page of entities.
+    List(ListQuery, ReadOptions),
+    /// A page of deltas.
+    Deltas(DeltaQuery),
+    /// The number of deltas.
+    Count(DeltaQuery),
+}
+
+/// Checks a body's length.
+///
+/// # Errors
+/// When it exceeds [`MAX_REQUEST_LEN`].
+pub fn check_len(len: usize) -> Result<(), Error> {
+    if len <= MAX_REQUEST_LEN {
+        return Ok(());
+    }
+    Err(WriteError::TooLarge { what: "request", max: MAX_ENTITY_BYTES }.into())
+}
+
+/// Parses a body. An empty one has no fields.
+///
+/// # Errors
+/// When it is too deep or not a JSON object.
+pub fn decode_fields(body: &[u8]) -> Result<Fields, Error> {
+    if body.trim_ascii().is_empty() {
+        return Ok(Fields::new());
+    }
+    match from_json(body) {
+        Ok(Value::Object(fields)) => Ok(fields),
+        Ok(_) => Err(Error::bad_request(r#"the request must be a JSON object, such as {"properties": {…}}"#)),
+        Err(error) if error.to_string().starts_with("recursion limit") => {
+            Err(Error::new(422, format!("the request exceeds the limit of {MAX_DEPTH} levels of nesting")))
+        }
+        Err(error) => Err(Error::bad_request(format!("the request is not valid JSON: {error}"))),
+    }
+}
+
+/// A 400 that points at a field.
+pub fn invalid_field(name: &str, message: impl Into<String>) -> Error {
+    let name: String = name.chars().take(MAX_QUOTED).collect();
+    Error { path: Some(format!("/{}", name.replace('~', "~0").replace('/', "~1"))), ..Error::bad_request(message) }
+}
+
+impl Request {
+    /// Checks the fields' names and types. A null field counts as absent.
+    ///
+    /// # Errors
+    /// When a field is unknown, missing or invalid.
+    pub fn decode(operation: Operation, fields: Fields) -> Result<Self, Error> {
+        check_names("field", &fields, &[operation.content(), operation.conditions(), operation.parameters()])?;
+        let mut fields = Reader(fields);
+        Ok(match operation {
+            Operation::Write(op) => {
+                let id = fields.text("id")?;
+                let write = fields.write(op)?;
+                match id {
+                    None if op == Op::Create => Self::CreateUnnamed(write),
+                    id => Self::Write(Write { id: required_id(id)?, ..write }),
+                }
+            }
+            Operation::Get => Self::Get(required_id(fields.text("id")?)?, fields.read_options()?),
+            Operation::Ids => Self::Ids(fields.list_query()?, fields.read_options()?),
+            Operation::List => Self::List(fields.list_query()?, fields.read_options()?),
+            Operation::Deltas => Self::Deltas(fields.delta_query()?),
+            Operation::Count => Self::Count(fields.delta_query()?),
+        })
+    }
+
+    /// Whether it may read many messages.
+    pub fn is_scan(&self) -> bool {
+        match self {
+            Self::Write(_) | Self::CreateUnnamed(_) => false,
+            Self::Get(_, options) => options.expand || options.author.is_some() || options.at.is_some(),
+            Self::Ids(..) | Self::List(..) | Self::Deltas(_) | Self::Count(_) => true,
+        }
+    }
+}
+
+/// Refuses names that are in none of the lists. `kind` is what the transport calls them.
+///
+/// # Errors
+/// With the first unknown name.
+pub fn check_names(kind: &str, fields: &Fields, known: &[&[&str]]) -> Result<(), Error> {
+    let Some(name) = fields.keys().find(|name| !known.iter().any(|names| names.contains(&name.as_str()))) else {
+        return Ok(());
+    };
+    let (quoted, known) = (name.chars().take(MAX_QUOTED).collect::<String>(), known.concat().join(", "));
+    let expected = if known.is_empty() { "this request takes none".to_owned() } else { format!("expected {known}") };
+    Err(invalid_field(name, format!("unknown {kind} '{quoted}'; {expected}")))
+}
+
+fn required_id(id: Option<String>) -> Result<String, Error> {
+    let id = id.ok_or_else(|| invalid_field("id", "'id' is required"))?;
+    check_id(&id).map_err(WriteError::from)?;
+    Ok(id)
+}
+
+/// Takes typed values out of the fields. Flags and numbers may be strings, as in a query.
+struct Reader(Fields);
+
+impl Reader {
+    fn take<T>(
+        &mut self,
+        name: &str,
+        expected: &str,
+        convert: impl FnOnce(Value) -> Option<T>,
+    ) -> Result<Option<T>, Error> {
+        let value = self.0.remove(name).filter(|value| !value.is_null());
+        let invalid = || invalid_field(name, format!("'{name}' must be {expected}"));
+        value.map(|value| convert(value).ok_or_else(invalid)).transpose()
+    }
+
+    fn text(&mut self, name: &str) -> Result<Option<String>, Error> {
+        self.take(name, "a string", |value| if let Value::String(text) = value { Some(text) } else { None })
+    }
+
+    fn object(&mut self, name: &str) -> Result<Option<Properties>, Error> {
+        self.take(name, "an object", |value| if let Value::Object(object) = value { Some(object) } else { None })
+    }
+
+    fn limit(&mut self) -> Result<Option<usize>, Error> {
+        self.take("limit", "a positive integer", |value| match value {
+            Value::String(text) => text.parse().ok(),
+            value => value.as_u64()?.try_into().ok(),
+        })
+    }
+
+    fn write(&mut self, op: Op) -> Result<Write, Error> {
+        let properties = self.object("properties")?;
+        if op == Op::Put && properties.is_none() {
+            return Err(invalid_field("properties", "'properties' is required, since it replaces all properties"));
+        }
+        let if_none_match = self.take("if_none_match", "*", |value| (value == "*").then_some(()))?;
+        Ok(Write {
+            id: String::new(),
+            op,
+            properties: properties.unwrap_or_default(),
+            add: self.object("add")?.unwrap_or_default(),
+            if_match: self.text("if_match")?,
+            if_none_match: if_none_match.is_some(),
+            idempotency_key: self.text("idempotency_key")?,
+        })
+    }
+
+    fn read_options(&mut self) -> Result<ReadOptions, Error> {
+        let lossless = self.take("view", "'resolved' or 'lossless'", |value| match value.as_str()? {
+            "resolved" => Some(false),
+            "lossless" => Some(true),
+            _ => None,
+        })?;
+        let expand = self.take("expand", "true or false", |value| match value.as_str() {
+            Some("" | "true" | "1") => Some(true),
+            Some("false" | "0") => Some(false),
+            _ => value.as_bool(),
+        })?;
+        Ok(ReadOptions {
+            lossless: lossless.unwrap_or(false),
+            author: self.text("author")?,
+            at: self.text("at")?,
+            expand: expand.unwrap_or(false),
+        })
+    }
+
+    fn list_query(&mut self) -> Result<ListQuery, Error> {
+        Ok(ListQuery { prefix: self.text("prefix")?, cursor: self.text("cursor")?, limit: self.limit()? })
+    }
+
+    fn delta_query(&mut self) -> Result<DeltaQuery, Error> {
+        Ok(DeltaQuery {
+            entity: self.text("entity")?,
+            author: self.text("author")?,
+            at: self.text("at")?,
+            cursor: self.text("cursor")?,
+            limit: self.limit()?,
+        })
+    }
+}
