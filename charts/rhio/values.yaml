@@ -20,6 +20,8 @@ config:
   # subscribe:
   #   nats_subjects:
   #     - { subject: "energy.>", stream: "energy", node: "hamburg" }
+  # collections:
+  #   - { name: "users", members: ["hamburg"], resolve: { visits: "sum" } }
 
 restart:
   # Restart rhio on every config change, even if it could be reloaded.

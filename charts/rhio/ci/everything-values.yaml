@@ -74,6 +74,7 @@ config:
         prefix: team/a/
         local_prefix: hamburg/
         commit_markers: []
+        require: valid
     nats_subjects:
       - subject: "weather.>"
         stream: incoming
@@ -82,6 +83,13 @@ config:
       - { name: meters, node: hamburg, subject: "m.>", stream: incoming, local_subject: "hamburg.m.>", start: new }
       - { node: hamburg, subject: "n.>", stream: incoming, start: 12345678901 }
       - { node: hamburg, subject: "o.>", stream: incoming, start: 2026-01-31T12:00:00Z }
+  collections:
+    - name: users
+      members: [hamburg]
+      former_members: []
+      schema: { type: object, properties: { visits: { type: integer, maximum: 10000000 } } }
+      resolve: { visits: sum, tags: union }
+  validation: { voters: [hamburg], subject: datasets.validate, timeout: 1m }
 replicaCount: 3
 claimAccessMode: ReadWriteMany
 strategy:
