@@ -312,6 +312,8 @@
 #      fetch: "all"
       # Stores only this node's share, so that the group keeps "copies" of each object. Give every member the same list.
 #      shard: { among: ["berlin", "munich", "cologne"], copies: 2 }
+      # Holds back every object whose content the voters have not found valid. It needs the "validation" section.
+#      require: "valid"
 
   # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
   # publisher into one stream must not overlap, neither in "subject" nor in "local_subject".
@@ -331,3 +333,31 @@
 #      start: "new"
       # Store the messages under another prefix. Only literal tokens before the first wildcard may differ from "subject".
 #      local_subject: "hamburg.meters.>"
+
+# ---- Collections ------------------------------------------------------------------------------------------------------
+
+# Records that every member can write. rhio creates the streams and the KV bucket rhio_NAME, and replicates with the
+# members. Give every site the same members, schema and resolvers.
+#collections:
+#  - name: "users"
+    # Names or public keys. This node is always a member, and may be listed.
+#    members: ["hamburg"]
+    # Retired sites and rotated keys. Their writes still count, but nothing is replicated with them.
+#    former_members: []
+    # A JSON Schema for an entity's properties, as YAML or JSON.
+#    schema:
+#      type: "object"
+#      properties:
+#        email: { type: "string" }
+#        visits: { type: "integer" }
+    # How concurrent values are resolved: "lww" (last writer wins, the default), "min", "max", "sum", "union" or "all".
+#    resolve: { visits: "sum", tags: "union" }
+
+# Votes on data sets. More than half of the voters decide whether a content hash is valid.
+#validation:
+  # Names or public keys. This node is always a voter, and may be listed.
+#  voters: ["hamburg"]
+  # Where rhio asks this site's validator, by a NATS request. Without it, this node votes only by `rhio vote`.
+#  subject: "datasets.validate"
+  # How long the validator may take for one object.
+#  timeout: "30s"

@@ -6,6 +6,7 @@
 //! | `replica` | runs the router or stands by, as the election decides |
 //! | `port`, `identity` | the UDP port in either role; this process's name among the replicas |
 //! | `instance` | one router with the tasks that use it |
+//! | `collections` | what each configured collection needs of the engine and the router |
 //! | `nats`, `s3` | connect at startup, and test new settings |
 //! | `source` | loads the configuration on SIGHUP and when its files change |
 //! | `revision` | what a reload changes; no IO |
@@ -30,6 +31,8 @@ use crate::control::http;
 use crate::control::overview::{self, Overview};
 use crate::shutdown::Signals;
 
+mod collection_peers;
+mod collections;
 mod identity;
 mod instance;
 mod nats;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rhio_core::id::PublicKey;
+use tokio::sync::watch;
 use tracing::warn;
 
 use super::blocked::Placeholder;
@@ -23,6 +24,8 @@ pub struct Reconciler {
     gate: Gate,
     /// Held during a whole reconciliation, so that a reload and a join cannot interleave.
     state: Mutex<State>,
+    /// The configured and the joined peers.
+    pub nodes: watch::Sender<Vec<Node>>,
 }
 
 #[derive(Default)]
@@ -43,7 +46,7 @@ pub struct View {
 
 impl Reconciler {
     pub fn new(layers: Layers, settings: Settings, tasks: Tasks, gate: Gate) -> Self {
-        Self { layers, settings, tasks, gate, state: Mutex::default() }
+        Self { layers, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -97,6 +100,7 @@ impl Reconciler {
     fn apply(&self, state: &mut State, load: &Load) {
         let Resolved { desired, blocked, mut conditions } =
             names::resolve(&state.configured, &state.roster, self.layers.replication.me);
+        self.nodes.send_if_modified(|nodes| std::mem::replace(nodes, desired.nodes.clone()) != *nodes);
         reconcile::apply(&self.layers, &self.settings, &self.tasks, &self.gate, (&desired, &state.configured));
         self.gate.set(load.clone());
 

@@ -15,9 +15,10 @@ pub fn record(port: u16) -> Record {
     Record { replica_id, replica, socket_id: socket_id(port).unwrap_or_default(), ..Record::default() }
 }
 
-/// Equal for replicas of one build that have the same peers, publications and subscriptions.
+/// Equal for replicas of one build that have the same peers, publications, subscriptions and collections.
 pub fn digest(config: &Config) -> String {
-    blake3::hash(format!("{:?}", config.desired()).as_bytes()).to_hex()[..16].to_owned()
+    let entries = (config.desired(), &config.collections, &config.validation);
+    blake3::hash(format!("{entries:?}").as_bytes()).to_hex()[..16].to_owned()
 }
 
 /// Equal only for processes that cannot have their port at the same time. It lets a restarted process skip its predecessor's

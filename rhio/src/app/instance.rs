@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use p2panda_core::SigningKey;
 use rhio_blobs::outboard::OutboardStore;
+use rhio_collections::Collections;
+use rhio_core::id::PublicKey;
 use rhio_nats::lease::Lease;
 use rhio_net::connection::Connection as PeerConnection;
 use rhio_net::endpoint::Network;
@@ -16,12 +18,15 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::collection_peers::CollectionPeers;
+use super::collections::{self, Reconciler};
 use super::nats::Connection;
 use super::port::Endpoint;
 use crate::config::Config;
 use crate::control::overview::Overview;
 use crate::control::running::Running;
 use crate::control::{self, service};
+use crate::validation::Validation;
 
 /// How long a router may take to drain. Kubernetes gives a pod 30 s to stop, and users expect 10.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +50,11 @@ pub struct Clients {
 }
 
 pub struct Instance {
-    pub router: Arc<Router>,
+    router: Arc<Router>,
+    pub collections: Arc<Collections>,
+    reconciler: Arc<Reconciler>,
+    validation: Arc<Validation>,
+    me: PublicKey,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -66,7 +75,7 @@ impl Instance {
             key: host.key.clone(),
             client: client.clone(),
             state: Arc::clone(&state),
-            lease,
+            lease: lease.clone(),
             store: ObjectStore::new(clients.buckets.clone(), host.outboards.clone(), Arc::clone(&overview.metrics)),
             network: endpoint.network.clone(),
             connections,
@@ -74,25 +83,55 @@ impl Instance {
             traces: clients.traces.clone(),
         };
         let settings = Settings { network_id: host.network_id.clone(), ..config.router_settings() };
-        let router = Arc::new(Router::start(settings, resources, &config.desired()));
-        let running = Running { router: Arc::clone(&router), client: client.clone(), state };
+        let (me, stop, tasks) = (overview.public_key(), CancellationToken::new(), TaskTracker::new());
+        let router = Arc::new(Router::start(settings, resources, &collections::desired(config, me)));
+        let (peers, storage) = (CollectionPeers::new(&router), config.nats.state.clone());
+        let collections = Collections::start(
+            host.key.clone(),
+            client.clone(),
+            storage,
+            lease,
+            Arc::<CollectionPeers>::clone(&peers),
+            stop.clone(),
+        );
+        let reconciler = Arc::new(Reconciler::new(Arc::clone(&collections), me, router.nodes()));
+        reconciler.configure(config);
+        peers.serve(&collections);
+        let validation = Validation::new(Arc::clone(&collections));
+        validation.configure(config);
+        let running = Running {
+            router: Arc::clone(&router),
+            client: client.clone(),
+            state,
+            collections: Arc::clone(&collections),
+            validation: Arc::clone(&validation),
+        };
         overview.set_running(running.clone());
 
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&reconciler).run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(forward(endpoint.connections, accepted)));
+        let validate = Arc::clone(&validation).run(Arc::clone(&router), client.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(validate));
         tasks.spawn(service::run(running, Arc::clone(overview), stop.clone()));
         tasks.spawn(control::forward::serve(Arc::clone(overview), client, host.key.clone(), stop.clone()));
         if let Some(addresses) = addresses {
             tasks.spawn(stop.clone().run_until_cancelled_owned(advertise(endpoint.network, addresses)));
         }
         tasks.close();
-        Self { router, stop, tasks }
+        Self { router, collections, reconciler, validation, me, stop, tasks }
     }
 
-    /// Stops the router and its tasks. Returns whether they ended in time.
+    /// Applies a reloaded configuration. Unchanged entries are not interrupted.
+    pub fn reconcile(&self, config: &Config) {
+        self.router.reconcile(&collections::desired(config, self.me));
+        self.reconciler.configure(config);
+        self.validation.configure(config);
+    }
+
+    /// Stops the router, the collections and the tasks. Returns whether they ended in time.
     pub async fn drain(&self) -> bool {
         self.stop.cancel();
-        let stopped = async { tokio::join!(self.router.shutdown(), self.tasks.wait()) };
+        let stopped = async { tokio::join!(self.router.shutdown(), self.collections.shutdown(), self.tasks.wait()) };
         tokio::time::timeout(DRAIN_TIMEOUT, stopped).await.is_ok()
     }
 }

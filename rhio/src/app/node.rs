@@ -19,7 +19,7 @@ use super::nats::{self, Connection};
 use super::reload_health::ReloadHealth;
 use super::replica::Replica;
 use super::revision::{self, Change, Revision, Update};
-use super::{s3, summary};
+use super::{collections, s3, summary};
 use crate::config::Config;
 use crate::control::checks::{self, Dependencies, Subject};
 use crate::control::model::CheckState;
@@ -172,7 +172,8 @@ impl Node {
         if change == Change::None {
             return Ok(Step::Keep);
         }
-        let required = self.healthy(revision::streams(&new.config), Subject::Stream);
+        let mut required = self.healthy(revision::streams(&new.config), Subject::Stream);
+        required.extend(collections::streams_in_use(&new.config, &self.overview.collections()));
         let tested = Connection::test(&new.config.nats, self.overview.public_key(), &required).await?;
         let is_same_verifier = tested.client.pins_server() == self.clients.nats.client.pins_server();
         // Credentials can lead to another account, and a router must not have connections to two.

@@ -7,9 +7,9 @@ use anyhow::{Context, Result};
 use rhio_nats::lease::{Election, Lease, Record, Standing};
 use tracing::warn;
 
-use super::identity;
 use super::instance::{Clients, Host, Instance};
 use super::port::Port;
+use super::{collections, identity};
 use crate::config::Config;
 use crate::control::role::{Leader, Role};
 
@@ -91,8 +91,10 @@ impl Replica {
         if self.term.is_some_and(|term| term != lease.term()) {
             self.end_term().await;
         }
+        let running = self.instance.as_ref().map(|instance| &*instance.collections);
+        collections::create_streams(config, &clients.nats.client, &lease, running).await;
         if let Some(instance) = &self.instance {
-            instance.router.reconcile(&config.desired());
+            instance.reconcile(config);
             return Ok(());
         }
         let endpoint = self.port.endpoint().await?;

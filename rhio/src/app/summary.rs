@@ -37,10 +37,27 @@ pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
     for entry in &config.subscribe.s3_buckets {
         info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, fetch = entry.fetch.name(), author = %entry.author, "subscribing to bucket");
     }
-    if config.publish == config::Publish::default() && config.subscribe == config::Subscribe::default() {
+    let nodes = |listed: &[config::PeerRef]| 1 + listed.iter().filter(|peer| !config.is_own(peer, Some(me))).count();
+    for entry in &config.collections {
+        info!(
+            code = "config_collection",
+            collection = entry.name,
+            members = nodes(&entry.members),
+            "sharing collection"
+        );
+    }
+    if let Some(validation) = &config.validation {
+        info!(
+            code = "config_validation",
+            voters = nodes(&validation.voters),
+            subject = validation.subject,
+            "voting on data sets"
+        );
+    }
+    if config.is_idle() {
         warn!(
             code = "config_empty",
-            "nothing to replicate; add entries to 'publish' or 'subscribe' in the configuration"
+            "nothing to replicate; add entries to 'publish', 'subscribe' or 'collections' in the configuration"
         );
     }
 }
@@ -51,6 +68,7 @@ pub fn reloaded(config: &Config, why: &str) {
         why,
         publications = config.publish.nats_subjects.len() + config.publish.s3_buckets.len(),
         subscriptions = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len(),
+        collections = config.collections.len(),
         nodes = config.nodes.len(),
         "configuration reloaded"
     );

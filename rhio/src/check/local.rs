@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::config::{Config, Publish, Subscribe};
+use crate::config::Config;
 use rhio_key::IdentityError;
 
 use super::world::World;
@@ -23,15 +23,14 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, war
 pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[String]) -> Vec<(Item, CheckResult)> {
     let shown = file.map_or_else(|| "defaults".to_owned(), |path| path.display().to_string());
     let item = Item::single("configuration", "configuration", shown.clone());
-    let idle = config.publish == Publish::default() && config.subscribe == Subscribe::default();
     let seen = match file {
         None => CheckResult::warn(
             "no config.yaml found; using the defaults",
             "pass the file with --config, or create one with `rhio init`",
         ),
-        Some(_) if idle => CheckResult::warn(
+        Some(_) if config.is_idle() => CheckResult::warn(
             format!("{shown}: no publications or subscriptions"),
-            "add entries to 'publish' or 'subscribe'",
+            "add entries to 'publish', 'subscribe' or 'collections'",
         ),
         Some(_) => {
             let number = |n: usize, noun| crate::control::render::numbers::counted(n as u64, noun);
@@ -39,7 +38,9 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
             let subscribed = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len();
             let (published, subscribed) = (number(published, "publication"), number(subscribed, "subscription"));
             let name = config.name.as_ref().map(|name| format!("node '{name}' with ")).unwrap_or_default();
-            CheckResult::ok(format!("{shown}: {name}{published}, {subscribed}, {}", number(config.nodes.len(), "node")))
+            let collections = (!config.collections.is_empty()).then(|| number(config.collections.len(), "collection"));
+            let parts = [Some(published), Some(subscribed), collections, Some(number(config.nodes.len(), "node"))];
+            CheckResult::ok(format!("{shown}: {name}{}", parts.into_iter().flatten().collect::<Vec<_>>().join(", ")))
         }
     };
     let warn = |warning| CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning");

@@ -5,6 +5,7 @@
 //! nodes are dialled with that key.
 
 mod buckets;
+mod collections;
 mod entries;
 mod finding;
 mod local;
@@ -64,6 +65,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     replicas::plan(&mut plan, &world);
     nats::plan(&mut plan, &world);
     streams::plan(&mut plan, &world);
+    collections::plan(&mut plan, &world);
     buckets::plan(&mut plan, &world);
     local::plan_folders(&mut plan, &world);
     relays::plan(&mut plan, &world);
@@ -110,6 +112,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
 /// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not look at the key.
 pub fn run_offline(loaded: Loaded, json: bool) -> ExitCode {
     let mut results = local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings);
+    results.extend(collections::offline(&loaded.config));
     results.extend(peers::offline(&loaded.config));
     print_all(results, json);
     ExitCode::SUCCESS

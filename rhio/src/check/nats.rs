@@ -21,7 +21,7 @@ use super::{CheckResult, Item, Outcome, Plan};
 /// How long one answer of JetStream may take.
 pub(super) const ANSWER: Duration = Duration::from_secs(4);
 /// How long it may take to ask which stream captures a subject. Many users may not, which shows by silence.
-const WHOSE: Duration = Duration::from_secs(2);
+pub(super) const WHOSE: Duration = Duration::from_secs(2);
 /// What a server has to take in one message: a commit in the state stream with its headers.
 const LEAST_PAYLOAD: usize = 66 * 1024;
 /// What is said of what needs NATS.
@@ -155,8 +155,8 @@ fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult
     )
 }
 
-/// What the server says when it does not let us do this with the state stream.
-async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Option<CheckResult> {
+/// What the server says when it does not let us do this with a stream.
+pub(super) async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Option<CheckResult> {
     let error = survey.refusal(format!("STREAM.{what}.{stream}")).await?;
     Some(CheckResult::fail(error.to_string(), ErrorCode::from(&error).remedy()))
 }

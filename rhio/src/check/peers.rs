@@ -38,9 +38,9 @@ struct Known {
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     let config = &world.config;
-    for known in known(config) {
+    for known in known(config, world.me()) {
         let shared = Arc::clone(world);
-        let item = item(&known.key.to_string(), &title(config, &PeerRef::Key(known.key)));
+        let item = item(&known.key.to_string(), &config.title(&PeerRef::Key(known.key)));
         plan.add(item, async move { look(&shared, &known).await });
     }
     for name in unlisted_names(config) {
@@ -52,7 +52,7 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 /// Joined peers that the configuration does not mention. Only a running daemon knows them.
 pub(super) async fn joined(world: &World) -> Vec<(Item, CheckResult)> {
     let Some(status) = world.daemon().await else { return Vec::new() };
-    let keys: BTreeSet<_> = known(&world.config).iter().map(|known| known.key.to_string()).collect();
+    let keys: BTreeSet<_> = known(&world.config, world.me()).iter().map(|known| known.key.to_string()).collect();
     let names = unlisted_names(&world.config);
     let is_covered =
         |peer: &Peer| keys.contains(&peer.public_key) || peer.name.as_ref().is_some_and(|name| names.contains(name));
@@ -71,17 +71,6 @@ pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResul
     })
 }
 
-/// A peer's name, or else the start of its key.
-pub(super) fn title(config: &Config, peer: &PeerRef) -> String {
-    match peer {
-        PeerRef::Name(name) => name.clone(),
-        PeerRef::Key(key) => {
-            let name = config.nodes.iter().find(|node| node.public_key == *key).and_then(|node| node.name.clone());
-            name.unwrap_or_else(|| key.short().to_string())
-        }
-    }
-}
-
 fn item(name: &str, title: &str) -> Item {
     Item { check: "node", name: name.to_owned(), label: format!("node {title}") }
 }
@@ -90,14 +79,18 @@ fn link(name: &str) -> String {
     format!("to link it, add it to 'nodes', or run `rhio invite --name {name}` or `rhio join TOKEN --name {name}`")
 }
 
-fn authors(config: &Config) -> impl Iterator<Item = &PeerRef> {
+/// The nodes that something is replicated from.
+fn authors(config: &Config, me: Option<PublicKey>) -> impl Iterator<Item = &PeerRef> {
+    let voters = config.validation.iter().flat_map(|validation| &validation.voters);
+    let members = config.collections.iter().flat_map(|entry| &entry.members).chain(voters);
     let subjects = config.subscribe.nats_subjects.iter().map(|entry| &entry.author);
-    subjects.chain(config.subscribe.s3_buckets.iter().map(|entry| &entry.author))
+    let buckets = config.subscribe.s3_buckets.iter().map(|entry| &entry.author);
+    subjects.chain(buckets).chain(members.filter(move |member| !config.is_own(member, me)))
 }
 
 /// Everybody that is listed, and authors with a key that are not.
-fn known(config: &Config) -> Vec<Known> {
-    let authors: BTreeSet<_> = authors(config).filter_map(|author| author.resolve(&config.nodes)).collect();
+fn known(config: &Config, me: Option<PublicKey>) -> Vec<Known> {
+    let authors: BTreeSet<_> = authors(config, me).filter_map(|author| author.resolve(&config.nodes)).collect();
     let listed = config.nodes.iter().map(|node| Known {
         key: node.public_key,
         endpoints: node.endpoints.clone(),
@@ -108,15 +101,14 @@ fn known(config: &Config) -> Vec<Known> {
     listed.chain(missing).collect()
 }
 
-/// The names in `node`, `allow` and `among` that `nodes` lacks.
+/// The names in entries that `nodes` lacks.
 fn unlisted_names(config: &Config) -> BTreeSet<String> {
     let subjects = config.publish.nats_subjects.iter().map(|entry| &entry.allow);
     let allowed = subjects.chain(config.publish.s3_buckets.iter().map(|entry| &entry.allow)).flatten().flatten();
-    let is_own =
-        |peer: &PeerRef| matches!(peer, PeerRef::Name(name) if name == "self" || config.name.as_ref() == Some(name));
-    let members =
-        config.subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members()).filter(|peer| !is_own(peer));
-    let unlisted = authors(config).chain(allowed).chain(members).filter(|peer| peer.resolve(&config.nodes).is_none());
+    let members = config.subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
+    let members = members.filter(|peer| !config.is_own(peer, None));
+    let unlisted =
+        authors(config, None).chain(allowed).chain(members).filter(|peer| peer.resolve(&config.nodes).is_none());
     unlisted.map(ToString::to_string).collect()
 }
 
@@ -128,7 +120,8 @@ async fn look_for(world: &World, name: &str) -> CheckResult {
     if let Some(reason) = not_begun(status) {
         return CheckResult::skipped(reason);
     }
-    let author = authors(&world.config).any(|author| matches!(author, PeerRef::Name(other) if other == name));
+    let author =
+        authors(&world.config, world.me()).any(|author| matches!(author, PeerRef::Name(other) if other == name));
     match status.peers.iter().find(|peer| peer.name.as_deref() == Some(name)) {
         Some(peer) => reported(world, status, peer, author),
         None => {

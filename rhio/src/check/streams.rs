@@ -18,7 +18,7 @@ use rhio_router::{Diagnostic, ErrorCode};
 use super::finding::quoted;
 use super::nats::NO_NATS;
 use super::world::World;
-use super::{CheckResult, Item, Plan, peers};
+use super::{CheckResult, Item, Plan};
 
 /// How long opening a stream may take, with a connection of its own.
 const OPEN: Duration = Duration::from_secs(6);
@@ -133,7 +133,7 @@ fn limits(config: &StreamFacts) -> String {
 
 async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let (name, author) = (named(entry.name.as_deref()), peers::title(&world.config, &entry.author));
+    let (name, author) = (named(entry.name.as_deref()), world.config.title(&entry.author));
     let mapped = if entry.subjects.is_identity() { String::new() } else { format!(" as '{}'", entry.local_subject()) };
     let about = format!("{name}receives '{}' from {author}{mapped}", entry.subject);
     // Nothing is written, so the author's key does not matter.

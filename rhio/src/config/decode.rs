@@ -73,7 +73,16 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     }
     config.tracing = section(&table, "tracing").and_then(tracing);
     config.nodes = table.get("nodes").map(|item| entries::nodes(notes, &item)).unwrap_or_default();
-    let context = entries::Context::new(notes, &config.nodes, &config.nats.state.stream, config.name.as_deref());
+    let mut context = entries::Context::new(notes, &config.nodes, &config.nats.state.stream, config.name.as_deref());
+    config.collections =
+        table.get("collections").map(|item| collections::collections(&context, &item)).unwrap_or_default();
+    config.validation = section(&table, "validation").map(|section| collections::validation(&context, section));
+    context.has_validation = config.validation.is_some();
+    for Collection { name, .. } in config.all_collections() {
+        let [view, deltas, index] = rhio_collections::store::streams(&name);
+        let streams = [(view.0, true), (deltas.0, false), (index.0, false)];
+        context.collection_streams.extend(streams.map(|(stream, is_view)| (stream, (name.clone(), is_view))));
+    }
     config.publish = section(&table, "publish").map(|section| context.publish(section)).unwrap_or_default();
     config.subscribe = section(&table, "subscribe").map(|section| context.subscribe(section)).unwrap_or_default();
     let stores = config.subscribe.s3_buckets.iter().any(|entry| entry.local_bucket.is_some());

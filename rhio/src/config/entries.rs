@@ -25,7 +25,7 @@ use super::{checks, mistakes, s3};
 
 const SUBJECT: &str = "a NATS subject such as \"workload.*.energy\" or \"workload.>\"";
 const PEER: &str = "the name of a node, or a public key of 64 hex digits";
-const PEERS: &str = "a list of node names or public keys";
+pub(super) const PEERS: &str = "a list of node names or public keys";
 const SHARD: &str = "a section with among and copies";
 const MAX_SHARD_MEMBERS: usize = 64;
 const START: &str = "all, new, an RFC 3339 time such as 2026-01-31T12:00:00Z, or a sequence number from 1";
@@ -56,6 +56,10 @@ pub(super) struct Context<'a> {
     keys: HashMap<&'a str, PublicKey>,
     state_stream: &'a str,
     own_name: Option<&'a str>,
+    /// The streams of collections, each with its collection and whether it may be published.
+    pub collection_streams: HashMap<String, (String, bool)>,
+    /// Whether there is a `validation` section.
+    pub has_validation: bool,
     /// Names that entries use and `nodes` lacks.
     unknown: RefCell<HashSet<String>>,
 }
@@ -63,7 +67,8 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn new(notes: &'a Notes, nodes: &'a [Node], state_stream: &'a str, own_name: Option<&'a str>) -> Self {
         let keys = nodes.iter().filter_map(|node| Some((node.name.as_deref()?, node.public_key))).collect();
-        Self { notes, keys, state_stream, own_name, unknown: RefCell::default() }
+        let (collection_streams, unknown) = Default::default();
+        Self { notes, keys, state_stream, own_name, collection_streams, has_validation: false, unknown }
     }
 
     pub fn publish(&self, table: Table) -> Publish {
@@ -101,7 +106,7 @@ impl<'a> Context<'a> {
         let table = item.table("a subject with its stream")?;
         let name = name(&table);
         let (at, subject) = subject(&table);
-        let stream = self.stream(&table);
+        let stream = self.stream(&table, false);
         let (allow, max_direct) = (self.allow(&table), max_direct(&table));
         let demands = [("check", Signatures::Check), ("require", Signatures::Require), ("ignore", Signatures::Ignore)];
         let signatures = table.get("signatures").and_then(|item| choice(&item, &demands)).unwrap_or_default();
@@ -142,6 +147,7 @@ impl<'a> Context<'a> {
         if is_light && !local_prefix.is_empty() {
             table.problem("has a \"local_prefix\" but no \"local_bucket\", expected both or neither".into());
         }
+        let requires_valid = table.get("require").is_some_and(|item| self.require(&item, is_light));
         table.done();
         let local_bucket = if is_light { None } else { Some(local?) };
         let (remote_bucket, author, fetch) = (remote?, author?, fetch?);
@@ -156,9 +162,20 @@ impl<'a> Context<'a> {
                 deletes,
                 prefix,
                 local_prefix,
+                requires_valid,
                 commit_markers,
             },
         ))
+    }
+
+    fn require(&self, item: &Item, is_light: bool) -> bool {
+        let is_set = choice(item, &[("valid", ())]).is_some();
+        if is_set && !self.has_validation {
+            item.problem("needs voters, expected a \"validation\" section".into());
+        } else if is_set && is_light {
+            item.problem("applies to the objects that a subscription stores, expected a \"local_bucket\"".into());
+        }
+        is_set
     }
 
     /// `shard` stands beside `fetch`, or inside it.
@@ -191,13 +208,9 @@ impl<'a> Context<'a> {
             members.problem(format!("has {} members, expected 1 to {MAX_SHARD_MEMBERS}", items.len()));
             return None;
         }
-        let key = |peer: &PeerRef| match peer {
-            PeerRef::Name(name) => self.keys.get(name.as_str()).map_or(peer.clone(), |key| PeerRef::Key(*key)),
-            PeerRef::Key(_) => peer.clone(),
-        };
         for item in &items {
             let member = self.peer(item)?;
-            if among.iter().any(|other| key(other) == key(&member)) {
+            if among.iter().any(|other| self.is_same(other, &member)) {
                 item.problem(format!("\"{member}\" is already a member, expected each node once"));
                 return None;
             }
@@ -211,7 +224,7 @@ impl<'a> Context<'a> {
         let table = item.table("a subject with stream, and node or public_key")?;
         let name = name(&table);
         let (at, subject) = subject(&table);
-        let stream = self.stream(&table);
+        let stream = self.stream(&table, true);
         let author = self.author(&table);
         let choices = [("wait", Missing::Wait), ("skip", Missing::Skip)];
         let missing = table.get("missing").and_then(|item| choice(&item, &choices)).unwrap_or_default();
@@ -225,11 +238,17 @@ impl<'a> Context<'a> {
         Some((at, SubscribeSubject { name, subject, stream, author, missing, start, subjects }))
     }
 
-    fn stream(&self, table: &Table) -> Option<String> {
+    fn stream(&self, table: &Table, is_written: bool) -> Option<String> {
         let item = table.require("stream", STREAM)?;
         let name = item.parse(STREAM, stream_name)?;
         if name == self.state_stream {
             item.problem(format!("\"{name}\" is rhio's state stream (nats.state.stream), expected another stream"));
+            return None;
+        }
+        if let Some((collection, is_view)) = self.collection_streams.get(&name)
+            && (is_written || !is_view)
+        {
+            item.problem(format!("\"{name}\" belongs to the collection \"{collection}\", expected another stream"));
             return None;
         }
         Some(name)
@@ -255,8 +274,17 @@ impl<'a> Context<'a> {
         None
     }
 
+    /// Whether both refer to one node, as far as `nodes` tells.
+    pub fn is_same(&self, one: &PeerRef, other: &PeerRef) -> bool {
+        let key = |peer: &PeerRef| match peer {
+            PeerRef::Name(name) => self.keys.get(name.as_str()).map_or(peer.clone(), |key| PeerRef::Key(*key)),
+            PeerRef::Key(_) => peer.clone(),
+        };
+        key(one) == key(other)
+    }
+
     /// A name that `nodes` lacks is valid, because that peer may join later.
-    fn peer(&self, item: &Item) -> Option<PeerRef> {
+    pub fn peer(&self, item: &Item) -> Option<PeerRef> {
         let peer = item.parse(PEER, |text| match (text.parse(), check_name(text)) {
             (Ok(key), _) => Ok(PeerRef::Key(key)),
             (_, Ok(())) => Ok(PeerRef::Name(text.to_owned())),

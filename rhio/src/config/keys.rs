@@ -1,6 +1,6 @@
 //! Every configuration key, described once. Environment variables, error hints and the reference page derive from this table.
 //!
-//! To add a key: read it in `decode.rs` or `entries.rs`, add a row here and an example to `config.example.yaml`, and run `make docs`.
+//! To add a key: read it in `decode.rs`, `entries.rs` or `collections.rs`, add a row here and an example to `config.example.yaml`, and run `make docs`.
 
 /// How a key can be set besides in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +213,20 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
         field("subscribe.s3_buckets[].node", "required, or `public_key`", "The author's [name](#names)."),
         field("subscribe.s3_buckets[].public_key", "required, or `node`", "The author's public key."),
         field("subscribe.s3_buckets[].deletes", "`keep`", "`keep` or [`follow`](../guides/buckets.md#deletes)."),
+        field("subscribe.s3_buckets[].require", "none",
+            "`valid` holds back objects until the [voters](../guides/validation.md) find them valid. It needs `validation` and `local_bucket`."),
+    ]),
+    ("Collections and validation", &[
+        yaml("collections", "none", "[Collections](../guides/collections.md): records that every member can write."),
+        field("collections[].name", "required", "Its [name](#names), the same at every member."),
+        field("collections[].members", "none", "Names or public keys of up to 64 members. This node is always a member, and may be listed."),
+        field("collections[].former_members", "none", "Retired sites and rotated keys. Their deltas count, but nothing is replicated with them."),
+        field("collections[].schema", "none", "JSON Schema for an entity's properties: inline YAML or JSON, or a string of JSON."),
+        field("collections[].resolve", "`lww` for all", "The resolver of each property: `lww`, `min`, `max`, `sum`, `union` or `all`."),
+        yaml("validation", "none", "Enables [votes on data sets](../guides/validation.md)."),
+        yaml("validation.voters", "none", "Names or public keys of up to 64 voters. This node is always a voter, and may be listed."),
+        text("validation.subject", "none", "NATS subject of this site's validator. Without it, this node votes only by command."),
+        text("validation.timeout", "30 seconds", "Timeout of one request to the validator, `100ms` to `1d`."),
     ]),
     ("Relay", &[
         yaml("relay", "none", "Applies only to `rhio relay`, which admits the peers in `nodes`."),

@@ -4,11 +4,13 @@
 //! Every value is checked before anything starts; an error names file, line and key.
 
 mod checks;
+mod collections;
 mod decode;
 mod entries;
 mod env;
 mod error;
 mod given;
+mod json;
 mod keys;
 mod mistakes;
 mod names;
@@ -25,10 +27,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::id::PublicKey;
 use rhio_router::settings::{Desired, Settings};
 
 pub use crate::logging::LogFormat;
 pub use crate::otlp::Tracing;
+pub use collections::{Collection, Validation};
 pub use error::{ConfigError, Problem};
 pub use given::{Environment, Overrides, environment};
 pub use keys::{KEYS, KeyInfo, KeyKind};
@@ -107,6 +111,10 @@ pub struct Config {
     pub publish: Publish,
     /// What this node wants.
     pub subscribe: Subscribe,
+    /// Records that every member can write.
+    pub collections: Vec<Collection>,
+    /// Votes on data sets; `None`: there are none.
+    pub validation: Option<Validation>,
 }
 
 /// How other nodes are reached.
@@ -218,6 +226,8 @@ impl Default for Config {
             nodes: Vec::new(),
             publish: Publish::default(),
             subscribe: Subscribe::default(),
+            collections: Vec::new(),
+            validation: None,
         }
     }
 }
@@ -237,9 +247,46 @@ impl Config {
         }
     }
 
-    /// The peers and entries for the router.
+    /// Whether it has nothing to replicate.
+    pub fn is_idle(&self) -> bool {
+        self.publish == Publish::default()
+            && self.subscribe == Subscribe::default()
+            && self.all_collections().is_empty()
+    }
+
+    /// The entries of `collections`, and the collection of the votes.
+    pub fn all_collections(&self) -> Vec<Collection> {
+        let votes = self.validation.iter().map(|validation| Collection {
+            name: rhio_crdt::VOTES.into(),
+            members: validation.voters.clone(),
+            ..Collection::default()
+        });
+        self.collections.iter().cloned().chain(votes).collect()
+    }
+
+    /// A peer's name, or else the start of its key.
+    pub fn title(&self, peer: &PeerRef) -> String {
+        match peer {
+            PeerRef::Name(name) => name.clone(),
+            PeerRef::Key(key) => {
+                let name = self.nodes.iter().find(|node| node.public_key == *key).and_then(|node| node.name.clone());
+                name.unwrap_or_else(|| key.short().to_string())
+            }
+        }
+    }
+
+    /// Whether an entry means this node, whose key is `me` if that is known.
+    pub fn is_own(&self, peer: &PeerRef, me: Option<PublicKey>) -> bool {
+        match (peer.resolve(&self.nodes), peer) {
+            (None, PeerRef::Name(name)) => name == "self" || self.name.as_ref() == Some(name),
+            (key, _) => key == me,
+        }
+    }
+
+    /// The peers and entries for the router, without those of collections.
     pub fn desired(&self) -> Desired {
         Desired {
+            repaired_streams: Vec::new(),
             name: self.name.clone(),
             nodes: self.nodes.clone(),
             is_open: self.access == Access::Open,
@@ -277,6 +324,8 @@ impl Config {
             nodes: _,
             publish: _,
             subscribe: _,
+            collections: _,
+            validation: _,
         } = self;
         let differs = [
             ("bind_port", *bind_port != new.bind_port),

@@ -135,10 +135,14 @@ impl<'a> Table<'a> {
 
     /// Every key, whatever it is called, with its value, which must never be shown.
     pub fn all_secret(&self) -> Vec<(&'a str, Item<'a>)> {
+        self.all(true)
+    }
+
+    fn all(&self, secret: bool) -> Vec<(&'a str, Item<'a>)> {
         self.report_duplicates(|_| true);
         let item = |(key, node): &'a (Key, Node)| {
             let at = At { origin: node.origin.clone(), key: self.path(self.name(key, node, false)) };
-            (key.name.as_str(), Item { notes: self.notes, at, node, secret: true, verbatim: false })
+            (key.name.as_str(), Item { notes: self.notes, at, node, secret, verbatim: false })
         };
         self.entries.iter().map(item).collect()
     }
@@ -276,6 +280,15 @@ impl<'a> Item<'a> {
             }
             _ => self.unexpected(expected),
         }
+    }
+
+    /// The keys and values of a section whose keys the user chooses.
+    pub fn entries(&self, expected: &str) -> Vec<(&'a str, Item<'a>)> {
+        self.table(expected).map(|table| table.all(self.secret)).unwrap_or_default()
+    }
+
+    pub fn value(&self) -> &'a Value {
+        &self.node.value
     }
 
     pub fn list(&self, expected: &str) -> Vec<Item<'a>> {

@@ -271,6 +271,10 @@ pub fn subscription(entry: SubscriptionStatus, names: &Names) -> model::Subscrip
         held_deletes: entry.holds_deletes,
         write_strategy: entry.write_strategy.clone(),
         handover: entry.handover.clone().map(handover),
+        held_back: entry
+            .held_back
+            .as_ref()
+            .map(|held| model::HeldBack { undecided: held.undecided, invalid: held.invalid }),
         last_progress: report.last_progress.map(rfc3339),
         last_error: last.map(|last| last.diagnostic.to_string()),
         last_error_code: last.map(|last| last.diagnostic.code().to_owned()),

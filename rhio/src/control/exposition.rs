@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use prometheus::core::Collector;
 use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
 
-use super::model::{self, CheckState, EntryState, Kind, Verdict};
+use super::model::{self, CheckState, CollectionState, EntryState, Kind, Verdict};
 use super::overview::Overview;
 use super::role::{Role, RoleState};
 use super::times::epoch_seconds;
@@ -77,6 +77,8 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     names(&page, &publications, &subscriptions, &known)?;
     objects(&page, overview)?;
     s3(&page, overview)?;
+    collections(&page, &overview.collections())?;
+    overview.validation().map_or(Ok(()), |status| validation(&page, &status))?;
     let mut families = page.registry.gather();
     families.extend(overview.metrics.registry.gather());
     families.sort_by(|a, b| a.name().cmp(b.name()));
@@ -276,6 +278,11 @@ fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::R
     )?;
     let held =
         page.gauge("rhio_subscription_held_deletes", "1 while a mass delete waits to be confirmed", SUBSCRIPTION)?;
+    let held_back = page.gauge(
+        "rhio_subscription_held_back_objects",
+        "Objects that are held back for lack of a valid verdict",
+        &["kind", "name", "local", "author", "verdict"],
+    )?;
     let progress = page.gauge(
         "rhio_subscription_last_progress_timestamp_seconds",
         "Time of the last write, in Unix seconds",
@@ -301,6 +308,11 @@ fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::R
             }
         }
         held.with_label_values(&labels).set(flag(subscription.held_deletes));
+        if subscription.kind == Kind::Bucket {
+            let held = subscription.held_back.unwrap_or_default();
+            held_back.with_label_values(&with(labels, "undecided")).set(held.undecided as f64);
+            held_back.with_label_values(&with(labels, "invalid")).set(held.invalid as f64);
+        }
         set_time(&progress, &labels, subscription.last_progress.as_deref());
     }
     Ok(())
@@ -450,6 +462,53 @@ fn s3(page: &Page, overview: &Overview) -> prometheus::Result<()> {
     }
     let limit = Some(stats.concurrency_limit as f64);
     page.single("rhio_s3_concurrency_limit", "S3 requests allowed in flight; throttling lowers it", limit)
+}
+
+fn collections(page: &Page, collections: &[model::CollectionStatus]) -> prometheus::Result<()> {
+    let gauge = |name: &str, help: &str| page.gauge(name, help, &["collection"]);
+    let counter = |name: &str, help: &str| page.counter(name, help, &["collection"]);
+    let per_member = |name: &str, help: &str| page.gauge(name, help, &["collection", "peer"]);
+    let states = page.gauge(
+        "rhio_collection_state",
+        "1 for the current state of a collection, 0 for the others",
+        &["collection", "state"],
+    )?;
+    let entities = gauge("rhio_collection_entities", "Entities that exist")?;
+    let deltas = gauge("rhio_collection_deltas", "Distinct deltas that count")?;
+    let rejected = gauge("rhio_collection_rejected_deltas", "Stored deltas that do not count")?;
+    let writes = counter("rhio_collection_writes_total", "Local writes")?;
+    let rebuilds = counter("rhio_collection_rebuilds_total", "Rebuilds of the view")?;
+    let mismatch = per_member("rhio_collection_member_mismatch", "1 while the member's definition differs")?;
+    let missing = per_member("rhio_collection_member_missing_deltas", "Deltas that only the member has")?;
+    for collection in collections {
+        let name = collection.name.as_str();
+        for state in CollectionState::ALL {
+            states.with_label_values(&[name, state.name()]).set(flag(collection.state == state));
+        }
+        entities.with_label_values(&[name]).set(collection.entities as f64);
+        deltas.with_label_values(&[name]).set(collection.deltas as f64);
+        rejected.with_label_values(&[name]).set(collection.rejected as f64);
+        writes.with_label_values(&[name]).inc_by(collection.writes);
+        rebuilds.with_label_values(&[name]).inc_by(collection.rebuilds);
+        for member in &collection.members {
+            let labels = [name, member.public_key.as_ref().map_or(member.name.as_str(), |key| model::title(None, key))];
+            let differs = member.code.as_deref() == Some(ErrorCode::CollectionMismatch.code());
+            mismatch.with_label_values(&labels).set(flag(differs));
+            missing.with_label_values(&labels).set(member.missing as f64);
+        }
+    }
+    Ok(())
+}
+
+fn validation(page: &Page, status: &model::ValidationStatus) -> prometheus::Result<()> {
+    let counts = [
+        ("rhio_validation_votes_total", "Validator replies recorded as votes", status.recorded),
+        ("rhio_validation_failures_total", "Validator requests that gave no vote", status.failures),
+    ];
+    for (name, help, count) in counts {
+        page.counter(name, help, &[])?.with_label_values::<&str>(&[]).inc_by(count);
+    }
+    page.single("rhio_validation_pending_objects", "Objects that wait for the validator", Some(status.pending as f64))
 }
 
 fn set_time(gauge: &GaugeVec, labels: &[&str], at: Option<&str>) {

@@ -7,23 +7,27 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 mod catalog;
+mod collection_status;
 mod commands;
 mod content;
 mod entries;
 mod operations;
 mod peers;
 mod receipts;
+mod votes;
 
 pub use catalog::{Catalog, CatalogObject, CatalogPage, StoredObject};
+pub use collection_status::{CollectionMember, CollectionState, CollectionStatus};
 pub use commands::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer, Outcome, Ttl};
 pub use content::{Blob, BlobTotals, Direction, Transfer};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
-pub use entries::{Handover, HandoverReason};
+pub use entries::{Handover, HandoverReason, HeldBack};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
 pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, Side, Way, title};
 pub use receipts::{
     Audit, AuditState, Missing, MissingReason, MissingUnit, ReaderReceipt, ReceiptState, Wait, WaitState,
 };
+pub use votes::{ContentVerdict, ValidationStatus, Vote, VoteRequest, VoteVerdict, Votes};
 
 /// Overall health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -176,6 +180,12 @@ pub struct NodeStatus {
     pub publications: Vec<Publication>,
     /// Subscriptions.
     pub subscriptions: Vec<Subscription>,
+    /// Collections.
+    #[serde(default)]
+    pub collections: Vec<CollectionStatus>,
+    /// Voters and the validator; `null` without a `validation` section, and on a standby.
+    #[serde(default)]
+    pub validation: Option<ValidationStatus>,
     /// Object transfer in progress.
     pub transfers: Vec<Transfer>,
     /// Stored operations.

@@ -12,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use rhio_nats::client::Client;
 use rhio_nats::state::StateError;
-use rhio_router::{Metrics, Status};
+use rhio_router::{Diagnostic, ErrorCode, Metrics, Status};
 
 use super::checks::Checks;
+use super::collection_status;
 use super::conditions::{self, ReloadStatus};
 use super::describe::{self, Names};
 use super::health::{self, Evidence};
@@ -25,6 +26,7 @@ use super::role::{Role, RoleStatus};
 use super::running::Running;
 use super::times::rfc3339;
 use crate::config::{Config, PeerRef, Secret, SubscribeSubject};
+use crate::validation;
 
 /// How long the state stream may take to answer what an answer needs.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -223,6 +225,19 @@ impl Overview {
         described.collect()
     }
 
+    /// The collections; empty until they have started, and on a standby.
+    pub fn collections(&self) -> Vec<model::CollectionStatus> {
+        let running = self.running().filter(|_| self.is_active());
+        running.iter().flat_map(|running| running.collections.status()).map(collection_status::describe).collect()
+    }
+
+    /// The voters and the validator; `None` without a `validation` section, and on a standby.
+    pub fn validation(&self) -> Option<model::ValidationStatus> {
+        let status = self.running().filter(|_| self.is_active())?.validation.status()?;
+        let validation::Status { voters, subject, pending, in_flight, recorded, failures, error } = status;
+        Some(model::ValidationStatus { voters, subject, pending, in_flight, recorded, failures, error })
+    }
+
     /// The failed objects of a bucket entry, by key, after `after`. `None` when no entry has this id.
     pub fn obstacles(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<model::Obstacle>> {
         Some(describe::obstacles(self.running()?.router.object_failures(id, after, max)?))
@@ -261,6 +276,13 @@ impl Overview {
         let checks = self.checks.list();
         let mut status = self.snapshot();
         status.conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
+        // Without NATS every collection fails, and that is reported once.
+        if self.nats().is_some_and(|client| client.is_connected()) {
+            status.conditions.extend(self.collections().iter().flat_map(collection_status::conditions));
+            let error = self.validation().and_then(|validation| validation.error);
+            let failure = error.map(|error| Diagnostic::new(ErrorCode::ValidatorFailed, error));
+            status.conditions.extend(failure.map(|failure| ("validator".to_owned(), failure)));
+        }
         let conditions = &conditions::collect(&self.reload, &status.conditions);
         health::judge(&Evidence {
             checks: &checks,
@@ -300,6 +322,8 @@ impl Overview {
             invites: invites.into_iter().map(invite).collect(),
             publications,
             subscriptions,
+            collections: self.collections(),
+            validation: self.validation(),
             transfers: self.transfers(),
             operations,
             blobs: self.blob_totals(),

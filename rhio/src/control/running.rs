@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use rhio_collections::Collections;
 use rhio_nats::client::Client;
 use rhio_nats::state::StateStore;
 use rhio_router::Router;
+
+use crate::validation::Validation;
 
 /// They exist once NATS has been reached.
 #[derive(Clone)]
@@ -15,4 +18,8 @@ pub struct Running {
     pub client: Client,
     /// The state stream.
     pub state: Arc<StateStore>,
+    /// The collections.
+    pub collections: Arc<Collections>,
+    /// The votes and the validator.
+    pub validation: Arc<Validation>,
 }

@@ -19,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("dashboard/commands.js"),
     include_str!("dashboard/entries.js"),
     include_str!("dashboard/objects.js"),
+    include_str!("dashboard/collections.js"),
     include_str!("dashboard/peers.js"),
     include_str!("dashboard/overview.js"),
     include_str!("dashboard/poll.js"),

@@ -307,6 +307,9 @@ pub struct Subscription {
     /// Copies that other shard members own and that are still stored here; `null` without `shard`.
     #[serde(default)]
     pub handover: Option<Handover>,
+    /// Objects that `require: valid` holds back; `null` without that setting.
+    #[serde(default)]
+    pub held_back: Option<HeldBack>,
     /// Time of the last write.
     pub last_progress: Option<String>,
     /// Message of the last error.
@@ -326,6 +329,15 @@ pub struct Subscription {
     /// The first 100 of them, by name; `/api/v1/obstacles` has all.
     #[serde(default)]
     pub obstacles: Vec<Obstacle>,
+}
+
+/// Objects that a subscription does not store for lack of a `valid` verdict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HeldBack {
+    /// Those without a verdict. They count as lag.
+    pub undecided: u64,
+    /// Those that the voters find invalid.
+    pub invalid: u64,
 }
 
 impl Subscription {

@@ -1,5 +1,6 @@
 //! A node's status as text for a terminal.
 
+mod collections;
 pub mod numbers;
 mod sections;
 pub mod table;
@@ -32,6 +33,7 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
     for section in [
         sections::subscriptions(status, view),
         sections::publications(status, view),
+        collections::collections(status, view),
         sections::transfers(status, view),
         sections::peers(status, view, false),
         sections::invites(status, view),
@@ -102,6 +104,7 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
                 bytes(status.blobs.bytes)
             ),
         ),
+        ("votes", status.validation.as_ref().map(collections::validation).unwrap_or_default()),
         ("commands", denied(&status.denied_subjects)),
     ];
     let mut lines = Vec::new();

@@ -17,7 +17,7 @@ const BAR: usize = 12;
 /// An error that is older is not shown under an entry that works.
 const OLD_ERROR: f64 = 600.0;
 
-fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
+pub(super) fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();
     }
@@ -216,6 +216,10 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             let bucket = if bucket.contains('/') { format!("'{}'", bucket.replace('\'', r"'\''")) } else { bucket };
             notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
             notes.push((Tone::Plain, format!("→ rhio confirm-deletes {bucket}")));
+        }
+        if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
+            let (undecided, invalid) = (count(held.undecided), count(held.invalid));
+            notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {

@@ -2,6 +2,7 @@
 //!
 //! With `RHIO_TEST_PICTURES=<folder>` the tests leave pictures of what they saw there.
 
+mod collections;
 mod commands;
 mod hostile;
 mod numbers;

@@ -97,6 +97,11 @@ async fn every_metric_is_documented_and_every_documented_one_is_there() {
     b.subscribe("s.>", "S", &a);
     b.publish("t.>", "T");
     b.subscribe_bucket("from", "into", &a);
+    let members = [a.rhio.public_key(), b.rhio.public_key()];
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.config.extra = format!("collections: [{{ name: users, members: {members:?} }}]\nvalidation: {{}}");
+        common::expect_departures(cluster);
+    }
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "1").await;
     publish(&b, "t.x", &[], "1").await;

@@ -107,6 +107,9 @@ function showObject(view, row) {
   attribute(slots.author, "title", author);
   when(slots.modified, object?.hash && object.modified);
   text(slots.local, !object ? "" : object.local ? "local" : "remote");
+  show(slots.verdict, Boolean(object?.verdict));
+  attribute(slots.verdict, "data-state", { valid: "ok", invalid: "failing" }[object?.verdict] ?? "unknown");
+  text(slots["verdict-word"], object?.verdict ?? "");
   show(slots.download, Boolean(object?.hash));
   attribute(slots.download, "aria-label", object ? `Download ${visible(row.name)}` : null);
 }

@@ -28,12 +28,13 @@ function showNeeds(health) {
 let status = null, allProblems = false;
 const problems = new List(byId("problems"), "t-problem");
 
+const isIdle = ({ publications, subscriptions, collections = [] }) => publications.length + subscriptions.length + collections.length === 0;
+
 function verdictWords(status, found) {
   const { health } = status;
   switch (health.status) {
     case "Running":
-      return status.publications.length + status.subscriptions.length === 0
-        ? "Running, with nothing to replicate" : "Everything works";
+      return isIdle(status) ? "Running, with nothing to replicate" : "Everything works";
     case "Degraded":
       return found > 1 ? `${count(found)} problems need attention` : "One problem needs attention";
     case "Error":
@@ -47,7 +48,7 @@ function verdictMore(status) {
   const parts = [];
   if (status.ha?.leader === null) {
     parts.push("Publications, subscriptions and peers are unknown until a leader responds.");
-  } else if (status.publications.length + status.subscriptions.length === 0) {
+  } else if (isIdle(status)) {
     parts.push("Add entries to the publish or subscribe section of the configuration.");
   } else {
     const active = (entries) => entries.filter((entry) => entry.state === "active").length;
@@ -55,6 +56,8 @@ function verdictMore(status) {
     const paused = status.subscriptions.filter((entry) => entry.state === "paused").length;
     if (paused) parts.push(`${count(paused)} paused`);
     if (status.publications.length) parts.push(`${active(status.publications)} of ${many(status.publications.length, "publication", "publications")} active`);
+    const { collections = [] } = status, ready = collections.filter(({ state }) => state === "ready").length;
+    if (collections.length) parts.push(`${ready} of ${many(collections.length, "collection", "collections")} ready`);
     if (!status.health.ready) parts.push("readiness check fails");
   }
   return parts.join(" · ");
@@ -204,6 +207,7 @@ function render() {
   subscriptions.show(status.subscriptions);
   publications.show(status.publications);
   show(byId("objects"), [...status.subscriptions, ...status.publications].some((entry) => entry.kind === "bucket"));
+  showCollections(status.collections ?? []);
   transfers.show(status.transfers);
   const connected = status.peers.filter((peer) => peer.connected).length;
   text(peersSlots.count, status.peers.length ? `${count(connected)} of ${count(status.peers.length)} connected` : "");

@@ -8,7 +8,9 @@ const SPAN = 300, STEP = 3;
 /** A list longer than this can be filtered. */
 const LONG_LIST = 8;
 const MOST_PROBLEMS = 5, MOST_TRANSFERS = 15, MOST_DOTS = 24, MOST_LISTED = 5;
-const OBJECTS_PER_PAGE = 50;
+const OBJECTS_PER_PAGE = 50, ENTITIES_PER_PAGE = 20;
+/** How much of an entity is shown. */
+const MAX_PROPERTIES = 30, MAX_VALUE_CHARS = 300;
 /** Largest download in bytes: the browser buffers it before saving. */
 const MAX_DOWNLOAD = 2 ** 30;
 /** Seconds after which trouble is past. */
