@@ -119,6 +119,9 @@ def test_each_write_is_applied_once_although_its_response_is_lost(node):
         rhio_client.Collections(silent.url, TOKEN, timeout=0.1).collection("users").patch("n", add={"visits": 1})
     key = unconfirmed.value.idempotency_key
     assert node.client.collection("users").patch("n", add={"visits": 1}, idempotency_key=key).properties["visits"] == 1
+    users.delete("n")
+    with pytest.raises(rhio_client.DeletedError):
+        users.patch("n", add={"visits": 1}, idempotency_key=key)
 
 
 def test_listings_page_and_continue_past_an_entity_of_another_type(node, monkeypatch):

@@ -177,8 +177,12 @@ fn listed<T: DeserializeOwned>(entity: Value) -> Result<Listed<T>, Error> {
 }
 
 fn entity<T: DeserializeOwned>(response: &Response<Bytes>) -> Result<Entity<T>, Error> {
+    let body: Value = parse(response)?;
+    if let (Some(Value::String(id)), Some(Value::Bool(true))) = (body.get("id"), body.get("deleted")) {
+        return Err(Error::Deleted(id.clone()));
+    }
     let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
     let version = etag.ok_or_else(|| Error::protocol("no ETag"))?.into();
-    let Listed { id, properties } = listed(parse(response)?)?;
+    let Listed { id, properties } = listed(body)?;
     Ok(Entity { id, properties, version })
 }

@@ -35,6 +35,9 @@ pub enum Error {
         /// What does not fit.
         source: serde_json::Error,
     },
+    /// An earlier attempt applied the write, and the entity with this id has been deleted since.
+    #[error("the write was applied earlier, and entity '{0}' has been deleted since")]
+    Deleted(String),
     /// The retries ran out, and the write may have been applied. Repeating it with this key is safe.
     #[error("{source}; the write may have been applied, so repeat it with the idempotency key {idempotency_key}")]
     #[non_exhaustive]
@@ -57,7 +60,7 @@ impl Error {
             Self::Conflict(_) => Some(409),
             Self::VersionMismatch(_) => Some(412),
             Self::Invalid { status, .. } => Some(*status),
-            Self::Decode { .. } => None,
+            Self::Decode { .. } | Self::Deleted(_) => None,
             Self::Unconfirmed { source, .. } | Self::Request(source) => source.status(),
         }
     }

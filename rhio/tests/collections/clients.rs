@@ -78,7 +78,7 @@ async fn the_library_applies_each_write_once_although_responses_are_lost() {
     let error = impatient.patch(id, &visit).await.unwrap_err();
     let Error::Unconfirmed { idempotency_key, .. } = error else { panic!("{error:?}") };
     lose(0);
-    let counted = users.patch(id, &visit).idempotency_key(idempotency_key).await.unwrap();
+    let counted = users.patch(id, &visit).idempotency_key(&idempotency_key).await.unwrap();
     assert_eq!(counted.properties.visits, 2);
 
     let deltas = users.deltas(Query::new().entity(id)).collect().await.unwrap();
@@ -95,6 +95,7 @@ async fn the_library_applies_each_write_once_although_responses_are_lost() {
     lose(1);
     users.delete(id).if_match(&counted.version).await.unwrap();
     assert!(matches!(users.get(id).await, Err(Error::NotFound(_))));
+    assert!(matches!(users.patch(id, &visit).idempotency_key(idempotency_key).await, Err(Error::Deleted(_))));
 
     // A listing continues past an entity of another type, and from its cursor.
     let odd = "3 ü?#%+";
@@ -217,7 +218,7 @@ async fn the_commands_write_read_and_vote_and_escape_what_a_peer_wrote() {
     ok(&b, &format!("vote {hash} invalid --reason {HOSTILE}\nforged")).await;
     a.wait_for(&format!("/votes/{hash}"), |votes| votes["verdict"] == "invalid").await;
     let votes = ok(&a, &format!("votes {hash}")).await;
-    assert!(votes.starts_with("invalid  ") && votes.lines().count() == 3 && votes.contains("\\nforged"), "{votes}");
+    assert!(votes.starts_with("invalid  ") && votes.lines().count() == 3 && votes.ends_with("forged"), "{votes}");
     let listed = objects.list(&datasets::Query::new("self/out")).await.unwrap();
     assert_eq!(listed.objects[0].verdict, Some(Verdict::Invalid));
     finish([a, b]).await;

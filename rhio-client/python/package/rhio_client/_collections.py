@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 
 from ._http import Http
 from ._records import decode
-from ._requests import IDEMPOTENCY_KEY, CollectionError, DecodeError, NotFoundError, send
+from ._requests import IDEMPOTENCY_KEY, CollectionError, DecodeError, DeletedError, NotFoundError, send
 
 _T = TypeVar("_T")
 _PAGE_LEN = 1000
@@ -279,6 +279,8 @@ def _listed(kind: Any, entity: Mapping[str, Any]) -> Listed[Any]:
 
 
 def _entity(kind: Any, entity: Mapping[str, Any], version: str | None) -> Entity[Any]:
+    if entity.get("deleted"):
+        raise DeletedError(f"the write was applied earlier, and entity {entity['id']!r} has been deleted since")
     if version is None:
         raise CollectionError("unexpected response from the node: no ETag")
     return Entity(entity["id"], _listed(kind, entity).properties, version)

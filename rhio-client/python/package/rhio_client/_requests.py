@@ -46,6 +46,10 @@ class DecodeError(CollectionError):
     """An entity is not of the requested type. If a write returned it, the write was applied."""
 
 
+class DeletedError(CollectionError):
+    """An earlier attempt applied the write, and the entity has been deleted since."""
+
+
 class UnconfirmedError(CollectionError):
     """The retries ran out, and the write may have been applied. Repeating it with `idempotency_key` is safe."""
 
