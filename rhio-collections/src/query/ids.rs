@@ -13,8 +13,10 @@ use crate::store::{Part, SHARD_DEPTH, Store, shard};
 
 /// The most states that are listed in sorted order, and the checkpoint.
 const MAX_SORTED: u64 = 10_001;
-/// The most subjects that one request reads, on average. With the longest ids, the response has 400 KB.
+/// The most subjects that one request reads, on average.
 const GROUP_SUBJECTS: u64 = 1024;
+/// The share of `max_payload` for each of them, 2.5 times the longest subject. A leaf node enforces that limit on responses.
+const SUBJECT_BYTES: usize = 1024;
 /// Ids from which their total is estimated.
 const MIN_SAMPLE: u64 = 48;
 /// Ids that are kept from one pass over a sorted collection.
@@ -41,7 +43,7 @@ impl<'a> IdWalk<'a> {
         let cursor = query.cursor.as_deref().filter(|cursor| !cursor.is_empty());
         let cursor = cursor.map(|cursor| decode(cursor).ok_or_else(invalid_cursor)).transpose()?;
         let size = size(store).await?;
-        let ((is_sorted, done), depth) = (cursor.unwrap_or((size <= MAX_SORTED, Place::default())), depth(size));
+        let ((is_sorted, done), depth) = (cursor.unwrap_or((size <= MAX_SORTED, Place::default())), depth(store, size));
         let (prefix, resume) = (query.prefix.as_deref().unwrap_or_default(), Some(done.clone()));
         Ok(Self { store, prefix, is_sorted, depth, done, queue: VecDeque::new(), resume })
     }
@@ -103,7 +105,7 @@ impl<'a> IdWalk<'a> {
 async fn size(store: &Store) -> Result<u64, Error> {
     let subjects = store.info(Part::Index).await?.num_subjects;
     if subjects > MAX_SORTED {
-        for depth in (0..=depth(subjects)).rev() {
+        for depth in (0..=depth(store, subjects)).rev() {
             let sample = store.ids(0, depth).await?.len() as u64;
             if sample >= MIN_SAMPLE || depth == 0 {
                 return Ok(sample << (4 * depth));
@@ -113,8 +115,9 @@ async fn size(store: &Store) -> Result<u64, Error> {
     Ok(subjects)
 }
 
-fn depth(size: u64) -> u32 {
-    (0..SHARD_DEPTH).find(|depth| size >> (4 * depth) <= GROUP_SUBJECTS).unwrap_or(SHARD_DEPTH)
+fn depth(store: &Store, size: u64) -> u32 {
+    let most = GROUP_SUBJECTS.min((store.max_payload() / SUBJECT_BYTES).max(16) as u64);
+    (0..SHARD_DEPTH).find(|depth| size >> (4 * depth) <= most).unwrap_or(SHARD_DEPTH)
 }
 
 fn decode(cursor: &str) -> Option<(bool, Place)> {

@@ -8,6 +8,8 @@
     reason = "a test fails by a panic"
 )]
 
+mod engine;
+mod query;
 mod store;
 
 use std::time::Duration;

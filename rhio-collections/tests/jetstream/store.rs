@@ -191,3 +191,17 @@ async fn one_writer_at_a_time_writes_while_its_lease_lasts() {
     drop(writer);
     assert_eq!(successor.await.unwrap().write(&checkpoint).await.unwrap(), [Ok(2)]);
 }
+
+#[tokio::test]
+async fn messages_that_a_full_ingest_queue_drops_are_stored_once() {
+    let server = NatsServer::start(NatsOptions::new().jetstream("max_buffered_msgs: 20")).await;
+    let store = store(&settings(&server), "users", Lease::default()).await;
+    store.ensure().await.unwrap();
+    let slot = Slot::new("a", None);
+    let ops = vec![Op::Append { slot: &slot, payload: "delta".into() }; 3000];
+    let results = store.writer().await.unwrap().write(&ops).await.unwrap();
+    let mut seqs: Vec<_> = results.into_iter().map(Result::unwrap).collect();
+    seqs.sort_unstable();
+    assert_eq!(seqs, Vec::from_iter(1..=3000));
+    assert_eq!(store.info(Part::Deltas).await.unwrap().messages, 3000);
+}

@@ -76,6 +76,7 @@ impl From<Rejection> for Error {
 pub struct Writer {
     exchange: Exchange,
     lease: Lease,
+    /// Shrinks when the server drops messages, and grows slowly.
     window: usize,
 }
 
@@ -97,6 +98,14 @@ impl Writer {
             return Err(Error::new(ServerFault::Other, message).on(name));
         }
         Ok(Self { exchange, lease: lease.clone(), window: WINDOW })
+    }
+
+    /// Fails if the connection is known to be closed, so a caller can tell that nothing more will be sent.
+    ///
+    /// # Errors
+    /// The reason why it closed.
+    pub fn check_open(&self) -> Result<(), Error> {
+        self.exchange.writer.why().map_or(Ok(()), |lost| Err(AskError::from(lost).into()))
     }
 
     /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that the
@@ -149,6 +158,7 @@ async fn pipeline(
         sleep(backoff).await;
         backoff *= 2;
     }
+    *window = (*window + *window / 16 + 1).min(WINDOW);
     Ok(items.into_iter().filter_map(|item| item.result).collect())
 }
 
