@@ -1,4 +1,4 @@
-//! Reads a part of the configuration as JSON, with the types of YAML 1.2's core schema.
+//! Reads a part of the configuration as JSON. Unquoted booleans and decimal numbers keep their type.
 
 use serde_json::{Number, Value as Json};
 

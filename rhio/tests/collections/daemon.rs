@@ -140,15 +140,13 @@ async fn a_blocked_collection_a_known_non_member_and_a_wrong_server_are_refused(
     wait_for_health(&a, "Running").await;
 
     // The publication is for members only.
-    a.rhio.allow_events(["peer_connect_failed", "peer-no-address"]);
+    a.rhio.allow_event("subject_subscription_denied");
     let member = Rhio::builder("member").build().public_key();
     a.configure(json!({"collections": [{"name": "users", "members": [member]}]}));
     a.wait_for("/publications", |publications| publications[0]["sealed"]["messages"] == 1).await;
     b.start().await;
-    let subscriptions = b
-        .wait_for("/subscriptions", |all| all[0]["code"].as_str().is_some_and(|code| !code.starts_with("peer-no")))
-        .await;
-    assert_eq!((subscriptions[0]["code"].as_str(), b.stream_len("COPY").await), (Some("nothing-published"), 0));
+    common::waits_with(&b, "not-published-for-us", "").await;
+    assert_eq!(b.stream_len("COPY").await, 0);
 
     // A reload does not move the collection to a server that lacks its deltas.
     a.rhio.allow_text("RHIO_DELTAS_users");
