@@ -131,7 +131,7 @@ def test_listings_page_and_continue_past_an_entity_of_another_type(node, monkeyp
     ids = [f"ü ?#%+{serial}" for serial in range(5)]
     for serial, id in enumerate(ids):
         devices.put(id, Device(serial=serial, owner={"$ref": "named"}))
-    node.client.collection("devices").put("named", {"name": "Ada"})
+    node.client.collection("devices").put("named", {"name": "Ada"}, idempotency_key="水")
 
     assert list(devices.ids("ü ?")) == ids
     listed = [device.properties for device in devices.list("ü", expand=True)]

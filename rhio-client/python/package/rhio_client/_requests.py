@@ -98,6 +98,8 @@ def send(
 def _attempt(
     http: Http, method: str, path: str, headers: Mapping[str, str], payload: list[bytes] | None
 ) -> tuple[Any, str | None]:
+    # http.client encodes headers as Latin-1, and the node reads UTF-8.
+    headers = {name: value.encode().decode("latin-1") for name, value in headers.items()}
     with http.request(method, path, headers, payload) as response:
         body = response.read(MAX_JSON_LEN)
         # `read` with a limit does not report a body that ends early.
