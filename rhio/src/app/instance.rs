@@ -97,7 +97,7 @@ impl Instance {
         let reconciler = Arc::new(Reconciler::new(Arc::clone(&collections), me, router.nodes()));
         reconciler.configure(config);
         peers.serve(&collections);
-        let validation = Validation::new(Arc::clone(&collections));
+        let validation = Validation::new(&collections);
         validation.configure(config);
         let running = Running {
             router: Arc::clone(&router),

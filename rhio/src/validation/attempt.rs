@@ -56,8 +56,8 @@ impl Validator<'_> {
     }
 
     async fn request(&self, candidate: &Candidate) -> Result<Ballot, Outcome> {
-        let (subject, payload) =
-            (&self.subject, describe(candidate, self.router.node_name(candidate.author)).to_string());
+        let subject = &self.subject;
+        let payload = describe(candidate, self.router.node_name(candidate.author)).to_string();
         match service::call(self.client, subject, payload.into(), self.timeout).await {
             Ok(reply) => reply::read(&reply).map_err(|error| failed(candidate, &error)),
             Err(CallError::NoReply(error)) => Err(failed(candidate, &format!("the validator did not reply: {error}"))),

@@ -55,7 +55,7 @@ pub struct Validation {
 
 impl Validation {
     /// Nothing happens before [`Self::configure`] and [`Self::run`].
-    pub fn new(collections: Arc<Collections>) -> Arc<Self> {
+    pub fn new(collections: &Arc<Collections>) -> Arc<Self> {
         let verdicts = Arc::new(VerdictSource::new(collections));
         Arc::new(Self { verdicts, settings: watch::Sender::new(None), progress: Progress::default() })
     }

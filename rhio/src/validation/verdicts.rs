@@ -1,7 +1,7 @@
 //! The router's source of verdicts. It outlasts the votes' collection, which a reload can add or remove.
 
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use rhio_collections::votes::{self, Votes};
@@ -15,33 +15,35 @@ use tokio::sync::broadcast::error::RecvError;
 const BACKLOG: usize = 4096;
 
 pub struct VerdictSource {
-    collections: Arc<Collections>,
+    /// Weak, because the router holds this source and the collections hold the router's connections.
+    collections: Weak<Collections>,
     changes: broadcast::Sender<Option<BlobHash>>,
 }
 
 impl VerdictSource {
-    pub fn new(collections: Arc<Collections>) -> Self {
-        Self { collections, changes: broadcast::Sender::new(BACKLOG) }
+    pub fn new(collections: &Arc<Collections>) -> Self {
+        Self { collections: Arc::downgrade(collections), changes: broadcast::Sender::new(BACKLOG) }
     }
 
     pub fn votes(&self) -> Option<Votes> {
-        Votes::of(&self.collections)
+        Votes::of(&*self.collections.upgrade()?)
     }
 
     /// Runs until it is dropped.
     pub async fn forward_changes(&self) {
-        let mut names = self.collections.names();
+        let Some(collections) = self.collections.upgrade() else { return };
+        let mut names = collections.names();
         loop {
             names.mark_unchanged();
             tokio::select! {
-                () = self.follow() => {}
+                () = self.follow(&collections) => {}
                 Ok(()) = names.changed() => {}
             }
         }
     }
 
-    async fn follow(&self) {
-        if let Some(collection) = self.collections.get(votes::NAME) {
+    async fn follow(&self, collections: &Collections) {
+        if let Some(collection) = collections.get(votes::NAME) {
             let mut changes = collection.changes();
             // The voters may have changed, and nobody was listening before the subscription.
             let mut change = None;
