@@ -223,7 +223,9 @@ impl Collection {
             _ if self.0.queue.is_closed() => format!("collection {name} has stopped"),
             (State::Rebuilding, _) => format!("collection {name} is rebuilding"),
             (_, Some(error)) => format!("collection {name} is unavailable: {}", error.message),
-            (State::Ready, None) => format!("collection {name} is overloaded, or NATS is not responding"),
+            (State::Ready, None) => {
+                format!("collection {name} is overloaded or catching up, or NATS is not responding")
+            }
             (State::Starting | State::Failed, None) => format!("collection {name} is starting"),
         }
     }

@@ -328,6 +328,11 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Fails if its connection has closed. Does no IO.
+    pub fn check_open(&self) -> Result<(), StoreError> {
+        self.writer.check_open()
+    }
+
     /// Writes a pipelined batch with at most one write for each state or key, and returns each write's sequence. After an
     /// error any part may be stored, and the writer must be dropped.
     pub async fn write(&mut self, ops: &[Op<'_>]) -> Result<Vec<Result<u64, Rejection>>, StoreError> {

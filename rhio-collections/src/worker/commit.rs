@@ -9,7 +9,7 @@ use super::admission::find_key;
 use super::checkpoint::Anchor;
 use super::draft::{Author, Draft, Plan};
 use super::fold::{Message, Own};
-use super::session::{Fault, Session};
+use super::session::{Fault, Session, retry};
 use crate::error::Error;
 use crate::request::{QueuedWrite, Written};
 use crate::store::{Op, Rejection, Slot};
@@ -27,6 +27,11 @@ pub(super) struct Pending {
 impl Pending {
     pub(super) fn new(queued: Box<QueuedWrite>) -> Self {
         Self { queued, is_claimed: false }
+    }
+
+    /// Whether its caller has stopped waiting.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.queued.reply.is_closed()
     }
 
     fn id(&self) -> &str {
@@ -58,7 +63,6 @@ enum Stage {
 impl Session {
     /// Commits the first batch of `queue`. A fault before the append leaves the queue as it is.
     pub(super) async fn commit(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
-        queue.retain(|pending| !pending.queued.reply.is_closed());
         let mut weight = 0;
         let fits = |pending: &&Pending| {
             let has_room = weight < MAX_BATCH_WEIGHT;
@@ -75,6 +79,7 @@ impl Session {
             self.load(ids).await?;
         }
         let keys = self.find_keys(&batch, author).await?;
+        self.writer.check_open()?;
 
         let (mut in_flight, mut deltas, mut deferred) = (Vec::new(), Vec::new(), Vec::new());
         let mut draft = Draft::new(&self.definition, author, now());
@@ -111,7 +116,7 @@ impl Session {
         }
         if !slots.is_empty() {
             let unknown = keys.iter_mut().flatten().filter(|(_, lookup)| *lookup == KeyLookup::Unknown);
-            for ((key, lookup), records) in unknown.zip(self.store.keyed(&slots).await?) {
+            for ((key, lookup), records) in unknown.zip(retry(|| self.store.keyed(&slots)).await?) {
                 *lookup = find_key(&self.store, &self.definition, &records, key, self.progress.anchor.seq);
             }
         }

@@ -13,7 +13,7 @@ use tracing::warn;
 use super::admission::{Rejected, admit, find_key};
 use super::checkpoint::Anchor;
 use super::index::FLUSH_DELAY;
-use super::session::{Fault, Session};
+use super::session::{Fault, Session, retry};
 use crate::collection::Change;
 use crate::store::{Record, Slot, StoreError};
 
@@ -128,7 +128,7 @@ impl Session {
         }
         if !unknown.is_empty() {
             let slots: Vec<_> = unknown.iter().map(|(_, _, slot)| slot.clone()).collect();
-            for ((seq, key, _), records) in unknown.iter().zip(self.store.keyed(&slots).await?) {
+            for ((seq, key, _), records) in unknown.iter().zip(retry(|| self.store.keyed(&slots)).await?) {
                 if let KeyLookup::Same(_) = find_key(&self.store, &self.definition, &records, key, seq - 1) {
                     twins.insert(*seq);
                 }

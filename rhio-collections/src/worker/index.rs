@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::admission::admit;
 use super::cache::Entry;
 use super::checkpoint::{Checkpoint, Horizon};
-use super::session::{Fault, Session};
+use super::session::{Fault, Session, retry};
 use super::stored::Stored;
 use crate::store::{Op, Rejection};
 
@@ -50,7 +50,7 @@ impl Session {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let records = self.store.states(ids).await?;
+        let records = retry(|| self.store.states(ids)).await?;
         // A state that is absent or old may be the result of a loss.
         self.check_index().await?;
         let mut entries = Vec::with_capacity(ids.len());

@@ -38,6 +38,7 @@ use tracing::{info, warn};
 
 use self::commit::Pending;
 use self::draft::Author;
+use self::fold::Own;
 use self::session::{Fault, Session};
 use crate::collection::{Change, Collection};
 use crate::request::{Barrier, QueuedRead, Request};
@@ -52,6 +53,8 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(2);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a lasting failure is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// With more unread deltas than this, only reads are served. Writes are applied in stream order, so they must wait.
+const MAX_BACKLOG: u64 = 1024;
 /// The entities that one batch of reads loads, roughly.
 const MAX_READ_BATCH: usize = 512;
 
@@ -149,10 +152,10 @@ impl Worker {
         session.publish_counts();
         self.collection.report(|status| (status.state, status.error) = (State::Ready, None));
         self.collection.notify(|| Change::Reset);
-        let mut audit_at = Instant::now() + AUDIT_INTERVAL;
+        let (mut audit_at, mut is_behind) = (Instant::now() + AUDIT_INTERVAL, false);
         loop {
             let mut first = None;
-            if self.writes.is_empty() && self.reads.is_empty() && self.barriers.is_empty() {
+            if self.reads.is_empty() && (is_behind || (self.writes.is_empty() && self.barriers.is_empty())) {
                 let wake_at = session.flush_at.map_or(audit_at, |at| at.min(audit_at));
                 tokio::select! {
                     () = self.stop.cancelled() => {}
@@ -170,11 +173,22 @@ impl Worker {
                 return session.flush().await;
             }
             let records = session.ready_records(first)?;
-            session.fold_records(records, &mut Default::default()).await?;
-            session.commit(&mut self.writes, &mut self.author).await?;
+            if !records.is_empty() {
+                session.fold_records(records, &mut Own::new()).await?;
+                is_behind = session.follower.left() > MAX_BACKLOG;
+                if is_behind {
+                    audit_at = Instant::now() + AUDIT_INTERVAL;
+                }
+            }
             self.serve_reads(&mut session).await?;
-            self.serve_barriers(&mut session).await?;
+            self.writes.retain(|write| !write.is_abandoned());
+            if !is_behind {
+                session.commit(&mut self.writes, &mut self.author).await?;
+                self.serve_barriers(&mut session).await?;
+            }
             if audit_at <= Instant::now() {
+                is_behind = false;
+                session.writer.check_open()?;
                 session.catch_up().await?;
                 session.check_index().await?;
                 session.repair_view().await?;

@@ -1,15 +1,19 @@
 //! The state of one session, and the checks that its streams still hold what it has read and written.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rhio_crdt::Definition;
 use rhio_nats::fault::ServerFault;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::cache::Cache;
 use super::checkpoint::{Anchor, Checkpoint};
 use crate::collection::Collection;
 use crate::store::{Part, Store, StoreError, StreamInfo, StreamReader, Writer};
+
+/// The timeouts of a read's first attempts. The last one has the store's own.
+const READ_TIMEOUTS: [Duration; 3] = [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
 
 /// What ends a session.
 #[derive(Debug, thiserror::Error)]
@@ -68,16 +72,19 @@ impl Session {
     /// Verifies that the delta stream holds every applied message, and returns its state. A session does this after it
     /// receives messages or writes and before it applies them, so it never builds on a history that is gone.
     pub(super) async fn check_deltas(&self) -> Result<StreamInfo, Fault> {
-        let (info, is_held) =
-            tokio::try_join!(self.store.info(Part::Deltas), holds(&self.store, self.progress.anchor))?;
+        let (info, is_held) = tokio::try_join!(self.info(Part::Deltas), holds(&self.store, self.progress.anchor))?;
         if is_held && self.progress.fits_deltas(&info) { Ok(info) } else { Err(Fault::Deltas) }
     }
 
     /// Verifies that the index is as this session left it.
     pub(super) async fn check_index(&self) -> Result<(), Fault> {
-        let info = self.store.info(Part::Index).await?;
+        let info = self.info(Part::Index).await?;
         let is_intact = info.last_seq == self.index_seq && self.stored.fits_index(&info);
         if is_intact { Ok(()) } else { Err(Fault::index_changed()) }
+    }
+
+    pub(super) async fn info(&self, part: Part) -> Result<StreamInfo, StoreError> {
+        retry(|| self.store.info(part)).await
     }
 
     pub(super) fn publish_counts(&self) {
@@ -95,5 +102,16 @@ pub(super) async fn holds(store: &Store, anchor: Anchor) -> Result<bool, StoreEr
     if anchor.seq == 0 {
         return Ok(true);
     }
-    Ok(store.delta(anchor.seq).await?.is_some_and(|record| Anchor::new(record.seq, &record.payload) == anchor))
+    let record = retry(|| store.delta(anchor.seq)).await?;
+    Ok(record.is_some_and(|record| Anchor::new(record.seq, &record.payload) == anchor))
+}
+
+/// Repeats a read that gets no response. A cluster drops requests while it elects a stream's leader, which is brief.
+pub(super) async fn retry<F: Future>(read: impl Fn() -> F) -> F::Output {
+    for limit in READ_TIMEOUTS {
+        if let Ok(result) = timeout(limit, read()).await {
+            return result;
+        }
+    }
+    read().await
 }

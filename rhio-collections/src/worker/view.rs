@@ -32,7 +32,7 @@ impl Session {
 
     /// Checks the keys that others wrote, or all keys after a loss or a change of resolvers.
     pub(super) async fn repair_view(&mut self) -> Result<(), Fault> {
-        let info = self.store.info(Part::View).await?;
+        let info = self.info(Part::View).await?;
         self.progress.view.observe(&info);
         let mark = self.progress.view;
         if !mark.is_stale && info.last_seq == mark.seq {

@@ -68,7 +68,8 @@ fn keyed(write: Write, key: impl ToString) -> Write {
 /// The delta of a node that knows nothing of the entity.
 fn delta(seed: u8, n: u64, write: &Write) -> SignedDelta {
     let author = member(seed).key.unwrap();
-    let definition = Definition { name: "c".into(), members: [author].into(), schema: None, resolvers: spec().resolvers };
+    let definition =
+        Definition { name: "c".into(), members: [author].into(), schema: None, resolvers: spec().resolvers };
     let delta = plan(&definition, &EntityState::default(), write, DeltaId { author, session: 7, n }, n).unwrap();
     SignedDelta::sign(&key(seed), delta.unwrap())
 }
@@ -82,10 +83,7 @@ struct Node {
 
 impl Node {
     async fn start(server: &NatsServer, spec: Spec) -> Self {
-        Self::start_with(settings(server), server, spec).await
-    }
-
-    async fn start_with(settings: rhio_nats::settings::Nats, server: &NatsServer, spec: Spec) -> Self {
+        let settings = settings(server);
         let lease = Lease::new(1, false, Instant::now() + Duration::from_secs(3600));
         let (client, stop) = (connect(&settings).await, CancellationToken::new());
         let collections = Collections::start(key(1), client, settings.state, lease.clone(), Arc::new(NoPeers), stop);
@@ -418,7 +416,8 @@ async fn a_backlog_is_folded_and_a_crash_during_its_rebuild_loses_nothing() {
     let server = NatsServer::start(NatsOptions::new()).await;
     let node = Node::start(&server, spec()).await;
     // Large enough for checkpoints in the middle of the rebuild.
-    let padded = |n: u64| Write { add: add("", 1).add, ..patch(&format!("e{}", n % 1000), json!({ "t": "x".repeat(2000) })) };
+    let padded =
+        |n: u64| Write { add: add("", 1).add, ..patch(&format!("e{}", n % 1000), json!({ "t": "x".repeat(2000) })) };
     let deltas: Vec<_> = (1..=COUNT).map(|n| delta(2, n, &padded(n))).collect();
     let deltas: Vec<_> = deltas.iter().map(|signed| (Slot::of(signed.delta()), signed.bytes().clone())).collect();
     node.collection.store().append_fetched(&deltas).await.unwrap();
@@ -437,92 +436,4 @@ async fn a_backlog_is_folded_and_a_crash_during_its_rebuild_loses_nothing() {
     assert_eq!((node.get("e0").await["n"].clone(), node.get("e1").await["n"].clone()), (json!(3), json!(2)));
     let status = node.status();
     assert_eq!((status.entities, status.deltas, status.rebuilds, status.view_repairs), (1000, COUNT + 1, 0, 0));
-}
-
-// PERF
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chaos() {
-    if std::env::var("ENGINE_CHAOS").is_err() { return; }
-    use std::sync::atomic::*;
-    let three = std::env::var("ENGINE_CHAOS").unwrap() == "3";
-    let mut cluster = testkit::Cluster::of_three("x", NatsOptions::new(), |r| r).await;
-    let mut single = NatsServer::start(NatsOptions::new()).await;
-    let mut s = settings(&single);
-    if three { s.endpoint = (0..3).flat_map(|i| settings(cluster.server(i)).endpoint).collect(); s.state.replicas = 3; }
-    let node = Node::start_with(s, if three { cluster.server(0) } else { &single }, spec()).await;
-    let (done, unknown) = (AtomicBool::new(false), AtomicU64::new(0));
-    let (n, d, u) = (&node, &done, &unknown);
-    let writers = join_all((0..16).map(|t| async move {
-        let mut i = 0;
-        while !d.load(Ordering::Relaxed) {
-            for id in [format!("hot{}", t % 4), format!("e{t}-{i}")] {
-                while let Err(e) = n.collection.write(keyed(add(&id, 1), format!("{t}-{i}"))).await { assert_eq!(e.status, 503); u.fetch_add(e.maybe_applied.into(), Ordering::Relaxed); if t == 0 { println!("PERF {e}"); } }
-            }
-            i += 1;
-            tokio::time::sleep(Duration::from_millis(3)).await;
-        }
-        i
-    }));
-    let faults = async {
-        for round in 0..6 {
-            tokio::time::sleep(Duration::from_millis(1500)).await;
-            if three {
-                let c = cluster.try_client().await.unwrap();
-                let t = Instant::now();
-                if round < 3 { cluster.step_down(&c, [DELTAS, INDEX, VIEW][round % 3]).await; } else { cluster.server(round % 3).kill(); }
-                let mut moved = (Instant::now(), node.status().deltas, Instant::now());
-                let mut gap = Duration::ZERO;
-                while moved.2.elapsed() < Duration::from_secs(2) || moved.0.elapsed() > Duration::from_millis(300) {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                    let d = node.status().deltas;
-                    if d != moved.1 { gap = gap.max(moved.0.elapsed()); moved = (Instant::now(), d, moved.2); }
-                }
-                println!("PERF round {round} gap {gap:?} after {:?}", t.elapsed());
-                if round >= 3 { cluster.server(round % 3).restart().await; tokio::time::sleep(Duration::from_secs(4)).await; }
-            } else { single.kill(); single.restart().await; }
-            let s = node.status(); println!("PERF {:?} {:?} deltas {} rebuilds {} repairs {}", s.state, s.error, s.deltas, s.rebuilds, s.view_repairs);
-        }
-        done.store(true, Ordering::Relaxed);
-    };
-    let (counts, ()) = tokio::join!(writers, faults);
-    for h in 0..4 { node.expect(&format!("hot{h}"), json!({ "n": counts.iter().skip(h).step_by(4).sum::<u64>() })).await; }
-    let total: u64 = counts.iter().sum();
-    let s = node.status(); println!("PERF total {total} unknown {unknown:?} {s:?}");
-    assert_eq!((s.entities, s.deltas), (total + 4, total * 2));
-    assert_eq!(node.stream(VIEW).await.cached_info().state.messages, total + 4);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn perf() {
-    if std::env::var("ENGINE_PERF").is_err() { return; }
-    let total: usize = std::env::var("ENGINE_PERF").unwrap().parse().unwrap();
-    let server = NatsServer::start(NatsOptions::new()).await;
-    let node = Node::start(&server, spec()).await;
-    let cpu = |pid: u32| { let s = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap(); let f: Vec<_> = s.rsplit(')').next().unwrap().split(' ').collect(); (f[12].parse::<u64>().unwrap() + f[13].parse::<u64>().unwrap()) * 10 };
-    let rss = || std::fs::read_to_string("/proc/self/status").unwrap().lines().find(|l| l.starts_with("RssAnon")).unwrap().to_owned();
-    let mut last = (Instant::now(), cpu(std::process::id()), cpu(server.process_id()));
-    let mut lap = |what: &str| { let now = (Instant::now(), cpu(std::process::id()), cpu(server.process_id())); println!("PERF {what}: {:?} own {} ms nats {} ms {}", now.0 - last.0, now.1 - last.1, now.2 - last.2, rss()); last = now; };
-    let kv = node.js.create_key_value(kv::Config { bucket: "plain".into(), ..Default::default() }).await.unwrap();
-    let (kv, n) = (&kv, &node);
-    for part in 0..4 {
-    join_all((0..64).map(|t| async move { for i in 0..total / 256 { n.collection.write(patch(&format!("e{part}-{t}-{i}"), json!({ "name": "somebody", "i": i }))).await.unwrap(); } })).await;
-    lap("quarter of writes");
-    }
-    join_all((0..64).map(|t| async move { for i in 0..total / 256 { kv.put(format!("e{t}-{i}"), json!({ "name": "somebody", "i": i }).to_string().into()).await.unwrap(); } })).await;
-    lap("quarter kv");
-    node.crash().await;
-    let node = Node::start(&server, spec()).await;
-    lap("restart after crash");
-    node.collections.shutdown().await;
-    let node = Node::start(&server, spec()).await;
-    lap("clean restart");
-    node.collections.shutdown().await;
-    node.js.delete_stream(INDEX).await.unwrap();
-    let node = Node::start(&server, spec()).await;
-    lap("index rebuild");
-    node.collections.shutdown().await;
-    node.js.delete_stream(VIEW).await.unwrap();
-    let node = Node::start(&server, spec()).await;
-    lap("view rebuild");
-    println!("PERF {:?}", node.status());
 }
