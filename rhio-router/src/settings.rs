@@ -56,6 +56,8 @@ pub struct Desired {
     pub publish: Publish,
     /// Subscriptions.
     pub subscribe: Subscribe,
+    /// Streams whose missing messages a layer above recovers from other peers. A loss there does not degrade health.
+    pub repaired_streams: Vec<String>,
 }
 
 /// Checks the name of a node or an entry. A valid one needs no escaping in URLs, shells, subjects and labels, and is not a

@@ -92,6 +92,7 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));
         running.demand(entry.signatures);
+        running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
         running.status.set_label(entry.name.clone());
     };
     cx.registry.set_publications(reconcile(
@@ -116,11 +117,13 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
         |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
         |running, entry| {
             running.update(entry);
+            running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
             name_author(&running.status, desired, running.author);
         },
         |entry| {
             let author = entry.author.resolve(&desired.nodes)?;
             let subscription = Arc::new(Subscription::new(entry, author, tasks.stop.child_token()));
+            subscription.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
             name_author(&subscription.status, desired, author);
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             tasks.tracker.spawn(messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));

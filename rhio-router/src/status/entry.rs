@@ -48,6 +48,8 @@ struct Inner {
     /// When the current failure was last logged.
     logged: Option<Instant>,
     losses: Losses,
+    /// Whether a layer above recovers lost messages from other peers.
+    is_repaired: bool,
     /// Why obsolete messages stay in the destination stream.
     cleanup_failure: Option<Diagnostic>,
     /// When the entry was created.
@@ -88,6 +90,7 @@ impl Inner {
 
     fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
         let mut conditions = self.losses.conditions(now);
+        conditions.retain(|condition| !self.is_repaired || condition.cause() != ErrorCode::MessagesLost);
         conditions.extend(self.cleanup_failure.clone());
         let is_altered = |last: &&LastError| {
             last.diagnostic.cause() == ErrorCode::StreamAltered
@@ -165,6 +168,7 @@ impl EntryStatus {
             newest: None,
             logged: None,
             losses: Losses::default(),
+            is_repaired: false,
             cleanup_failure: None,
             made,
             troubles: None,
@@ -204,6 +208,10 @@ impl EntryStatus {
 
     pub fn set_label(&self, label: Option<String>) {
         self.with(|inner| inner.label = label);
+    }
+
+    pub fn set_repaired(&self, is_repaired: bool) {
+        self.with(|inner| inner.is_repaired = is_repaired);
     }
 
     pub fn set_paused(&self, is_paused: bool) {
@@ -293,8 +301,19 @@ impl EntryStatus {
 
     /// Logs what was lost, subject to the rate limit.
     fn log_losses(&self) {
-        let (lost, Unlogged { skipped, unclear, deletes }) =
+        let (mut lost, Unlogged { skipped, unclear, deletes }) =
             self.with(|inner| inner.losses.take_unlogged(Instant::now()));
+        let gone = lost.unsealed.saturating_add(lost.unfetched);
+        if gone > 0 && self.with(|inner| inner.is_repaired) {
+            (lost.unsealed, lost.unfetched) = (0, 0);
+            warn!(
+                parent: self.span(),
+                code = "messages_left_to_repair",
+                messages = gone,
+                "deltas left their author's stream before they were replicated; they are recovered if another member has \
+                 them, and lost otherwise"
+            );
+        }
         for (messages, why) in reasons(lost) {
             warn!(
                 parent: self.span(),
