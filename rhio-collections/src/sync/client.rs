@@ -75,6 +75,8 @@ struct Client<'a, L> {
     search: Option<Search>,
     /// What a complete search did not yield, and when that ended.
     unobtainable: Option<(Seen, Instant)>,
+    /// A lasting failure, until a round succeeds. A comparison alone does not clear it.
+    failure: Option<String>,
     /// Since when there is a problem, and whether it has been logged.
     problem: Option<(Instant, bool)>,
 }
@@ -95,6 +97,7 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
         backlog: Backlog::default(),
         search: None,
         unobtainable: None,
+        failure: None,
         problem: None,
     };
     let (mut compared, mut due, mut failing_since) = (None, started, None);
@@ -116,7 +119,8 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
             let interval = match client.round(trigger).await {
                 Ok(is_settled) => {
                     failing_since = None;
-                    if is_settled { IDLE_INTERVAL } else { MIN_BACKOFF }
+                    let has_recovered = client.failure.take().is_some();
+                    if is_settled && !has_recovered { IDLE_INTERVAL } else { MIN_BACKOFF }
                 }
                 Err(failure) => {
                     let lasted = failing_since.get_or_insert_with(Instant::now).elapsed();
@@ -250,10 +254,12 @@ impl<L: Local> Client<'_, L> {
     }
 
     async fn request(&self, query: Query, data: &[u8]) -> Result<(Response, Bytes), Failure> {
+        let is_fetch = matches!(query, Query::Fetch { .. });
         let request = wire::encode(&Request { collection: self.collection.clone(), query }, data);
         let response = self.peers.request(self.peer, request).await.map_err(Failure::Peer)?;
         match wire::decode(&response).ok_or_else(Failure::invalid)? {
             (Response::Refused, _) => Err(Failure::Refused),
+            (Response::Unavailable, _) if is_fetch => Err(Failure::Other("it cannot read its delta stream".into())),
             (Response::Unavailable, _) => Err(Failure::NotReady),
             response => Ok(response),
         }
@@ -270,10 +276,11 @@ impl<L: Local> Client<'_, L> {
                 let problem = format!("member '{name}' differs in its {parts}; views may differ until the sites agree");
                 (MemberState::Mismatch, Some(problem))
             }
+            _ if self.failure.is_some() => (MemberState::Failing, self.failure.clone()),
             _ if unobtainable > 0 => {
                 let problem = format!(
-                    "{unobtainable} deltas of member '{name}' cannot be fetched: they are gone from its stream, invalid, \
-                     or exceed this site's NATS max_payload"
+                    "cannot fetch {unobtainable} of the deltas that member '{name}' lists: they are gone from its stream, \
+                     invalid, or exceed this site's NATS max_payload"
                 );
                 (MemberState::Failing, Some(problem))
             }
@@ -308,6 +315,7 @@ impl<L: Local> Client<'_, L> {
                 (MemberState::Failing, Some(format!("cannot synchronize with member '{name}': {error}")))
             }
         };
+        self.failure = problem.clone().filter(|_| state == MemberState::Failing);
         self.set_status(state, &[], 0, problem);
     }
 

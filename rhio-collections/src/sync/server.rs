@@ -72,10 +72,9 @@ async fn page(store: &Store, collection: &str, wanted: &Seen, from: u64, to: u64
     let (mut found, mut lengths, mut data) = (Seen::default(), Vec::new(), Vec::new());
     let mut next = to.saturating_add(1);
     while let Some(record) = scan.next().await?.filter(|record| record.seq <= to) {
-        let id = SignedDelta::peek(&record.payload).ok().filter(|delta| delta.collection == collection);
         // Verified here too, so that a forgery in the stream cannot hide the delta whose id it has.
-        if let Some(id) = id.map(|delta| delta.id).filter(|id| wanted.contains(id) && !found.contains(id))
-            && SignedDelta::decode(record.payload.clone()).is_ok()
+        if let Some(id) = SignedDelta::peek_id(&record.payload).filter(|id| wanted.contains(id) && !found.contains(id))
+            && SignedDelta::decode(record.payload.clone()).is_ok_and(|signed| signed.delta().collection == collection)
         {
             found.insert(id);
             lengths.push(record.payload.len());
