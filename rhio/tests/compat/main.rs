@@ -8,6 +8,7 @@
     reason = "a test fails by a panic"
 )]
 
+mod collections;
 mod fixtures;
 mod ha;
 mod identity;
