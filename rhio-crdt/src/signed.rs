@@ -9,7 +9,6 @@ use serde::Deserialize;
 use crate::delta::Delta;
 use crate::error::DecodeError;
 use crate::ids::DeltaId;
-use crate::json::from_json;
 use crate::limits::MAX_DELTA_BYTES;
 
 const CONTEXT: &str = "rhio collection delta v1";
@@ -112,7 +111,7 @@ fn split(bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
 }
 
 fn parse(body: &[u8]) -> Result<Delta, DecodeError> {
-    let delta: Delta = from_json(body).map_err(DecodeError::malformed)?;
+    let delta: Delta = serde_json::from_slice(body).map_err(DecodeError::malformed)?;
     delta.check().map_err(DecodeError::malformed)?;
     Ok(delta)
 }

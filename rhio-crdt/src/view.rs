@@ -9,7 +9,6 @@ use serde_json::Value;
 use crate::Properties;
 use crate::definition::Definition;
 use crate::ids::{DeltaId, Token};
-use crate::json::from_json;
 use crate::property::{Cell, Stamp};
 use crate::resolver::Live;
 use crate::state::EntityState;
@@ -43,7 +42,7 @@ pub struct Entry {
 
 /// A property's live values with their stamps and their authors' slots, oldest first.
 fn stamped(cells: &[Cell]) -> Vec<(Stamp, usize, Live)> {
-    let parse = |text: &str| from_json::<Value>(text.as_bytes()).unwrap_or_default();
+    let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     let mut live = Vec::new();
     for (slot, cell) in cells.iter().enumerate() {
         live.extend(cell.set.as_ref().map(|(stamp, text)| (*stamp, slot, Live::Set(parse(text)))));

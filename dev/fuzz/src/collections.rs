@@ -3,8 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use rhio_crdt::{Definition, Delta, DeltaId, EntityState, Op, Resolver, Seen, SignedDelta, Write, from_json, plan};
-use serde_json::{Value, json};
+use rhio_crdt::{Definition, Delta, DeltaId, EntityState, Op, Resolver, Seen, SignedDelta, Write, plan};
 
 const DELTAS: &str = include_str!("../../../rhio-crdt/tests/vectors/deltas.jsonl");
 const DERIVED: &str = include_str!("../../../rhio-crdt/tests/vectors/derived.txt");
@@ -78,18 +77,4 @@ pub fn seen(input: &[u8]) {
 
 pub fn seen_sets() -> Vec<Vec<u8>> {
     derived("seen ")
-}
-
-/// Accepts what `serde_json` accepts, and returns every value unchanged after a round trip.
-pub fn exact_json(input: &[u8]) {
-    match (from_json::<Value>(input), serde_json::from_slice::<Value>(input)) {
-        (Ok(value), _) => assert_eq!(from_json::<Value>(value.to_string().as_bytes()).expect("its own output"), value),
-        (Err(error), Ok(_)) => assert!(error.to_string().contains("out of range"), "{error}"),
-        (Err(_), Err(_)) => {}
-    }
-}
-
-pub fn json_texts() -> Vec<Vec<u8>> {
-    let numbers = json!([0.1 + 0.2, -1e-7, f64::MAX, u64::MAX, { "1e5": "\"2.5\\", "a": [true, false, 1.5] }]);
-    vec![numbers.to_string().into(), b"123456.789012345".into()]
 }

@@ -42,7 +42,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 32] = [
+pub const TARGETS: [Target; 31] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
     Target { name: "join_frame", run: join::frame, seeds: join::frames },
@@ -65,7 +65,6 @@ pub const TARGETS: [Target; 32] = [
     Target { name: "delta", run: collections::delta, seeds: collections::deltas },
     Target { name: "entity_state", run: collections::entity_state, seeds: collections::entity_states },
     Target { name: "seen", run: collections::seen, seeds: collections::seen_sets },
-    Target { name: "exact_json", run: collections::exact_json, seeds: collections::json_texts },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
     Target { name: "s3_response", run: s3::parse_response, seeds: s3::responses },
     Target { name: "signed", run: signed::run, seeds: signed::seeds },

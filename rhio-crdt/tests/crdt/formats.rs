@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rhio_crdt::*;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::site::*;
 
@@ -95,18 +95,5 @@ fn kv_keys_escape_only_what_they_must() {
     }
     for foreign in ["", "/41", "a/2", "/FF", "/2F"] {
         assert_eq!(id_from_kv_key(foreign), None);
-    }
-}
-
-#[test]
-fn json_numbers_keep_their_grammar_and_value() {
-    for text in ["[1e400]", "[01.00000000000000001]", "[1.e5]", "1e5 2", "[-]"] {
-        assert!(from_json::<Value>(text.as_bytes()).is_err(), "{text}");
-    }
-    let mut random = fastrand::Rng::with_seed(1);
-    for _ in 0..20_000 {
-        let (whole, fraction) = (random.u64(..) >> random.u8(30..64), random.u64(..) >> random.u8(..64));
-        let text = format!("{whole}.{fraction}");
-        assert_eq!(from_json::<f64>(text.as_bytes()).unwrap(), text.parse::<f64>().unwrap(), "{text}");
     }
 }

@@ -93,7 +93,7 @@ fn peers(context: &Context, list: Option<Item>, others: &[PeerRef]) -> Vec<PeerR
 fn schema(item: &Item) -> Option<Value> {
     let schema = match json::read(item) {
         Value::String(_) => item.parse(SCHEMA, |text| {
-            rhio_crdt::from_json(text.as_bytes()).map_err(|error| format!("is not JSON ({error})"))
+            serde_json::from_str(text).map_err(|error| format!("is not JSON ({error})"))
         })?,
         inline => inline,
     };

@@ -2,7 +2,7 @@
 
 use rhio_collections::Error;
 use rhio_collections::query::{DeltaQuery, ListQuery, ReadOptions};
-use rhio_crdt::{MAX_DEPTH, MAX_ENTITY_BYTES, Op, Properties, Write, WriteError, check_id, from_json};
+use rhio_crdt::{MAX_DEPTH, MAX_ENTITY_BYTES, Op, Properties, Write, WriteError, check_id};
 use serde_json::Value;
 
 /// Longest body. The allowance for the id and the other fields lets the largest entity be written back.
@@ -96,7 +96,7 @@ pub fn decode_fields(body: &[u8]) -> Result<Fields, Error> {
     if body.trim_ascii().is_empty() {
         return Ok(Fields::new());
     }
-    match from_json(body) {
+    match serde_json::from_slice(body) {
         Ok(Value::Object(fields)) => Ok(fields),
         Ok(_) => Err(Error::bad_request(r#"the request must be a JSON object, such as {"properties": {…}}"#)),
         Err(error) if error.to_string().starts_with("recursion limit") => {
