@@ -59,7 +59,7 @@ polls them every two seconds and waits until they have been stable for half a se
 
 | Change | Effect |
 | --- | --- |
-| `nodes`, `publish`, `subscribe`, `access`, `name`, `api`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
+| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
 | `nats.credentials`, `s3.credentials`, the content of `creds_file` and the `nats.tls` files | Tested, then applied in place. |
 | The rest of `nats`, `s3` and `network`; `import`, `forwarding`, `tracing` | Replication restarts inside the process. HTTP stays up and peers reconnect. |
 | `bind_port`, `http_bind_port`, `http_bind_address`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `log_level`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression` | Needs a restart (`config-restart-required`). |
