@@ -1,0 +1,202 @@
+//! The longer texts of `--help`.
+
+pub const ABOUT: &str = "Replicate NATS JetStream subjects and S3 buckets between clusters, peer to peer and verified";
+
+pub const AFTER_HELP: &str = "\
+Without a command, rhio runs as a daemon.
+
+Signals:
+  SIGHUP reloads the configuration. SIGTERM and SIGINT checkpoint and stop the daemon within 10
+  seconds. SIGKILL loses no data, but can cause duplicates in some destination streams.
+
+Configuration:
+  rhio reads the file given with --config, else ./config.yaml, else
+  $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml), else uses the defaults.
+  Options override environment variables, which override the file.
+  Variables are named RHIO_<KEY>, with __ between levels; lists and sections are YAML or JSON:
+  RHIO_BIND_PORT=9103, RHIO_NATS__ENDPOINT=nats.example.org:4222,
+  RHIO_NODES='[{public_key: …, endpoints: [\"host:9102\"]}]'.
+  config.example.yaml explains every key.
+
+Examples:
+  rhio init --name berlin                   write a config.yaml and a private key
+  rhio keygen /etc/rhio/private-key.txt     generate a private key and print its public key
+  rhio -k /etc/rhio/private-key.txt id      print the public key, for the peers' configuration
+  rhio -c /etc/rhio/config.yaml check       check the configuration and its dependencies
+  rhio -c /etc/rhio/config.yaml             run the daemon
+  rhio -c /etc/rhio/config.yaml status      show daemon status; also --watch, --json
+  rhio invite --name hamburg                print a token for `rhio join` on another node
+  rhio ls berlin/scans/2026/                list objects of the peer berlin
+  rhio get berlin/scans/2026/ -o scans      download them into a folder
+  rhio put report.pdf out/2026/             upload a file and print its hash
+  rhio collection get users ada             print an entity of the collection users
+  rhio pause meters                         pause the subscription named meters
+  rhio resync b                             re-fetch what local bucket or stream b lacks
+  rhio status --url http://10.0.0.7:3000    show the status of a remote daemon
+  rhio -l DEBUG                             enable debug logging
+  rhio -l rhio=INFO,async_nats=DEBUG        enable debug logging for the NATS client only
+
+Exit status:
+  0 success; 1 failure; 2 invalid command line or configuration; 101 panic (a bug)";
+
+pub const CHECK_HELP: &str = "\
+Prints one line per check: ok, warn or FAIL, the item, the finding, and a remedy after an arrow. A
+check that is skipped because another failed is a warning. Works with or without a running daemon,
+takes at most 20 seconds, and writes nothing to NATS, S3 or disk. If the daemon is not running, it
+briefly connects to each peer with this node's key.
+
+With --json it prints an array of objects with check, name, result (ok, warn or fail), detail and
+remedy (or null).
+
+Checks, by their name in --json:
+  configuration          the file is valid; lists warnings
+  private_key            the file is a key that only its owner can read; a missing file passes
+  udp_port, http_port    the port is free or used by this node
+  udp_buffers            the socket buffer limits
+  nats, jetstream        connection, login, server version and account limits
+  state_stream           it exists or can be created, and retains what is written
+  publish_stream,
+  subscribe_stream       the stream exists and captures the subject; explains its retention
+  overlap                no subject is published from two streams
+  publish_bucket,
+  subscribe_bucket       the bucket can be listed; write access is not tested
+  s3_events              the subject, but not that the S3 server publishes to it
+  blobs_dir, import_dir  the directories are usable
+  relay                  it responds with a trusted certificate; admission is not tested
+  node                   the peer is connected to the daemon, or accepts a connection from this key
+  publication,
+  subscription           listed only while the running daemon reports it as waiting
+
+Examples:
+  rhio -c /etc/rhio/config.yaml check
+  rhio check --json | jq '.[] | select(.result == \"fail\")'
+
+Exit status:
+  0 no check failed (warnings are allowed); 1 a check failed; 2 invalid configuration";
+
+pub const RELAY_HELP: &str = "\
+A relay forwards encrypted packets between nodes that cannot connect directly; it cannot read them.
+It needs no NATS, S3 or private key, only a TCP port that every node can reach:
+
+  relay:
+    bind_port: 9443
+    tls: { cert: /etc/rhio/relay.pem, key: /etc/rhio/relay-key.pem }
+  nodes:                            # nodes allowed to use the relay
+    - public_key: <public key of A>
+    - public_key: <public key of B>
+
+On each node, set network.relays: [\"https://relay.example.org:9443\"]. Without tls the relay serves
+plain HTTP, for use behind an ingress that terminates TLS. With tls it also reports each node's
+public address on UDP port 7842, for NAT traversal.
+
+Changes to nodes, relay.max_rate and the certificate files take effect without a restart.
+/livez, /readyz and /metrics are served on http_bind_port.
+
+Examples:
+  rhio -c /etc/rhio/relay.yaml relay
+  curl -i https://relay.example.org:9443/ping     test that the relay is reachable
+
+Exit status:
+  0 clean shutdown; 1 failure; 2 invalid configuration";
+
+/// Appends what applies to every command that is sent to the daemon.
+macro_rules! command_help {
+    ($text:literal) => {
+        concat!(
+            $text,
+            "
+
+The command goes over NATS to the daemon with the configured key. If NATS does not deliver it and
+api.token is set, it goes to the local HTTP port. --url takes the token from api.token,
+RHIO_API__TOKEN or RHIO_API__TOKEN_FILE.
+
+Exit status:
+  0 success; 1 the daemon is unreachable or the command failed; 2 invalid command line or
+  configuration"
+        )
+    };
+}
+
+pub const PAUSE_HELP: &str = command_help!(
+    "\
+Returns once writes in flight have finished. The subscription stays paused across restarts and keeps
+reporting its lag. Messages that the source stream discards in the meantime are lost."
+);
+
+pub const RESUME_HELP: &str = command_help!("The subscription continues from its checkpoint.");
+
+pub const RESYNC_HELP: &str = command_help!(
+    "\
+Objects and messages that were deleted from a destination are not restored until you run this
+command. It deletes and overwrites nothing. Restored messages are appended to the stream. A long
+resync continues after the command returns."
+);
+
+pub const CONFIRM_DELETES_HELP: &str = command_help!(
+    "\
+With 'deletes: follow', rhio holds a mass delete until you confirm it. `rhio status` shows it."
+);
+
+pub const PIN_HELP: &str = command_help!(
+    "\
+Needs a subscription with 'fetch: on_demand' and a 'local_bucket'. The command returns once the pin
+is stored; the objects follow. Pins survive restarts, and `rhio status` lists them."
+);
+
+pub const UNPIN_HELP: &str = command_help!("The objects that are already stored stay in the local bucket.");
+
+pub const INVITE_HELP: &str = command_help!(
+    "\
+Prints the token alone on standard output. Whoever redeems it first becomes a known peer, so send
+it over a private channel.
+
+Example:
+  rhio invite --name hamburg --endpoint berlin.example.org:9102"
+);
+
+pub const JOIN_HELP: &str = command_help!(
+    "\
+Afterwards each node counts as listed in the other's 'nodes', without a restart.
+
+Example:
+  rhio join - --name berlin < token.txt"
+);
+
+pub const WAIT_HELP: &str = "\
+Run it against the author. It waits for the objects or messages that exist at the call; later
+writes do not delay it. It continues across a restart or failover of the daemon.
+
+Each connected node checks its copies first; any other is judged by its stored receipt. A node
+with 'deletes: follow' deletes its copies when you delete yours. Both cases print a warning.
+
+Example:
+  rhio wait scans/2026/ --node hamburg --timeout 10m && echo delivered
+
+Exit status:
+  0 every node has signed for everything; 1 something is missing, or the target or a node is
+  unknown; 2 invalid command line or configuration";
+
+pub const PEERS_HELP: &str = "\
+Joined peers are stored in the state stream. To keep them if that is lost, replace 'nodes' in the
+configuration with the output of `rhio peers export`.
+
+Exit status:
+  0 success; 1 the daemon is unreachable or the command failed; 2 invalid command line or
+  configuration";
+
+pub const STATUS_HELP: &str = "\
+Shows health, each problem with its remedy, subscriptions with their lag, publications, transfers
+and peers. Queries the daemon over HTTP, or over NATS with --nats or when http_bind_port is 0. If
+several nodes share a NATS account, it retries until the one with the configured key responds, or
+shows another with a note. Colour is used only on a terminal, and not when NO_COLOR is set.
+
+With --json it prints the daemon's JSON, one object per line with --watch.
+
+Examples:
+  rhio -c /etc/rhio/config.yaml status
+  rhio status --watch --interval 5
+  rhio status --json | jq .subscriptions
+
+Exit status:
+  0 the node is ready, or --watch ended with Ctrl-C; 1 the node is not ready, does not respond, or
+  another node responded; 2 invalid configuration";
