@@ -27,7 +27,15 @@ pub enum Outlook {
 /// For each author, the deltas that have been missing longest, and when one of them last arrived. Newer ones do not count as
 /// progress: an author that keeps writing would hide those that it has lost.
 #[derive(Debug, Default)]
-pub struct Backlog(BTreeMap<PublicKey, (Seen, Instant)>);
+pub struct Backlog(BTreeMap<PublicKey, Oldest>);
+
+#[derive(Debug)]
+struct Oldest {
+    ids: Seen,
+    since: Instant,
+    /// Replication has let a grace period pass, so the rest of the gap does not get a long one.
+    has_stalled: bool,
+}
 
 impl Backlog {
     /// Takes what is missing at `now`, and returns the part to fetch.
@@ -39,13 +47,15 @@ impl Backlog {
             let grace = match outlook(&author) {
                 Outlook::Never => Duration::ZERO,
                 Outlook::Unlikely => SHORT_GRACE,
+                Outlook::Likely if self.0.get(&author).is_some_and(|oldest| oldest.has_stalled) => SHORT_GRACE,
                 Outlook::Likely => LONG_GRACE,
                 Outlook::Paused => {
                     self.0.remove(&author);
                     continue;
                 }
             };
-            let (oldest, since) = self.0.entry(author).or_insert_with(|| (Seen::default(), now));
+            let new = || Oldest { ids: Seen::default(), since: now, has_stalled: false };
+            let Oldest { ids: oldest, since, has_stalled } = self.0.entry(author).or_insert_with(new);
             let left = oldest.intersection(missing);
             if left.is_empty() || grace.is_zero() {
                 (*oldest, *since) = (missing.clone(), now);
@@ -54,6 +64,7 @@ impl Backlog {
                 (*oldest, *since) = (left, now);
             }
             if now.duration_since(*since) >= grace {
+                *has_stalled = true;
                 due.merge(oldest);
             }
         }
@@ -83,6 +94,15 @@ mod tests {
         let waits = [Outlook::Never, Outlook::Unlikely, Outlook::Likely, Outlook::Paused]
             .map(|outlook| first_due(outlook, |_| ids(&[1..=2, 4..=5])).map(|(second, _)| second));
         assert_eq!(waits, [Some(0), Some(3), Some(15), None]);
+    }
+
+    #[test]
+    fn the_rest_of_a_gap_does_not_get_a_second_long_wait() {
+        let (mut backlog, start) = (Backlog::default(), Instant::now());
+        let mut due = |second, missing| {
+            backlog.due(&ids(&[missing]), |_| Outlook::Likely, start + Duration::from_secs(second)).len()
+        };
+        assert_eq!([due(0, 1..=5), due(15, 1..=7), due(16, 6..=7), due(19, 6..=7)], [0, 5, 0, 2]);
     }
 
     #[test]
