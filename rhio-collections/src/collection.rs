@@ -152,7 +152,8 @@ impl Collection {
 
     /// Writes, and returns once the delta is durable and readable here. If the future is dropped, the write may still
     /// be applied.
-    pub async fn write(&self, write: Write) -> Result<Written, Error> {
+    pub async fn write(&self, mut write: Write) -> Result<Written, Error> {
+        write.collapse_references();
         write.check()?;
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let permit = self.reserve(size_of_write(&write), deadline).await.map_err(Error::not_applied)?;

@@ -95,7 +95,7 @@ impl Collection {
         Ok(EntityPage { entities, next })
     }
 
-    /// A page of the deltas that count: signed, valid, from a member, and each once.
+    /// A page of the deltas that count: signed, from a member, each once, and without their invalid changes.
     pub async fn deltas(&self, query: &DeltaQuery) -> Result<DeltaPage, Error> {
         self.on_index(|applied| async move {
             let (filter, entity) = self.delta_filter(query)?;

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_core::id::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use crate::Properties;
 use crate::delta::{Delta, DeltaOp};
-use crate::error::Invalid;
+use crate::error::{Invalid, Rejection};
 use crate::resolver::Resolver;
 use crate::schema::Schema;
 use crate::value::size;
@@ -70,25 +72,56 @@ impl Definition {
         }
     }
 
-    /// Decides whether a decoded delta counts. The result depends on neither other deltas nor the resolvers.
+    /// Checks that all of a delta counts, as that of a local write must.
     ///
     /// # Errors
     /// When it belongs to another collection, its author is no member, or a value breaks the schema.
     pub fn admit(&self, delta: &Delta) -> Result<(), Invalid> {
+        self.check_origin(delta)?;
+        self.check_values(delta)
+    }
+
+    /// Reduces a decoded delta to what counts: it drops each set that breaks the schema, with what that set observed,
+    /// and each such add. The result depends on neither other deltas nor the resolvers.
+    ///
+    /// # Errors
+    /// When nothing of it counts.
+    pub fn restrict(&self, delta: &mut Delta) -> Result<(), Rejection> {
+        self.check_origin(delta)?;
+        let (Some(schema), Err(invalid)) = (&self.schema, self.check_values(delta)) else { return Ok(()) };
+        let alone = |name: &String, value: &Value| Properties::from_iter([(name.clone(), value.clone())]);
+        let Delta { set, add, observed, .. } = delta;
+        set.retain(|name, value| {
+            let is_valid = schema.check_sets(&alone(name, value)).is_ok();
+            if !is_valid {
+                observed.properties.remove(name);
+                observed.counters.remove(name);
+            }
+            is_valid
+        });
+        // Twins have equal adds but may differ in their sets, so an add must not depend on a set.
+        add.retain(|name, value| schema.check_adds(&alone(name, value)).is_ok());
+        if set.is_empty() && add.is_empty() && observed.properties.is_empty() {
+            return Err(Rejection::Schema(invalid));
+        }
+        delta.dropped = Some(Box::new(invalid));
+        Ok(())
+    }
+
+    fn check_origin(&self, delta: &Delta) -> Result<(), Rejection> {
         if delta.collection != self.name {
-            return Err(Invalid::new("", "the delta belongs to another collection"));
+            return Err(Rejection::Collection);
         }
         if !self.members.contains(&delta.id.author) {
-            return Err(Invalid::new("", format!("the author {} is not a member", delta.id.author)));
+            return Err(Rejection::Author);
         }
-        if self.name == VOTES {
-            check_vote(delta)?;
-        }
-        if let Some(schema) = &self.schema {
-            schema.check_sets(&delta.set)?;
-            schema.check_adds(&delta.add)?;
-        }
-        Ok(())
+        if self.name == VOTES { check_vote(delta).map_err(Rejection::Vote) } else { Ok(()) }
+    }
+
+    fn check_values(&self, delta: &Delta) -> Result<(), Invalid> {
+        let Some(schema) = &self.schema else { return Ok(()) };
+        schema.check_sets(&delta.set)?;
+        schema.check_adds(&delta.add)
     }
 }
 

@@ -48,6 +48,10 @@ pub struct Delta {
     /// What it supersedes.
     #[serde(default)]
     pub observed: Observed,
+    /// The first fault, if [`Definition::restrict`](crate::Definition::restrict) dropped changes. Such a delta does not
+    /// make its entity exist.
+    #[serde(skip)]
+    pub dropped: Option<Box<Invalid>>,
 }
 
 /// What a delta's author had seen. Each list has one item for each of `authors`.

@@ -24,6 +24,32 @@ impl Invalid {
     }
 }
 
+/// Why a delta does not count. Its text names only the kind of fault, so it reveals nothing of the entity.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum Rejection {
+    /// It names another collection.
+    #[error("it belongs to another collection")]
+    Collection,
+    /// No member signed it.
+    #[error("its author is not a member")]
+    Author,
+    /// It breaks a rule of the votes collection.
+    #[error("it is not a valid vote")]
+    Vote(Invalid),
+    /// None of its changes passes the schema.
+    #[error("it breaks the schema")]
+    Schema(Invalid),
+}
+
+impl From<Rejection> for Invalid {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Vote(invalid) | Rejection::Schema(invalid) => invalid,
+            other => Self::new("", format!("the delta is rejected: {other}")),
+        }
+    }
+}
+
 /// A refused local write.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WriteError {

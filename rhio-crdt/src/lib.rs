@@ -1,7 +1,7 @@
 //! Signed deltas and their order-independent fold into entities; free of IO.
 //!
 //! [`plan`] turns a [`Write`] into a [`Delta`], which travels as a [`SignedDelta`]. Every site checks it with
-//! [`Definition::admit`] and folds it into an [`EntityState`], from which the resolved and lossless views are read.
+//! [`Definition::restrict`] and folds it into an [`EntityState`], from which the resolved and lossless views are read.
 //! Times are microseconds since the Unix epoch. `docs/design/collections.md` describes the format and the fold.
 
 mod decimal;
@@ -26,7 +26,7 @@ mod write;
 
 pub use definition::{Definition, Digests, VOTES};
 pub use delta::{Delta, DeltaOp, Observed};
-pub use error::{DecodeError, Invalid, WriteError};
+pub use error::{DecodeError, Invalid, Rejection, WriteError};
 pub use ids::{DeltaId, Key, Token, check_id, entity_token, id_from_kv_key, kv_key};
 pub use limits::*;
 pub use plan::plan;

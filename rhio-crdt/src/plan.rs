@@ -52,6 +52,7 @@ pub fn plan(
         set: Properties::new(),
         add: Properties::new(),
         observed: Observed { previous: own.map_or(0, |own| own.applied), ..Observed::default() },
+        dropped: None,
     };
     let mut entity = None;
     if write.op == Op::Delete {
@@ -142,11 +143,12 @@ fn plan_delete(state: &EntityState, delta: &mut Delta) {
 }
 
 fn plan_sets(definition: &Definition, state: &EntityState, write: &Write, delta: &mut Delta) -> Result<(), Invalid> {
-    let is_patch = write.op == Op::Patch;
+    let (is_patch, exists) = (write.op == Op::Patch, state.exists());
     for (name, value) in &write.properties {
         let resolver = definition.resolver(name);
         let cells = state.properties.get(name).map(Vec::as_slice).unwrap_or_default();
-        if is_unchanged(resolver, cells, value, is_patch) {
+        // A missing entity can hold values of partly invalid deltas, which nobody has read.
+        if exists && is_unchanged(resolver, cells, value, is_patch) {
             continue;
         }
         if is_patch && value.is_null() {
@@ -156,6 +158,7 @@ fn plan_sets(definition: &Definition, state: &EntityState, write: &Write, delta:
             continue;
         }
         check_type(resolver, "/properties", name, value)?;
+        let value = if resolver == Resolver::All { single_value(name, value)? } else { value };
         if !cells.is_empty() {
             observe(&mut delta.observed, name, cells);
         }
@@ -175,7 +178,8 @@ fn is_unchanged(resolver: Resolver, cells: &[Cell], value: &Value, is_patch: boo
     match resolver {
         Resolver::Sum => resolves_to(value),
         Resolver::Union => value.is_array() && resolves_to(&union([value.clone()])),
-        Resolver::All => lists_live_values(cells, value) || is_only_value(),
+        Resolver::All if value.is_array() => lists_live_values(cells, value),
+        Resolver::All => is_only_value(),
         // A null that a patch writes back is a value, not a removal.
         Resolver::Lww | Resolver::Min | Resolver::Max if is_patch => value.is_null() && resolves_to(value),
         Resolver::Lww | Resolver::Min | Resolver::Max => is_only_value(),
@@ -187,6 +191,19 @@ fn lists_live_values(cells: &[Cell], value: &Value) -> bool {
     let Some(items) = value.as_array().filter(|items| !items.is_empty()) else { return false };
     let values: Vec<_> = live(cells).into_iter().map(Live::into_value).collect();
     items.iter().all(|item| values.iter().any(|value| equal(value, item)))
+}
+
+/// The value to set for an `all` property. An array is the form in which the property is read.
+fn single_value<'a>(name: &str, value: &'a Value) -> Result<&'a Value, Invalid> {
+    match value.as_array().map(Vec::as_slice) {
+        None => Ok(value),
+        Some([only]) => Ok(only),
+        Some(_) => {
+            let message = "an array for an `all` property must list current values or hold one new value; \
+                           write one value, and wrap it as [[…]] if it is an array";
+            Err(Invalid::at("/properties", name, message))
+        }
+    }
 }
 
 fn check_type(resolver: Resolver, parent: &str, name: &str, value: &Value) -> Result<(), Invalid> {

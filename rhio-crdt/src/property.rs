@@ -84,6 +84,11 @@ impl Cell {
         self.set.is_some() || !self.elements.is_empty() || self.live_total().is_some()
     }
 
+    /// Whether it has a live value from this time or before.
+    pub(crate) fn has_live_until(&self, time: u64) -> bool {
+        self.stamps().copied().chain(self.live_total().map(|(stamp, _)| stamp)).any(|stamp| stamp.time <= time)
+    }
+
     fn stamps(&self) -> impl Iterator<Item = &Stamp> {
         self.set.iter().map(|(stamp, _)| stamp).chain(self.elements.values())
     }

@@ -40,7 +40,7 @@ pub(crate) struct AuthorState {
     pub(crate) applied: u64,
     /// Of the newest delta that was applied, or observed by one that was.
     pub(crate) known: u64,
-    /// Of the newest write.
+    /// Of the newest write of which nothing was dropped.
     pub(crate) written: u64,
     /// Of the newest write that a delete observed.
     pub(crate) deleted: u64,
@@ -83,7 +83,7 @@ pub enum KeyLookup {
 }
 
 impl EntityState {
-    /// Folds in an admitted delta. `is_twin` says that a delta with an equal [`Key`] was applied before.
+    /// Folds in what counts of a delta. `is_twin` says that a delta with an equal [`Key`] was applied before.
     ///
     /// Applying a delta again changes nothing, except that its numeric adds count again unless `is_twin` is set.
     pub fn apply(&mut self, delta: &Delta, is_twin: bool) {
@@ -98,7 +98,7 @@ impl EntityState {
         if let Some(state) = self.authors.get_mut(own) {
             state.applied = state.applied.max(delta.time);
             state.known = state.known.max(delta.time);
-            if delta.op == DeltaOp::Write {
+            if delta.op == DeltaOp::Write && delta.dropped.is_none() {
                 state.written = state.written.max(delta.time);
             }
             state.received.insert(observed.previous.saturating_add(1), delta.time);
@@ -190,10 +190,12 @@ impl EntityState {
         &self.id
     }
 
-    /// Whether the entity has a write that no delete observed.
+    /// Whether the entity has a valid write that no delete observed, or a live value that a delete missed.
     pub fn exists(&self) -> bool {
+        // A value that is newer than its author's valid writes comes from a partly invalid delta.
+        let mut cells = self.properties.values().flat_map(|cells| cells.iter().zip(&self.authors));
         self.authors.iter().any(|author| author.written > author.deleted)
-            || self.properties.values().flatten().any(Cell::is_live)
+            || cells.any(|(cell, author)| cell.has_live_until(author.written))
     }
 
     /// The entity's hybrid logical clock: the latest time of any delta, or 0.

@@ -6,6 +6,7 @@ use crate::Properties;
 use crate::error::{Invalid, WriteError};
 use crate::ids::{Key, Token, check_id};
 use crate::limits::{MAX_ENTITY_BYTES, MAX_KEY_BYTES};
+use crate::reference::collapse;
 use crate::value::{canonical, check_values, size};
 
 /// The kind of a write.
@@ -45,6 +46,12 @@ impl Write {
     /// A write without values, preconditions or key.
     pub fn new(op: Op, id: impl Into<String>) -> Self {
         Self { id: id.into(), op, ..Self::default() }
+    }
+
+    /// Replaces expanded references by plain ones. It comes before [`check`](Self::check) and [`key`](Self::key), since
+    /// the referenced entities are not part of the write.
+    pub fn collapse_references(&mut self) {
+        self.properties.values_mut().chain(self.add.values_mut()).for_each(collapse);
     }
 
     /// Checks the limits that need no state. [`plan`](crate::plan) does too; calling it earlier saves the IO.

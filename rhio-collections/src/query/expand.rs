@@ -1,9 +1,9 @@
-//! Replaces references by the entities they name. One that dangles, closes a cycle or exceeds a bound stays as it is.
+//! Adds to references the entities they name. One that dangles, closes a cycle or exceeds a bound stays as it is.
 
 use std::collections::{BTreeMap, HashMap};
 
 use rhio_crdt::{Properties, Reference, references, replace_references};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::page::{json_len, max_bytes};
 use super::view::{Found, View};
@@ -95,6 +95,6 @@ impl Expansion<'_> {
         self.path.push(target);
         self.replace(&mut properties);
         self.path.pop();
-        Some(json!({ "id": found.id, "properties": properties }))
+        Some(reference.expanded(properties))
     }
 }

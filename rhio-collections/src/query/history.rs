@@ -84,13 +84,14 @@ struct Selector {
     store: Store,
     definition: Arc<Definition>,
     filter: Filter,
-    /// The worker has admitted every message, so verifying again is needless.
+    /// The worker has admitted every message in full, so verifying again is needless.
     is_all_admitted: bool,
 }
 
 impl Selector {
     fn select(&self, record: &Record) -> Option<(u64, Delta)> {
         let delta = SignedDelta::peek(&record.payload).ok().filter(|delta| self.filter.matches(delta))?;
-        (self.is_all_admitted || admit(&self.store, &self.definition, record).is_ok()).then_some((record.seq, delta))
+        let delta = if self.is_all_admitted { delta } else { admit(&self.store, &self.definition, record).ok()? };
+        Some((record.seq, delta))
     }
 }

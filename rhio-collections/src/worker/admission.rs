@@ -1,41 +1,61 @@
 //! Decides which messages of the delta stream count.
 
-use rhio_crdt::{Definition, Delta, DeltaId, Key, KeyLookup, SignedDelta};
+use rhio_crdt::{DecodeError, Definition, Delta, DeltaId, Invalid, Key, KeyLookup, Rejection, SignedDelta};
 
 use crate::store::{Record, Slot, Store};
 
-/// The longest reason that is kept. It may quote a peer's input.
-const MAX_REASON_CHARS: usize = 512;
+/// The longest detail that is kept. It may quote a peer's property names.
+const MAX_DETAIL_CHARS: usize = 640;
 
-/// A message that does not count.
+/// A message that does not count, or not in full.
 #[derive(Debug)]
 pub(crate) struct Rejected {
     /// Set if any copy of the delta would be rejected too, so fetching one is pointless.
     pub(super) id: Option<DeltaId>,
+    /// The author and the kind of fault. The status shows it without a token.
     pub(super) reason: String,
+    /// For the log: the entity and the path, but no value. Empty, or a suffix for `reason`.
+    pub(super) detail: String,
 }
 
 impl Rejected {
-    fn new(id: Option<DeltaId>, reason: &str) -> Self {
-        Self { id, reason: reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect() }
+    fn new(delta: &Delta, id: Option<DeltaId>, kind: &str, invalid: Option<&Invalid>) -> Self {
+        let rule = invalid.map(|invalid| format!(", {invalid}")).unwrap_or_default();
+        let detail = format!("; entity {:?}{rule}", delta.entity);
+        let detail = detail.chars().filter(|c| !c.is_control()).take(MAX_DETAIL_CHARS).collect();
+        Self { id, reason: format!("delta of {}: {kind}", delta.id.author.short()), detail }
+    }
+
+    fn undecodable(error: &DecodeError) -> Self {
+        let reason = match error {
+            // The parser's message may quote a value.
+            DecodeError::Malformed(_) => "it is not a well-formed delta".to_owned(),
+            other => format!("it {other}"),
+        };
+        Self { id: None, reason, detail: String::new() }
+    }
+
+    /// The report for an admitted delta of which changes were dropped.
+    pub(super) fn in_part(delta: &Delta) -> Option<Self> {
+        let kind = "some of its changes break the schema; the others count";
+        delta.dropped.as_deref().map(|invalid| Self::new(delta, None, kind, Some(invalid)))
     }
 }
 
-/// Verifies a message, and returns its delta if that counts.
+/// Verifies a message, and returns what counts of its delta.
 pub(crate) fn admit(store: &Store, definition: &Definition, record: &Record) -> Result<Delta, Rejected> {
     let signed = SignedDelta::decode(record.payload.clone());
-    let (delta, _) = signed.map_err(|error| Rejected::new(None, &format!("not a signed delta: {error}")))?.into_parts();
-    let reject = |id, reason: &str| {
-        let (author, entity) = (delta.id.author.short(), &delta.entity);
-        Rejected::new(id, &format!("delta of {author} for entity {entity:?}: {reason}"))
-    };
+    let (mut delta, _) = signed.map_err(|error| Rejected::undecodable(&error))?.into_parts();
     if !store.is_filed_under(&record.subject, &Slot::of(&delta)) {
-        return Err(reject(None, "its subject does not match its entity and key"));
+        return Err(Rejected::new(&delta, None, "its subject does not match its entity and key", None));
     }
-    match definition.admit(&delta) {
-        Ok(()) => Ok(delta),
-        Err(invalid) => Err(reject((delta.collection == definition.name).then_some(delta.id), &invalid.to_string())),
-    }
+    let Err(rejection) = definition.restrict(&mut delta) else { return Ok(delta) };
+    let (id, invalid) = match &rejection {
+        Rejection::Collection => (None, None),
+        Rejection::Author => (Some(delta.id), None),
+        Rejection::Vote(invalid) | Rejection::Schema(invalid) => (Some(delta.id), Some(invalid)),
+    };
+    Err(Rejected::new(&delta, id, &rejection.to_string(), invalid))
 }
 
 /// Looks up an idempotency key among the messages of its slot, up to a sequence.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::store::StreamInfo;
 
 /// The format of the whole index. An index of another version is rebuilt.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// The non-members that are remembered.
 const MAX_STRANGERS: usize = 64;
 

@@ -145,6 +145,9 @@ impl Session {
             match &message.delta {
                 Err(rejected) => self.reject(seq, rejected),
                 Ok(delta) if self.progress.seen.insert(delta.id) => {
+                    if let Some(rejected) = Rejected::in_part(delta) {
+                        self.reject(seq, &rejected);
+                    }
                     if self.apply_delta(seq, message.size, delta, twins.contains(&seq))? {
                         changed.push(delta.entity.as_str());
                     }
@@ -172,7 +175,7 @@ impl Session {
 
     /// Returns whether the entity's KV key must be written.
     fn apply_delta(&mut self, seq: u64, size: usize, delta: &Delta, is_twin: bool) -> Result<bool, Fault> {
-        let unloaded = || Fault::Index(format!("the state of entity {:?} is not loaded", delta.entity));
+        let unloaded = || Fault::Index(format!("the entity of message {seq} is not loaded"));
         let (entry, progress) = (self.cache.change(&delta.entity, size).ok_or_else(unloaded)?, &mut self.progress);
         *progress.deltas.entry(delta.id.author).or_default() += 1;
         // After an interrupted flush, the state may include this delta.
@@ -197,8 +200,8 @@ impl Session {
         let reason = format!("message {seq}: {}", rejected.reason);
         if self.rejection_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             self.rejection_logged = Some(Instant::now());
-            let collection = self.collection.name();
-            warn!(code = "collection_delta_rejected", collection, "ignoring a message of the delta stream: {reason}");
+            let (collection, reason) = (self.collection.name(), format!("{reason}{}", rejected.detail));
+            warn!(code = "collection_delta_rejected", collection, "rejected a message of the delta stream: {reason}");
         }
         if let Some(id) = rejected.id.filter(|id| self.progress.track(id.author)) {
             self.progress.seen.insert(id);

@@ -59,7 +59,7 @@ impl Session {
                 entries.push(Entry::default());
                 continue;
             };
-            let unreadable = || Fault::Index(format!("the index has an unreadable state for entity {id:?}"));
+            let unreadable = || Fault::Index(format!("message {} of the index is an unreadable state", record.seq));
             entries.push(match Stored::decode(&record.payload).ok_or_else(unreadable)? {
                 Stored { first, state: Some(state), .. } => Entry::new(state, first, record.payload.len()),
                 Stored { first, last, state: None } => {

@@ -216,7 +216,7 @@ async fn rejected_deltas_block_nothing_and_a_redefinition_does_the_least_work() 
     node.expect("a", json!({ "n": 1, "size": 1 })).await;
     let (status, seen) = (node.status(), node.collection.seen().await.unwrap());
     assert_eq!((status.rejected, status.deltas), (4, 4));
-    assert!(status.last_rejection.unwrap().contains("integer"));
+    assert!(status.last_rejection.unwrap().ends_with("it breaks the schema"));
     assert!(seen.contains(&stranger.delta().id) && seen.contains(&invalid.delta().id));
 
     let redefine = async |spec: &Spec, properties, rebuilds| {

@@ -139,6 +139,43 @@ async fn only_distinct_admitted_deltas_are_listed_counted_and_folded() {
     }
 }
 
+#[tokio::test]
+async fn a_partly_invalid_delta_counts_in_part_in_every_view() {
+    let (_server, node, users) = node().await;
+    let status = || node.status().into_iter().find(|status| status.name == "users").unwrap();
+    let write = patch("ann", json!({"name": 5, "city": "Rom"}), json!({"visits": 10}));
+    let write = Write { idempotency_key: Some("k".into()), ..write };
+    let (partial, twin) = (remote(&users, 2, 1, 10, &write), remote(&users, 2, 2, 20, &write));
+    users.store().append_fetched(&[partial.clone(), partial.clone(), twin]).await.unwrap();
+    users.seen().await.unwrap();
+    assert_eq!(properties(&users, "ann", ReadOptions::default()).await, Value::Null);
+    let author = rhio_core::id::PublicKey::from(key(2).verifying_key()).short();
+    let reason = format!("message 3: delta of {author}: some of its changes break the schema; the others count");
+    assert_eq!((status().entities, status().rejected, status().last_rejection), (0, 2, Some(reason)));
+
+    users
+        .store()
+        .append_fetched(&[remote(&users, 2, 3, 30, &patch("ann", json!({"name": "Ann"}), Value::Null))])
+        .await
+        .unwrap();
+    users.seen().await.unwrap();
+    for options in [ReadOptions::default(), by("b")] {
+        assert_eq!(properties(&users, "ann", options).await, json!({"name": "Ann", "city": "Rom", "visits": 10}));
+    }
+    assert_eq!(properties(&users, "ann", at("1970-01-01T00:00:29Z")).await, Value::Null);
+    for query in [DeltaQuery::default(), DeltaQuery { entity: Some("ann".into()), ..DeltaQuery::default() }] {
+        let listed = users.deltas(&query).await.unwrap().deltas;
+        assert_eq!((users.count_deltas(&query).await.unwrap(), listed.len()), (3, 3));
+        assert_eq!((&listed[0]["set"], &listed[0]["remove"]), (&json!({"city": "Rom"}), &json!([])));
+    }
+
+    // The parser's error quotes the value.
+    let malformed = String::from_utf8_lossy(&partial.1).replace("10000000", "\"secret\"");
+    users.store().append_fetched(&[(partial.0, malformed.into())]).await.unwrap();
+    users.seen().await.unwrap();
+    assert_eq!(status().last_rejection.unwrap(), "message 5: it is not a well-formed delta");
+}
+
 /// Pages through the ids. Each page is followed by a write to a listed entity and the creation of another.
 async fn all_ids(collection: &Collection, prefix: &str, limit: usize) -> Vec<String> {
     let (mut query, mut ids) =
@@ -198,12 +235,16 @@ async fn expansions_and_pages_are_bounded() {
     set(&teams, "red", json!({"rival": to("blue")})).await;
     set(&teams, "blue", json!({"lead": to("users/bob")})).await;
     let expand = ReadOptions { expand: true, ..ReadOptions::default() };
-    let entity = |id: &str, properties: Value| json!({"id": id, "properties": properties});
+    let entity = |target: &str, properties: Value| json!({"$ref": target, "id": target.rsplit('/').next(), "properties": properties});
     let expected = json!({
         "friends": [entity("bob", json!({"friend": to("ann")})), to("nobody"), to("missing/x")],
-        "team": entity("red", json!({"rival": entity("blue", json!({"lead": to("users/bob")}))})),
+        "team": entity("teams/red", json!({"rival": entity("blue", json!({"lead": to("users/bob")}))})),
     });
     assert_eq!(properties(&users, "ann", expand.clone()).await, expected);
+    let write_back = async |id: &str, view: Value| {
+        users.write(Write { op: Op::Put, ..patch(id, view, Value::Null) }).await.unwrap().delta
+    };
+    assert_eq!(write_back("ann", expected).await, None);
 
     for n in 0..10 {
         set(&users, &format!("large-{n}"), json!({"text": "x".repeat(60_000)})).await;
@@ -211,6 +252,7 @@ async fn expansions_and_pages_are_bounded() {
     set(&users, "many", json!({"all": vec![to("large-0"); 1000]})).await;
     let all = properties(&users, "many", expand).await;
     assert!(all["all"][0]["id"] == "large-0" && all["all"][999] == to("large-0") && all.to_string().len() < 512 << 10);
+    assert_eq!(write_back("many", all).await, None);
     let mut query = ListQuery { prefix: Some("large".into()), ..ListQuery::default() };
     let first = users.list(&query, &ReadOptions::default()).await.unwrap();
     query.cursor = first.next;

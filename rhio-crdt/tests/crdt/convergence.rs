@@ -97,6 +97,7 @@ fn any_write(random: &mut Rng) -> Write {
         let value = match name {
             "sum" => amount(random),
             "union" => json!([random.u8(..6), random.u8(..6)]),
+            "all" => json!([any_value(random)]),
             _ => any_value(random),
         };
         values.insert(name.into(), value);
@@ -196,6 +197,43 @@ fn any_order_with_duplicates_gives_the_same_state_and_loses_no_set() {
         let expected = without_keys(&sites[0]);
         sites.iter().chain([&replayed]).for_each(|site| assert_eq!(without_keys(site), expected));
     }
+}
+
+#[test]
+fn a_stricter_schema_converges_in_any_order_and_keeps_the_valid_properties() {
+    let rules = json!({ "lww": { "type": "number" }, "sum": { "minimum": 0 }, "union": { "items": { "maximum": 3 } } });
+    let schema = Schema::compile(&json!({ "properties": rules })).unwrap();
+    let (mut partial, mut hidden) = (0, 0);
+    for seed in 5000..5100 {
+        let ([loose, ..], _) = run(seed, Delivery::Shuffled, any_write, |_| ());
+        // A short prefix often has no valid write.
+        for length in [loose.log.len().min(2), loose.log.len()] {
+            let (mut random, mut deltas) = (Rng::with_seed(seed), loose.log[..length].to_vec());
+            let [mut a, mut b, mut without] = sites();
+            (a.definition.schema, b.definition.schema) = (Some(schema.clone()), Some(schema.clone()));
+            for site in [&mut a, &mut b, &mut without] {
+                random.shuffle(&mut deltas);
+                deltas.iter().chain(&deltas).for_each(|delta| _ = site.receive(delta));
+            }
+            assert_same_views(&a, &b);
+            partial += a.log.iter().filter(|delta| a.definition.admit(delta).is_err()).count();
+            hidden += usize::from(without.state.exists() && !a.state.exists());
+            let is_valid_write = |delta: &Delta| delta.op == DeltaOp::Write && a.definition.admit(delta).is_ok();
+            assert!(!a.state.exists() || deltas.iter().any(is_valid_write));
+
+            let revealing = Site::new(4).write(patch(json!({})));
+            let [strict, all] = [a, without].map(|mut site| {
+                site.state.apply(&Delta { time: MAX_TIME, ..revealing.clone() }, false);
+                site.state.lossless().unwrap()
+            });
+            assert!(strict.get("lww").into_iter().flatten().all(|entry| entry.value.is_number()));
+            // The sweep of a wholly rejected delta is lost, so the strict site may have more until the removals arrive.
+            for (name, entries) in all.iter().filter(|(name, _)| rules.get(name.as_str()).is_none()) {
+                assert!(entries.iter().all(|entry| strict[name].contains(entry)), "{name}");
+            }
+        }
+    }
+    assert!(partial > 100 && hidden > 0, "only {partial} partly invalid deltas and {hidden} hidden entities");
 }
 
 #[test]

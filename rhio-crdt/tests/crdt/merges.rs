@@ -89,7 +89,19 @@ fn writing_back_a_stale_all_property_does_not_nest_it() {
     b.write(put(json!({ "all": "b" })));
     let stale = a.read();
     sync(&mut a, &mut b);
-    assert_eq!(a.try_write(&put(stale)), Ok(None));
+    assert_eq!(a.try_write(&put(stale.clone())), Ok(None));
+
+    let conflict = a.read();
+    a.write(patch(json!({ "all": "new" })));
+    for write in [put(conflict), put(json!({ "all": [] }))] {
+        assert_eq!(a.refusal(write), (422, "/properties/all".into()));
+    }
+    let mut copy = Site::new(3);
+    for view in [stale, json!({ "all": [[1]] }), json!({ "all": [1] }), json!({ "all": [null] })] {
+        a.write(put(view.clone()));
+        copy.write(patch(view.clone()));
+        assert_eq!((a.read(), copy.read()), (view.clone(), view));
+    }
 }
 
 #[test]

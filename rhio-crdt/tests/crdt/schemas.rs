@@ -74,6 +74,34 @@ fn a_remote_delta_is_judged_alone() {
 }
 
 #[test]
+fn only_the_invalid_changes_of_a_delta_are_dropped() {
+    let schema = json!({ "properties": { "city": { "maxLength": 6 }, "union": { "items": { "type": "string" } } } });
+    let (mut strict, mut loose) = (with_schema(&schema), Site::new(2));
+    let mut step = |write| {
+        loose.write(write);
+        strict.pull(&loose);
+        strict.clone()
+    };
+    let mut hidden = step(put(json!({ "name": "Ada", "sum": 3, "city": "TooLongName" })));
+    assert_eq!((hidden.read(), hidden.refusal(delete()).0), (Value::Null, 404));
+    let created = hidden.write(Write { op: Op::Create, ..put(json!({ "name": "Ada" })) });
+    assert_eq!((hidden.read(), created.set.len()), (json!({ "name": "Ada" }), 1));
+
+    assert_eq!(step(patch(json!({ "city": "Rom" }))).read(), json!({ "name": "Ada", "sum": 3, "city": "Rom" }));
+    let properties = object(json!({ "name": null, "city": "TooLongName" }));
+    let mixed = keyed("k", Write { properties, ..add(json!({ "sum": 1, "union": [1] })) });
+    let site = step(mixed.clone());
+    assert_eq!(site.read(), json!({ "sum": 4, "city": "Rom" }));
+    assert!(matches!(site.state.find_key(&mixed.key(&public_key(2)).unwrap()), KeyLookup::Same(_)));
+    assert_eq!(step(mixed.clone()).read()["sum"], 4, "a twin adds nothing");
+    assert_eq!(site.clone().refusal(mixed).0, 422);
+
+    assert_eq!(step(delete()).read(), Value::Null);
+    assert_eq!(step(put(json!({ "name": "Bob", "city": "TooLongName" }))).read(), Value::Null);
+    assert_eq!(step(patch(json!({ "city": null }))).read(), json!({ "name": "Bob" }));
+}
+
+#[test]
 fn conditional_rules_apply_only_to_the_whole_entity() {
     let mut site = with_schema(&json!({
         "$id": "https://example.com/schemas/device.json",

@@ -102,14 +102,18 @@ impl Site {
         if !self.seen.insert(delta.id) {
             return false;
         }
-        self.definition.admit(delta).unwrap();
+        let (original, mut delta) = (delta, delta.clone());
+        match self.definition.restrict(&mut delta) {
+            Err(Rejection::Schema(_)) => return true,
+            result => result.unwrap(),
+        }
         let is_twin = match delta.key.map(|key| self.state.find_key(&key)) {
             Some(KeyLookup::Same(_)) => true,
             Some(KeyLookup::Unknown) => self.log.iter().any(|other| delta.is_twin_of(other)),
             _ => false,
         };
-        self.state.apply(delta, is_twin);
-        self.log.push(delta.clone());
+        self.state.apply(&delta, is_twin);
+        self.log.push(original.clone());
         true
     }
 

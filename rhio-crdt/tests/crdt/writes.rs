@@ -131,3 +131,19 @@ fn references_are_found_and_replaced_at_any_depth() {
     replace_references(&mut properties, |reference| (reference.id == "y").then(|| json!({ "$ref": "y" })));
     assert_eq!((&properties["a"], &properties["b"][1]["c"]), (&json!({ "$ref": "x" }), &json!({ "$ref": "y" })));
 }
+
+#[test]
+fn a_write_collapses_only_expanded_references() {
+    let others = json!([
+        { "$ref": "x", "properties": {} },
+        { "$ref": "x", "id": "y", "properties": {} },
+        { "$ref": "x", "id": "x", "properties": {}, "more": 1 },
+    ]);
+    let plain = object(json!({ "a": { "$ref": "x" }, "b": [{ "c": { "$ref": "users/y" } }], "others": others }));
+    let mut expanded = plain.clone();
+    replace_references(&mut expanded, |reference| Some(reference.expanded(plain.clone())));
+    assert_eq!(expanded["b"][0]["c"], json!({ "$ref": "users/y", "id": "y", "properties": plain }));
+    let mut write = Write { properties: expanded.clone(), ..add(expanded.into()) };
+    write.collapse_references();
+    assert_eq!((&write.properties, &write.add), (&plain, &plain));
+}

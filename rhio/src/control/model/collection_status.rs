@@ -49,9 +49,9 @@ pub struct CollectionStatus {
     pub entities: u64,
     /// Distinct deltas that count.
     pub deltas: u64,
-    /// Stored deltas that do not count, because of their author, signature or content.
+    /// Stored deltas that do not count, or only in part, because of their author, signature or content.
     pub rejected: u64,
-    /// Why the last of them was rejected.
+    /// The stream sequence, author and kind of fault of the last of them. The log has the entity and the path.
     pub last_rejection: Option<String>,
     /// Local writes since replication started.
     pub writes: u64,
