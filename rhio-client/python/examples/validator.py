@@ -1,5 +1,7 @@
 """A validator for rhio: JSON must parse, and CSV rows must have as many fields as the header. It needs only nats-py.
 
+A vote covers every object with the same content, so the verdict must not depend on the key or the content type.
+
 RHIO_API__TOKEN=... python validator.py nats://localhost:4222 datasets.validate http://localhost:3000
 """
 
@@ -21,10 +23,6 @@ MAX_SIZE = 64 * 1024 * 1024
 READ_TIMEOUT = 20
 
 
-def check_json(text: str) -> None:
-    json.loads(text)
-
-
 def check_csv(text: str) -> None:
     rows = csv.reader(io.StringIO(text, newline=""), strict=True)
     header = next(rows, None)
@@ -35,18 +33,26 @@ def check_csv(text: str) -> None:
             raise ValueError(f"line {rows.line_num} has {len(row)} fields, the header has {len(header)}")
 
 
+def check(content: bytes) -> None:
+    # Commit markers such as _SUCCESS are empty.
+    if not content:
+        return
+    text = content.decode("utf-8-sig")
+    if text.lstrip().startswith(("{", "[")):
+        json.loads(text)
+    else:
+        check_csv(text)
+
+
 def find_problem(request: dict[str, Any], url: str, token: str) -> str | None:
     """Returns why the object is invalid, or None. Raises if it cannot be read."""
-    check = {".json": check_json, ".csv": check_csv}.get(os.path.splitext(request["key"])[1].lower())
-    if check is None:
-        return "only .csv and .json files are accepted"
     if request["size"] > MAX_SIZE:
         return f"larger than {MAX_SIZE} bytes"
     download = urllib.request.Request(url + request["path"], headers={"Authorization": f"Bearer {token}"})
     with urllib.request.urlopen(download, timeout=READ_TIMEOUT) as response:
         content = response.read()
     try:
-        check(content.decode("utf-8-sig"))
+        check(content)
     except (ValueError, RecursionError, csv.Error) as error:
         return str(error)
     return None

@@ -316,7 +316,12 @@ impl Collection {
             }
             Self::Create(Create { collection, id, input, key }) => {
                 let (given, properties) = input.read_whole().await?;
-                let entity = key.apply(open(&collection).create(id.or(given).as_deref(), &properties)).await?;
+                let id = id.or(given);
+                let entity = key.apply(open(&collection).create(id.as_deref(), &properties)).await?;
+                if id.is_none() && properties.contains_key("id") {
+                    console
+                        .note("note", "\"id\" was stored as a property and the id was generated; choose one with --id");
+                }
                 if console.json { to_json(&entity) } else { visible(entity.id.as_bytes()) }
             }
             Self::Put(Put { address: Address { collection, id }, input, conditions }) => {

@@ -9,7 +9,7 @@ use rhio_router::settings::{PeerRef, check_name};
 use serde_json::Value;
 
 use super::entries::{Context, PEERS};
-use super::reader::{At, Item, Located, Table};
+use super::reader::{At, Item, Located, Table, nearest};
 use super::units::duration;
 use super::values::choice;
 use super::{checks, json};
@@ -66,10 +66,35 @@ fn collection(context: &Context, item: &Item) -> Option<(At, Collection)> {
     let resolve =
         table.get("resolve").map(|item| item.entries("a resolver for each property, such as { visits: sum }"));
     let choices = Resolver::ALL.map(|resolver| (resolver.as_str(), resolver));
-    let resolver = |(property, item): &(&str, Item)| Some(((*property).to_owned(), choice(item, &choices)?));
+    let resolver = |(property, item): &(&str, Item)| {
+        let resolver = choice(item, &choices)?;
+        if let Some(mismatch) = schema.as_ref().and_then(|schema| mismatch(schema, property, resolver)) {
+            item.warning(&mismatch);
+        }
+        Some(((*property).to_owned(), resolver))
+    };
     let resolvers = resolve.iter().flatten().filter_map(resolver).collect();
     table.done();
     Some((item.at().clone(), Collection { name: name?, members, former_members, schema, resolvers }))
+}
+
+/// Why a resolver seems not to fit the schema's `properties`.
+fn mismatch(schema: &Value, property: &str, resolver: Resolver) -> Option<String> {
+    let properties = schema.get("properties")?.as_object()?;
+    let Some(rules) = properties.get(property) else {
+        let near = nearest(property, &properties.keys().map(String::as_str).collect::<Vec<_>>())?;
+        return Some(format!("is not among the schema's properties; did you mean {near:?}?"));
+    };
+    let (types, needed): (&[&str], _) = match resolver {
+        Resolver::Sum => (&["number", "integer"], "a number"),
+        Resolver::Union => (&["array"], "an array"),
+        _ => return None,
+    };
+    let declared = rules.get("type")?;
+    let allowed = declared.as_array().map_or(std::slice::from_ref(declared), Vec::as_slice);
+    let fits = allowed.iter().filter_map(Value::as_str).any(|name| types.contains(&name));
+    (!fits)
+        .then(|| format!("{resolver} needs {needed}, but the schema's type is {declared}, so every value is refused"))
 }
 
 /// A list of distinct nodes, none of which is among `others`.
@@ -92,9 +117,9 @@ fn peers(context: &Context, list: Option<Item>, others: &[PeerRef]) -> Vec<PeerR
 
 fn schema(item: &Item) -> Option<Value> {
     let schema = match json::read(item) {
-        Value::String(_) => item.parse(SCHEMA, |text| {
-            serde_json::from_str(text).map_err(|error| format!("is not JSON ({error})"))
-        })?,
+        Value::String(_) => {
+            item.parse(SCHEMA, |text| serde_json::from_str(text).map_err(|error| format!("is not JSON ({error})")))?
+        }
         inline => inline,
     };
     if let Err(error) = Schema::compile(&schema) {

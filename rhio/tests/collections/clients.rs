@@ -207,6 +207,12 @@ async fn the_commands_write_read_and_vote_and_escape_what_a_peer_wrote() {
     assert_eq!(ok(&a, "collection deltas users ada --count").await, "3");
     assert_eq!(ok(&a, "collection delete users ada").await, "");
     fails(&a, "collection get users ada", 1).await;
+    let created = run(&a, &["collection", "create", "users", r#"{"id":"bob","name":"Bob"}"#], "").await;
+    assert!(created.status.success() && text(&created.stderr).contains("--id"), "{created:?}");
+    for line in ["collection ls _votes", "collection get _votes x --nats"] {
+        let error = fails(&a, line, 1).await;
+        assert!(error.to_string().contains("`rhio votes HASH`"), "{error}");
+    }
 
     let objects = datasets::Client::http(&a.rhio.http_url(), Some(TOKEN)).unwrap();
     let upload = async || objects.upload(&b"data"[..], Some("out"), "set", |_| {}).await;

@@ -63,6 +63,20 @@ subscribe:
     let (status, findings) = check(&rhio, &["--offline"]).await;
     assert_eq!((status, findings.len()), (Some(2), 2), "{findings:#?}");
 
+    rhio.write_config_text(
+        "collections:
+  - name: users
+    schema: { properties: { visits: { type: [integer, 'null'] }, tags: { type: string }, score: { type: array } } }
+    resolve: { vists: sum, tags: union, score: sum, visits: sum, unrelated: max }
+",
+    );
+    let (status, findings) = check(&rhio, &["--offline"]).await;
+    let warnings: Vec<_> = findings.iter().filter(|finding| finding["result"] == "warn").collect();
+    assert_eq!((status, warnings.len()), (Some(0), 3), "{findings:#?}");
+    for expected in ["vists: is not among the schema's properties", "tags: union needs an array", "score: sum needs"] {
+        assert!(warnings.iter().any(|finding| finding["detail"].as_str().unwrap().contains(expected)), "{warnings:#?}");
+    }
+
     // Helm writes large numbers with an exponent.
     let schema = "{ maxProperties: 1e+06, enum: ['1', 1, 1.5, True, yes, null] }";
     rhio.write_config_text(&format!("collections: [{{ name: users, schema: {schema} }}]\nvalidation: {{}}\n"));

@@ -73,7 +73,11 @@ impl Executor {
         let running = command::running(&self.overview).map_err(|error| Error::new(error.code, error.reason))?;
         // Built-in collections have routes of their own.
         let found = running.collections.get(name).filter(|_| !name.starts_with('_'));
-        found.ok_or_else(|| Error::not_found(format!("no collection is named '{name}'; `rhio status` lists them")))
+        let advice = match name {
+            rhio_crdt::VOTES => "read votes with `rhio votes HASH` or GET /api/v1/votes/HASH",
+            _ => "`rhio status` lists them",
+        };
+        found.ok_or_else(|| Error::not_found(format!("no collection is named '{name}'; {advice}")))
     }
 }
 
