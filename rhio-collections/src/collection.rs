@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::error::Error;
 use crate::request::{Barrier, Claim, QUEUE_BYTES, QueuedRead, QueuedWrite, Request, Written, size_of_write, weight};
 use crate::spec::{Member, Resolved, Spec};
-use crate::status::{State, Status};
+use crate::status::{Recovery, State, Status};
 use crate::store::Store;
-use crate::sync::{Local, Phase, Progress};
+use crate::sync::{Local, Phase, Progress, Source};
 
 /// How long a request waits for the worker.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,9 +52,11 @@ struct Shared {
     resolved: watch::Sender<Arc<Resolved>>,
     status: watch::Sender<Status>,
     changes: broadcast::Sender<Change>,
-    /// Bounded by `queue_space`.
+    /// Bounded by `queue_space` and `sync_space`.
     queue: mpsc::UnboundedSender<Request>,
     queue_space: Arc<Semaphore>,
+    /// Anti-entropy's own share, which the requests that a recovery holds cannot take.
+    sync_space: Arc<Semaphore>,
 }
 
 impl Collection {
@@ -76,6 +78,7 @@ impl Collection {
             changes: broadcast::Sender::new(MAX_CHANGES),
             queue,
             queue_space: Arc::new(Semaphore::new(QUEUE_BYTES)),
+            sync_space: Arc::new(Semaphore::new(QUEUE_BYTES)),
         };
         (Self(Arc::new(shared)), requests)
     }
@@ -156,7 +159,8 @@ impl Collection {
         write.collapse_references();
         write.check()?;
         let deadline = Instant::now() + QUEUE_TIMEOUT;
-        let permit = self.reserve(size_of_write(&write), deadline).await.map_err(Error::not_applied)?;
+        let permit =
+            self.reserve(&self.0.queue_space, size_of_write(&write), deadline).await.map_err(Error::not_applied)?;
         let (claim, (reply, mut response)) = (Claim::default(), oneshot::channel());
         // A closed queue drops the request, and its sender with it.
         let _ = self.0.queue.send(Request::Write(Box::new(QueuedWrite { write, claim: claim.clone(), reply, permit })));
@@ -183,37 +187,43 @@ impl Collection {
         while ids.len() > 0 {
             let ids: Vec<_> = ids.by_ref().take(MAX_READ_IDS).collect();
             let bytes = ids.iter().map(|id| size_of::<String>() + id.len()).sum();
-            states
-                .extend(self.request(bytes, |reply, _permit| Request::Read(QueuedRead { ids, reply, _permit })).await?);
+            let read = |reply, _permit| Request::Read(QueuedRead { ids, reply, _permit });
+            states.extend(self.request(&self.0.queue_space, bytes, read).await?);
         }
         Ok(states)
     }
 
     /// The ids of the deltas that the stream held at the call, including signed ones that were rejected.
     pub async fn seen(&self) -> Result<Seen, Error> {
-        self.request(0, |reply, permit| Request::Barrier(Barrier::Seen(reply), permit)).await
+        self.request(&self.0.sync_space, 0, |reply, permit| Request::Barrier(Barrier::Seen(reply), permit)).await
     }
 
     /// Writes the index, which otherwise lags behind acknowledged writes. Returns the sequence of the delta stream that
     /// it covers.
     pub async fn applied(&self) -> Result<u64, Error> {
-        self.request(0, |reply, permit| Request::Barrier(Barrier::Flush(reply), permit)).await
+        self.request(&self.0.queue_space, 0, |reply, permit| Request::Barrier(Barrier::Flush(reply), permit)).await
     }
 
     async fn request<T>(
         &self,
+        space: &Arc<Semaphore>,
         bytes: usize,
         build: impl FnOnce(oneshot::Sender<T>, OwnedSemaphorePermit) -> Request,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + QUEUE_TIMEOUT;
-        let permit = self.reserve(bytes, deadline).await.map_err(Error::unavailable)?;
+        let permit = self.reserve(space, bytes, deadline).await.map_err(Error::unavailable)?;
         let (reply, response) = oneshot::channel();
         let _ = self.0.queue.send(build(reply, permit));
         timeout_at(deadline, response).await.ok().and_then(Result::ok).ok_or_else(|| Error::unavailable(self.delay()))
     }
 
-    async fn reserve(&self, bytes: usize, deadline: Instant) -> Result<OwnedSemaphorePermit, String> {
-        let permit = timeout_at(deadline, self.0.queue_space.clone().acquire_many_owned(weight(bytes))).await;
+    async fn reserve(
+        &self,
+        space: &Arc<Semaphore>,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, String> {
+        let permit = timeout_at(deadline, space.clone().acquire_many_owned(weight(bytes))).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| self.delay())
     }
 
@@ -223,6 +233,7 @@ impl Collection {
         match (status.state, &status.error) {
             _ if self.0.queue.is_closed() => format!("collection {name} has stopped"),
             (State::Rebuilding, _) => format!("collection {name} is rebuilding"),
+            (State::Recovering, _) => format!("collection {name} is recovering lost deltas from its members"),
             (_, Some(error)) => format!("collection {name} is unavailable: {}", error.message),
             (State::Ready, None) => {
                 format!("collection {name} is overloaded or catching up, or NATS is not responding")
@@ -288,11 +299,24 @@ impl Local for Collection {
     fn progress(&self) -> Progress {
         let status = self.0.status.borrow();
         let phase = match status.state {
-            State::Ready => Phase::Ready,
+            State::Ready | State::Recovering => Phase::Ready,
             State::Rebuilding => Phase::Rebuilding,
             State::Starting | State::Failed => Phase::Unavailable,
         };
-        Progress { phase, generation: status.generation, deltas: status.seen }
+        let (generation, is_holding) = (status.generation, status.recovery == Some(Recovery::Holding));
+        Progress { phase, generation, deltas: status.seen, is_recovering: status.recovery.is_some(), is_holding }
+    }
+
+    fn note_refill(&self) {
+        self.report(|status| status.refills += 1);
+    }
+
+    fn note_caught_up(&self, generation: u64, member: PublicKey, source: Source) {
+        self.report(|status| {
+            if status.generation == generation {
+                status.caught_up.insert(member, source);
+            }
+        });
     }
 
     async fn seen(&self) -> Result<Seen, String> {

@@ -16,9 +16,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::collection::{Collection, Registry};
 use crate::spec::Spec;
-use crate::status::{Failure, State};
+use crate::status::{Failure, Recovery, State, Status};
 use crate::store::Store;
-use crate::sync::{self, MemberStatus, Peers};
+use crate::sync::{self, MemberState, MemberStatus, Peers};
 use crate::worker;
 
 /// What an operator sees of a collection.
@@ -30,6 +30,8 @@ pub struct CollectionStatus {
     pub state: State,
     /// Its last failure, until it is ready again.
     pub error: Option<Failure>,
+    /// Set from a loss of deltas until it has caught up with a member.
+    pub recovery: Option<Recovery>,
     /// Entities that exist.
     pub entities: u64,
     /// Admitted, distinct deltas.
@@ -53,6 +55,36 @@ struct Running {
     collection: Collection,
     sync: Arc<sync::State>,
     _stop: DropGuard,
+}
+
+impl Running {
+    /// The comparisons that still hold, and the names without a key.
+    fn members(&self, status: &Status) -> Vec<MemberStatus> {
+        let mut members = self.sync.members();
+        let is_open = !matches!(status.state, State::Starting | State::Failed);
+        for member in &mut members {
+            let is_current = is_open && member.generation == status.generation;
+            if !is_current && matches!(member.state, MemberState::Synced | MemberState::Syncing) {
+                (member.state, member.missing) = (MemberState::Connecting, 0);
+            }
+        }
+        // Until the checkpoint is read, a name may still get its last key.
+        if status.generation == 0 {
+            return members;
+        }
+        for (role, listed) in
+            [("member", self.collection.members()), ("former member", self.collection.former_members())]
+        {
+            for name in listed.into_iter().filter(|member| member.key.is_none()).map(|member| member.name) {
+                let problem =
+                    format!("{role} '{name}' is neither in 'nodes' nor a joined peer, so its writes are ignored here");
+                let (name, problem) = (Some(name), Some(problem));
+                members.retain(|member| member.key.is_some() || member.name != name);
+                members.push(MemberStatus { name, problem, state: MemberState::Unresolved, ..MemberStatus::default() });
+            }
+        }
+        members
+    }
 }
 
 /// A node's collections.
@@ -147,10 +179,12 @@ impl Collections {
     pub fn status(&self) -> Vec<CollectionStatus> {
         let describe = |(name, running): (&String, &Running)| {
             let status = running.collection.status();
+            let members = running.members(&status);
             CollectionStatus {
                 name: name.clone(),
                 state: status.state,
                 error: status.error,
+                recovery: status.recovery,
                 entities: status.entities,
                 deltas: status.deltas.values().sum(),
                 rejected: status.rejected,
@@ -158,7 +192,7 @@ impl Collections {
                 rebuilds: status.rebuilds,
                 view_repairs: status.view_repairs,
                 writes: status.writes,
-                members: running.sync.members(),
+                members,
             }
         };
         self.running().iter().map(describe).collect()

@@ -22,4 +22,4 @@ pub use error::Error;
 pub use query::{DeltaPage, DeltaQuery, EntityPage, Found, IdPage, ListQuery, ReadOptions};
 pub use request::Written;
 pub use spec::{Member, Spec};
-pub use status::{Failure, State};
+pub use status::{Failure, Recovery, State};

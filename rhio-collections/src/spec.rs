@@ -76,6 +76,11 @@ impl Resolved {
         self.members.iter().chain(&self.former_members)
     }
 
+    /// The keys of the other members, without former ones.
+    pub(crate) fn other_keys(&self) -> Vec<PublicKey> {
+        self.members.iter().skip(1).filter_map(|member| member.key).collect()
+    }
+
     /// The keys of the other nodes, by name.
     pub(crate) fn names(&self) -> BTreeMap<String, PublicKey> {
         self.authors().skip(1).filter_map(|member| Some((member.name.clone(), member.key?))).collect()

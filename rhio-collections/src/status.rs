@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use rhio_core::id::PublicKey;
 use rhio_nats::fault::ServerFault;
+use serde::{Deserialize, Serialize};
+
+use crate::sync::Source;
 
 /// Whether a collection serves requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,10 +16,22 @@ pub enum State {
     Starting,
     /// It rebuilds its index or its KV bucket.
     Rebuilding,
+    /// It lost deltas, and holds requests while it gets them from other members.
+    Recovering,
     /// It serves requests.
     Ready,
     /// It failed, and retries with backoff.
     Failed,
+}
+
+/// The stage of a collection that lost deltas and has not caught up with a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Recovery {
+    /// Requests wait, and the KV bucket is left as it is.
+    Holding,
+    /// No member helped in time, so it serves what it has.
+    Serving,
 }
 
 /// Why a collection failed.
@@ -35,6 +50,11 @@ pub(crate) struct Status {
     pub(crate) error: Option<Failure>,
     /// Changes whenever the fold is reloaded or starts over.
     pub(crate) generation: u64,
+    pub(crate) recovery: Option<Recovery>,
+    /// The members that a recovery has caught up with in this generation.
+    pub(crate) caught_up: BTreeMap<PublicKey, Source>,
+    /// Counts the signs that a recovery is making progress.
+    pub(crate) refills: u64,
     pub(crate) entities: u64,
     /// Admitted, distinct deltas by author.
     pub(crate) deltas: BTreeMap<PublicKey, u64>,

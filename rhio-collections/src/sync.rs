@@ -15,7 +15,7 @@ mod server;
 mod state;
 mod wire;
 
-pub use ports::{Local, PeerError, Peers, Phase, Progress, Replication};
+pub use ports::{Local, PeerError, Peers, Phase, Progress, Replication, Source};
 pub use server::serve;
 pub use state::{MemberState, MemberStatus, State};
 

@@ -10,13 +10,14 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::backlog::{Backlog, Outlook};
-use super::ports::{Local, PeerError, Peers, Phase, Progress, Replication};
+use super::ports::{Local, PeerError, Peers, Phase, Progress, Replication, Source};
 use super::search::Search;
 use super::state::{MemberState, State};
 use super::wire::{self, Query, Request, Response, Summary};
 use crate::store::{Rejection, Slot, deltas_stream};
 
-/// How often changes are polled for, without IO. The shorter interval applies during [`STARTUP`].
+/// How often changes are polled for, without IO. The shorter interval applies during [`STARTUP`], and while a recovery
+/// holds requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STARTUP: Duration = Duration::from_secs(5);
@@ -75,6 +76,9 @@ struct Client<'a, L> {
     search: Option<Search>,
     /// What a complete search did not yield, and when that ended.
     unobtainable: Option<(Seen, Instant)>,
+    /// During a recovery, what the member had and this node lacked at their first comparison. Later writes do not
+    /// prolong it.
+    target: Option<(Source, Seen)>,
     /// A lasting failure, until a round succeeds. A comparison alone does not clear it.
     failure: Option<String>,
     /// Since when there is a problem, and whether it has been logged.
@@ -97,6 +101,7 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
         backlog: Backlog::default(),
         search: None,
         unobtainable: None,
+        target: None,
         failure: None,
         problem: None,
     };
@@ -131,7 +136,8 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
             due = Instant::now() + interval;
         }
         client.log_problem();
-        tokio::time::sleep(if started.elapsed() < STARTUP { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        let is_urgent = started.elapsed() < STARTUP || local.progress().is_holding;
+        tokio::time::sleep(if is_urgent { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
@@ -151,7 +157,7 @@ impl<L: Local> Client<'_, L> {
         };
         self.theirs = Some(theirs);
         if std::mem::replace(&mut self.epochs, (progress.generation, theirs.epoch)) != self.epochs {
-            (self.backlog, self.search, self.unobtainable) = Default::default();
+            (self.backlog, self.search, self.unobtainable, self.target) = Default::default();
         }
         let differs = digests.differences(&theirs.digests);
         let (Some(seen), Some(_)) = (seen, theirs.seen) else {
@@ -170,6 +176,9 @@ impl<L: Local> Client<'_, L> {
         if let Some((unobtainable, _)) = &self.unobtainable {
             wanted = wanted.difference(unobtainable);
         }
+        if progress.is_recovering {
+            self.track_recovery(if theirs.recovering { Source::Recovering } else { Source::Intact }, &wanted);
+        }
         let (local, peers) = (self.local, self.peers);
         let due = self.backlog.due(&wanted, |author| outlook(local, peers, author), Instant::now());
         if self.search.is_none() && !due.is_empty() {
@@ -183,7 +192,29 @@ impl<L: Local> Client<'_, L> {
             self.fetch().await?;
             return Ok(false);
         }
+        if self.search.is_none() {
+            // What is not due yet is left to replication, for a limited time.
+            self.note_refill();
+        }
         Ok(self.search.is_none() && wanted.is_empty())
+    }
+
+    /// Takes what can still be had from the member, and reports when none of the target is among it.
+    fn track_recovery(&mut self, source: Source, wanted: &Seen) {
+        let earlier = self.target.take().filter(|(before, _)| *before == source);
+        let left = earlier.map_or_else(|| wanted.clone(), |(_, target)| target.intersection(wanted));
+        if left.is_empty() {
+            self.local.note_caught_up(self.epochs.0, self.peer, source);
+        }
+        self.target = Some((source, left));
+    }
+
+    /// Extends a hold, unless this member has nothing more to give to it.
+    fn note_refill(&self) {
+        let mut authors = self.target.iter().flat_map(|(_, target)| target.ranges()).map(|(author, ..)| author);
+        if authors.any(|author| outlook(self.local, self.peers, &author) != Outlook::Paused) {
+            self.local.note_refill();
+        }
     }
 
     /// Continues the search to its end.
@@ -210,6 +241,7 @@ impl<L: Local> Client<'_, L> {
             let page = wire::split_page(&lengths, data).filter(|_| next > from).ok_or_else(Failure::invalid)?;
             let stored = self.store(page, &wanted).await?;
             total += stored;
+            self.note_refill();
             self.state.update(self.peer, |status| {
                 status.fetched += stored;
                 status.missing = status.missing.saturating_sub(stored);
@@ -273,7 +305,12 @@ impl<L: Local> Client<'_, L> {
         let (state, problem) = match missing.map(Seen::len) {
             _ if !differs.is_empty() => {
                 let parts = differs.join(" and ");
-                let problem = format!("member '{name}' differs in its {parts}; views may differ until the sites agree");
+                let mut problem =
+                    format!("member '{name}' differs in its {parts}; views may differ until the sites agree");
+                if differs.contains(&"members") {
+                    problem
+                        .push_str(" (if the lists are equal, one site cannot resolve a name: see `rhio status` there)");
+                }
                 (MemberState::Mismatch, Some(problem))
             }
             _ if self.failure.is_some() => (MemberState::Failing, self.failure.clone()),
@@ -333,6 +370,7 @@ impl<L: Local> Client<'_, L> {
         self.state.update(self.peer, |status| {
             (status.state, status.differs, status.missing) = (state, differs.to_vec(), missing);
             status.problem.clone_from(&problem);
+            status.generation = self.epochs.0;
         });
     }
 

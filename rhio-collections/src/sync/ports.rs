@@ -19,6 +19,10 @@ pub trait Local: Send + Sync {
     fn store(&self) -> &Store;
     /// How far the fold is. It does no IO.
     fn progress(&self) -> Progress;
+    /// Tells a recovery that deltas are on their way.
+    fn note_refill(&self);
+    /// Tells a recovery that the fold of this generation has all that a member can supply.
+    fn note_caught_up(&self, generation: u64, member: PublicKey, source: Source);
     /// The ids of all deltas that were stored before the call.
     fn seen(&self) -> impl Future<Output = Result<Seen, String>> + Send;
 }
@@ -32,6 +36,19 @@ pub struct Progress {
     pub generation: u64,
     /// The number of ids.
     pub deltas: u64,
+    /// Whether it lost deltas and has not caught up.
+    pub is_recovering: bool,
+    /// Whether requests wait for that.
+    pub is_holding: bool,
+}
+
+/// A member that a recovery has caught up with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// It knows of no loss.
+    Intact,
+    /// It is recovering too.
+    Recovering,
 }
 
 /// What can be compared with other members.

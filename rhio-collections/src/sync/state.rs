@@ -25,8 +25,10 @@ pub enum MemberState {
     Synced,
     /// The member has deltas that this node lacks.
     Syncing,
-    /// There is no connection, or its name does not resolve.
+    /// There is no connection.
     Unreachable,
+    /// Its name has no key, so its deltas do not count. It may be a former member.
+    Unresolved,
     /// It does not list this node, or has no such collection.
     Refused,
     /// Its release has no collections.
@@ -47,6 +49,7 @@ impl MemberState {
             Self::Synced => "synced",
             Self::Syncing => "syncing",
             Self::Unreachable => "unreachable",
+            Self::Unresolved => "unresolved",
             Self::Refused => "refused",
             Self::Unsupported => "unsupported",
             Self::Mismatch => "mismatch",
@@ -73,6 +76,8 @@ pub struct MemberStatus {
     pub fetched: u64,
     /// What degrades health.
     pub problem: Option<String>,
+    /// The generation of the local fold at the last comparison.
+    pub(crate) generation: u64,
 }
 
 /// The anti-entropy state of one collection.
@@ -117,7 +122,8 @@ impl State {
     }
 
     pub(super) fn summary(&self, progress: Progress, digests: Digests, seen: Option<&Seen>) -> Summary {
-        Summary { epoch: self.epoch.wrapping_add(progress.generation), digests, seen: seen.map(wire::digest) }
+        let epoch = self.epoch.wrapping_add(progress.generation);
+        Summary { epoch, digests, seen: seen.map(wire::digest), recovering: progress.is_recovering }
     }
 
     pub(super) fn set_members(&self, members: &[(String, Option<PublicKey>)]) {
@@ -125,7 +131,6 @@ impl State {
         let status = |(name, key): &(String, Option<PublicKey>)| MemberStatus {
             name: Some(name.clone()),
             key: *key,
-            state: if key.is_some() { MemberState::Connecting } else { MemberState::Unreachable },
             fetched: inner.members.iter().find(|old| old.key == *key).map_or(0, |old| old.fetched),
             ..MemberStatus::default()
         };

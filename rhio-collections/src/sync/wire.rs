@@ -20,6 +20,9 @@ pub struct Summary {
     pub digests: Digests,
     /// The digest of its delta ids; `None` during a rebuild.
     pub seen: Option<Digest>,
+    /// Whether it lost deltas and has not caught up.
+    #[serde(default)]
+    pub recovering: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,7 +90,8 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_later_fields_and_types_are_tolerated() {
-        let summary = Summary { epoch: u64::MAX, digests: Definition::default().digests(), seen: None };
+        let summary =
+            Summary { epoch: u64::MAX, digests: Definition::default().digests(), seen: None, recovering: true };
         let request = Request { collection: "a\nb".into(), query: Query::Compare { summary } };
         let (decoded, data) = decode::<Request>(&encode(&request, b"\n\0")).unwrap();
         assert!(matches!(decoded.query, Query::Compare { summary: got } if got == summary));

@@ -7,6 +7,7 @@ use rhio_core::id::PublicKey;
 use rhio_crdt::{Definition, Digests, Seen};
 use serde::{Deserialize, Serialize};
 
+use crate::status::Recovery;
 use crate::store::StreamInfo;
 
 /// The format of the whole index. An index of another version is rebuilt.
@@ -76,6 +77,8 @@ pub(super) struct Checkpoint {
     /// The last applied message.
     pub(super) anchor: Anchor,
     pub(super) horizon: Option<Horizon>,
+    /// Set from a loss of deltas until the site has caught up.
+    pub(super) recovery: Option<Recovery>,
     /// Messages of the delta stream that were read.
     pub(super) messages: u64,
     /// Sequences of the delta stream that have no message. The number changes only when messages are removed.
@@ -102,6 +105,7 @@ impl Checkpoint {
             strangers: BTreeSet::new(),
             anchor: Anchor::default(),
             horizon: None,
+            recovery: None,
             messages: 0,
             holes: holes(deltas),
             index_entries: 0,

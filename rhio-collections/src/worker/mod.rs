@@ -12,7 +12,7 @@
 //! | `fold` | applies the delta stream |
 //! | `index` | loads and flushes states |
 //! | `session` | the state that these share, and the checks for lost data |
-//! | `admission`, `cache`, `checkpoint`, `stored` | decisions and formats, without IO |
+//! | `admission`, `cache`, `checkpoint`, `recovery`, `stored` | decisions and formats, without IO |
 
 pub(crate) mod admission;
 mod cache;
@@ -22,6 +22,7 @@ mod draft;
 mod fold;
 mod index;
 mod open;
+mod recovery;
 mod session;
 mod stored;
 mod view;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use p2panda_core::SigningKey;
+use rhio_crdt::Seen;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -39,16 +41,19 @@ use tracing::{info, warn};
 use self::commit::Pending;
 use self::draft::Author;
 use self::fold::Own;
+use self::recovery::{Carryover, Evidence, HOLD_TIMEOUT, advance};
 use self::session::{Fault, Session};
 use crate::collection::{Change, Collection};
 use crate::request::{Barrier, QueuedRead, Request};
 use crate::spec::Resolved;
-use crate::status::{Failure, State};
+use crate::status::{Failure, Recovery, State};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// How often the streams are checked for loss and the KV bucket for foreign writes.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a hold checks whether it can end.
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the batch in flight and the last checkpoint may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a lasting failure is logged.
@@ -75,6 +80,7 @@ pub(crate) async fn run(
         barriers: Vec::new(),
         stop: stop.clone(),
         failure_logged: None,
+        carryover: Carryover::default(),
     };
     let deadline = async {
         stop.cancelled().await;
@@ -97,17 +103,22 @@ struct Worker {
     barriers: Vec<(Barrier, OwnedSemaphorePermit)>,
     stop: CancellationToken,
     failure_logged: Option<Instant>,
+    carryover: Carryover,
 }
 
 impl Worker {
     async fn supervise(&mut self) {
-        let (mut backoff, mut damage) = (MIN_BACKOFF, None);
+        let mut backoff = MIN_BACKOFF;
         loop {
-            let opening = Session::open(&self.collection, &mut self.spec, &mut damage);
+            let opening = Session::open(&self.collection, &mut self.spec, &mut self.carryover);
             let Some(opened) = self.stop.run_until_cancelled(opening).await else { return };
             let was_ready = opened.is_ok();
             let outcome = match opened {
-                Ok(session) => self.serve(session).await,
+                Ok(mut session) => {
+                    let outcome = self.serve(&mut session).await;
+                    self.carryover.progress = Some(session.progress);
+                    outcome
+                }
                 Err(fault) => Err(fault),
             };
             if self.stop.is_cancelled() {
@@ -118,7 +129,7 @@ impl Worker {
                 continue;
             };
             if let Fault::Index(reason) = &fault {
-                damage = Some(reason.clone());
+                self.carryover.damage = Some(reason.clone());
             }
             backoff = if was_ready { MIN_BACKOFF } else { MAX_BACKOFF.min(backoff * 2) };
             self.report(&fault, was_ready);
@@ -144,12 +155,18 @@ impl Worker {
     }
 
     /// Serves requests until the collection is stopped or redefined.
-    async fn serve(&mut self, mut session: Session) -> Result<(), Fault> {
+    async fn serve(&mut self, session: &mut Session) -> Result<(), Fault> {
         if self.collection.status().state == State::Failed {
             info!(code = "collection_recovered", collection = self.collection.name(), "collection recovered");
         }
-        session.is_live = true;
         session.publish_counts();
+        if session.progress.recovery == Some(Recovery::Holding) {
+            Box::pin(self.hold(session)).await?;
+            if self.is_interrupted() {
+                return session.flush().await;
+            }
+        }
+        session.is_live = true;
         self.collection.report(|status| (status.state, status.error) = (State::Ready, None));
         self.collection.notify(|| Change::Reset);
         let (mut audit_at, mut is_behind) = (Instant::now() + AUDIT_INTERVAL, false);
@@ -169,7 +186,7 @@ impl Worker {
                 self.accept(request);
             }
             // Checked after the queue is drained, so a request that follows a redefinition gets the new definition.
-            if self.stop.is_cancelled() || self.spec.has_changed().unwrap_or(false) {
+            if self.is_interrupted() {
                 return session.flush().await;
             }
             let records = session.ready_records(first)?;
@@ -180,11 +197,11 @@ impl Worker {
                     audit_at = Instant::now() + AUDIT_INTERVAL;
                 }
             }
-            self.serve_reads(&mut session).await?;
+            self.serve_reads(session).await?;
             self.writes.retain(|write| !write.is_abandoned());
             if !is_behind {
                 session.commit(&mut self.writes, &mut self.author).await?;
-                self.serve_barriers(&mut session).await?;
+                self.serve_barriers(session).await?;
             }
             if audit_at <= Instant::now() {
                 is_behind = false;
@@ -192,10 +209,90 @@ impl Worker {
                 session.catch_up().await?;
                 session.check_index().await?;
                 session.repair_view().await?;
+                let stage = self.next_stage(session, false);
+                self.enter_stage(session, stage).await?;
                 audit_at = Instant::now() + AUDIT_INTERVAL;
             }
             session.flush_if_due().await?;
         }
+    }
+
+    /// Folds what anti-entropy and replication bring back, while clients wait. Anti-entropy's own requests are served,
+    /// so sites that recover at the same time do not wait for each other.
+    async fn hold(&mut self, session: &mut Session) -> Result<(), Fault> {
+        self.collection.report(|status| (status.state, status.error) = (State::Recovering, None));
+        let (mut refills, mut refilled_at, mut audit_at) = (0, Instant::now(), Instant::now() + AUDIT_INTERVAL);
+        loop {
+            let mut first = None;
+            tokio::select! {
+                Some(request) = self.requests.recv() => self.accept(request),
+                record = session.next_record() => first = Some(record?),
+                () = sleep(HOLD_POLL_INTERVAL) => {}
+            }
+            while let Ok(request) = self.requests.try_recv() {
+                self.accept(request);
+            }
+            if self.is_interrupted() {
+                return Ok(());
+            }
+            let records = session.ready_records(first)?;
+            session.fold_records(records, &mut Own::new()).await?;
+            self.reads.retain(|read| !read.reply.is_closed());
+            self.writes.retain(|write| !write.is_abandoned());
+            self.barriers.retain(|(barrier, _)| !matches!(barrier, Barrier::Flush(reply) if reply.is_closed()));
+            let is_seen = |(barrier, _): &(Barrier, _)| matches!(barrier, Barrier::Seen(_));
+            if self.barriers.iter().any(is_seen) || audit_at <= Instant::now() {
+                session.writer.check_open()?;
+                session.catch_up().await?;
+                audit_at = Instant::now() + AUDIT_INTERVAL;
+                self.barriers.extract_if(.., |entry| is_seen(entry)).for_each(|(barrier, _)| reply(barrier, session));
+            }
+            session.flush_if_due().await?;
+            if std::mem::replace(&mut refills, self.collection.status().refills) != refills {
+                refilled_at = Instant::now();
+            }
+            let stage = self.next_stage(session, refilled_at.elapsed() >= HOLD_TIMEOUT);
+            if stage != Some(Recovery::Holding) {
+                session.catch_up().await?;
+                session.repair_view().await?;
+                return self.enter_stage(session, stage).await;
+            }
+        }
+    }
+
+    fn next_stage(&self, session: &Session, is_stalled: bool) -> Option<Recovery> {
+        let stage = session.progress.recovery?;
+        let mut lacking = self.carryover.known.difference(&session.progress.seen);
+        lacking.retain_authors(|author| session.definition.members.contains(author));
+        let (members, caught_up) = (self.spec.borrow().other_keys(), self.collection.status().caught_up);
+        advance(
+            stage,
+            &Evidence { members: &members, caught_up: &caught_up, has_known: lacking.is_empty(), is_stalled },
+        )
+    }
+
+    async fn enter_stage(&mut self, session: &mut Session, stage: Option<Recovery>) -> Result<(), Fault> {
+        if std::mem::replace(&mut session.progress.recovery, stage) == stage {
+            return Ok(());
+        }
+        let collection = self.collection.name();
+        if stage.is_some() {
+            warn!(
+                code = "collection_incomplete",
+                collection, "no member has supplied the lost deltas; serving an incomplete collection until one does"
+            );
+        } else {
+            self.carryover.known = Seen::default();
+            info!(code = "collection_caught_up", collection, "caught up with the members after a loss of deltas");
+        }
+        session.flush().await?;
+        self.collection.report(|status| status.recovery = stage);
+        Ok(())
+    }
+
+    /// Whether the collection was stopped or redefined.
+    fn is_interrupted(&self) -> bool {
+        self.stop.is_cancelled() || self.spec.has_changed().unwrap_or(false)
     }
 
     fn accept(&mut self, request: Request) {
@@ -232,12 +329,14 @@ impl Worker {
             session.check_index().await?;
             session.flush().await?;
         }
-        for (barrier, _permit) in self.barriers.drain(..) {
-            match barrier {
-                Barrier::Seen(reply) => drop(reply.send(session.progress.seen.clone())),
-                Barrier::Flush(reply) => drop(reply.send(session.progress.anchor.seq)),
-            }
-        }
+        self.barriers.drain(..).for_each(|(barrier, _)| reply(barrier, session));
         Ok(())
+    }
+}
+
+fn reply(barrier: Barrier, session: &Session) {
+    match barrier {
+        Barrier::Seen(reply) => drop(reply.send(session.progress.seen.clone())),
+        Barrier::Flush(reply) => drop(reply.send(session.progress.anchor.seq)),
     }
 }

@@ -4,22 +4,23 @@ use std::sync::Arc;
 
 use rhio_crdt::Definition;
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::cache::Cache;
 use super::checkpoint::Checkpoint;
+use super::recovery::Carryover;
 use super::session::{Fault, Session, holds};
 use crate::collection::Collection;
 use crate::spec::Resolved;
-use crate::status::State;
+use crate::status::{Recovery, State};
 use crate::store::{Op, Part, Store, StoreError, StreamInfo};
 
 /// What the streams hold at the start.
 struct Found {
     /// With its sequence in the index.
     checkpoint: Option<(Checkpoint, u64)>,
-    /// Whether the delta stream has the messages that the checkpoint names.
-    has_anchors: bool,
+    /// Whether the delta stream lacks messages that the checkpoint covers.
+    has_loss: bool,
     deltas: StreamInfo,
     index: StreamInfo,
 }
@@ -29,19 +30,17 @@ impl Found {
         let (record, deltas, index) =
             tokio::try_join!(store.checkpoint(), store.info(Part::Deltas), store.info(Part::Index))?;
         let checkpoint = record.and_then(|record| Some((Checkpoint::decode(&record.payload)?, record.seq)));
-        let mut has_anchors = true;
-        if let Some((checkpoint, _)) = &checkpoint {
-            for anchor in checkpoint.horizon.map(|horizon| horizon.anchor).into_iter().chain([checkpoint.anchor]) {
-                has_anchors &= holds(store, anchor).await?;
-            }
-        }
-        Ok(Self { checkpoint, has_anchors, deltas, index })
+        let has_loss = match &checkpoint {
+            Some((checkpoint, _)) => has_loss(store, checkpoint, &deltas).await?,
+            None => false,
+        };
+        Ok(Self { checkpoint, has_loss, deltas, index })
     }
 
     /// The checkpoint under this definition, or the reason for a rebuild.
     fn resume(&self, definition: &Definition) -> Result<Checkpoint, &'static str> {
         let (checkpoint, seq) = self.checkpoint.as_ref().ok_or("the index has no usable checkpoint")?;
-        if !self.has_anchors || !checkpoint.fits_deltas(&self.deltas) {
+        if self.has_loss {
             return Err("the delta stream lost messages");
         }
         // Only an interrupted flush leaves messages after the checkpoint.
@@ -53,13 +52,41 @@ impl Found {
     }
 }
 
+/// Whether the delta stream lacks messages that a fold has read.
+async fn has_loss(store: &Store, fold: &Checkpoint, deltas: &StreamInfo) -> Result<bool, StoreError> {
+    let mut is_intact = fold.fits_deltas(deltas);
+    for anchor in fold.horizon.map(|horizon| horizon.anchor).into_iter().chain([fold.anchor]) {
+        is_intact = is_intact && holds(store, anchor).await?;
+    }
+    Ok(!is_intact)
+}
+
+impl Carryover {
+    /// Looks for a loss since the checkpoint or the last session, and returns the stage of recovery to start in.
+    async fn assess(&mut self, store: &Store, found: &Found) -> Result<Option<Recovery>, StoreError> {
+        let stored = found.checkpoint.as_ref().map(|(checkpoint, _)| checkpoint);
+        let mut is_lost = found.has_loss;
+        if let Some(last) = &self.progress {
+            is_lost = is_lost || has_loss(store, last, &found.deltas).await?;
+        }
+        if is_lost {
+            self.has_loss = true;
+            stored.into_iter().chain(&self.progress).for_each(|fold| self.known.merge(&fold.seen));
+        }
+        Ok(if self.has_loss {
+            Some(Recovery::Holding)
+        } else {
+            self.progress.as_ref().or(stored).and_then(|fold| fold.recovery)
+        })
+    }
+}
+
 impl Session {
-    /// Returns a session whose index and view reflect the delta stream. `damage` forces a rebuild, and is cleared once
-    /// the index is purged.
+    /// Returns a session whose index reflects the delta stream. So does its view, unless a recovery holds it.
     pub(super) async fn open(
         collection: &Collection,
         spec: &mut watch::Receiver<Arc<Resolved>>,
-        damage: &mut Option<String>,
+        carryover: &mut Carryover,
     ) -> Result<Self, Fault> {
         let store = collection.store().clone();
         store.ensure().await?;
@@ -70,9 +97,14 @@ impl Session {
         }
         let resolved = spec.borrow_and_update().clone();
         let definition = resolved.definition.clone();
-        collection.report(|status| status.generation += 1);
+        let has_sources = !resolved.other_keys().is_empty();
+        let recovery = carryover.assess(&store, &found).await?.filter(|_| has_sources);
+        collection.report(|status| {
+            (status.generation, status.recovery) = (status.generation + 1, recovery);
+            status.caught_up.clear();
+        });
 
-        let resumed = damage.as_deref().map_or_else(|| found.resume(&definition), Err);
+        let resumed = carryover.damage.as_deref().map_or_else(|| found.resume(&definition), Err);
         let (mut progress, stored, stored_seq, index_seq) = match (resumed, &found.checkpoint) {
             (Ok(progress), Some((stored, seq))) => (progress, stored.clone(), *seq, found.index.last_seq),
             (resumed, _) => {
@@ -83,15 +115,18 @@ impl Session {
                         .report(|status| (status.state, status.rebuilds) = (State::Rebuilding, status.rebuilds + 1));
                     store.purge_index().await?;
                 }
-                *damage = None;
+                carryover.damage = None;
                 let mut empty = Checkpoint::new(&definition, &found.deltas);
-                empty.names = resolved.names();
+                (empty.names, empty.recovery) = (resolved.names(), recovery);
                 let first = writer.write(&[Op::Checkpoint { payload: empty.encode(), expected: Some(0) }]).await?;
                 let seq = first.into_iter().next().ok_or_else(Fault::index_changed)?.map_err(Fault::store)?;
                 (empty.clone(), empty, seq, seq)
             }
         };
-        progress.names = resolved.names();
+        (progress.names, progress.recovery) = (resolved.names(), recovery);
+        let is_holding = recovery == Some(Recovery::Holding);
+        // Nothing is written to a stale view before it is repaired.
+        progress.view.is_stale |= is_holding;
 
         let mut session = Self {
             collection: collection.clone(),
@@ -111,8 +146,18 @@ impl Session {
         };
         // Stores a new definition before anything is folded under it.
         session.flush().await?;
+        carryover.progress = Some(session.progress.clone());
+        if std::mem::take(&mut carryover.has_loss) {
+            warn!(
+                code = "collection_deltas_lost",
+                collection = collection.name(),
+                "the delta stream lost messages; those that another member has are recovered"
+            );
+        }
         session.catch_up().await?;
-        session.repair_view().await?;
+        if !is_holding {
+            session.repair_view().await?;
+        }
         session.flush().await?;
         session.check_index().await?;
         Ok(session)

@@ -53,6 +53,11 @@ fn spec() -> Spec {
     Spec { members: vec![member(2)], resolvers: [("n".into(), Resolver::Sum)].into(), ..Spec::new("c") }
 }
 
+/// The same without a member to recover from, so that a loss of deltas holds no request.
+fn alone() -> Spec {
+    Spec { members: Vec::new(), former_members: vec![member(2)], ..spec() }
+}
+
 fn patch(id: &str, properties: Value) -> Write {
     Write { properties: properties.as_object().unwrap().clone(), ..Write::new(Op::Patch, id) }
 }
@@ -245,7 +250,7 @@ async fn rejected_deltas_block_nothing_and_a_redefinition_does_the_least_work() 
 #[tokio::test]
 async fn deleted_and_purged_streams_heal_before_the_next_write() {
     let server = NatsServer::start(NatsOptions::new()).await;
-    let node = Node::start(&server, spec()).await;
+    let node = Node::start(&server, alone()).await;
     for (round, name) in [INDEX, VIEW, DELTAS].into_iter().cycle().take(6).enumerate() {
         let (id, other) = (format!("e{round}"), format!("other{round}"));
         node.write(add(&id, 1)).await;
@@ -269,7 +274,7 @@ async fn deleted_and_purged_streams_heal_before_the_next_write() {
 #[tokio::test]
 async fn single_messages_that_others_remove_or_write_are_repaired() {
     let server = NatsServer::start(NatsOptions::new()).await;
-    let mut node = Node::start(&server, spec()).await;
+    let mut node = Node::start(&server, alone()).await;
     for id in ["a", "b", "c", "d"] {
         node.write(add(id, 1)).await;
     }
@@ -285,12 +290,12 @@ async fn single_messages_that_others_remove_or_write_are_repaired() {
 
     node.collections.shutdown().await;
     node.stream(VIEW).await.purge().filter("$KV.rhio_c.c").await.unwrap();
-    node = Node::start(&server, spec()).await;
+    node = Node::start(&server, alone()).await;
     assert_eq!((node.shown("c").await, node.status().rebuilds), (json!({ "n": 1 }), 0));
 
     // The restart empties the cache.
     node.collections.shutdown().await;
-    node = Node::start(&server, spec()).await;
+    node = Node::start(&server, alone()).await;
     let index = node.stream(INDEX).await;
     index.delete_message(index.cached_info().state.first_sequence).await.unwrap();
     for (id, sum) in [("a", 2), ("b", 2), ("c", 2), ("d", 3)] {
@@ -305,7 +310,7 @@ async fn single_messages_that_others_remove_or_write_are_repaired() {
 async fn a_power_cut_may_take_the_tail_of_any_stream() {
     let cut = async |name: &str, is_running: bool| {
         let mut server = NatsServer::start(NatsOptions::new()).await;
-        let mut node = Node::start(&server, spec()).await;
+        let mut node = Node::start(&server, alone()).await;
         node.write(add("a", 1)).await;
         node.collection.applied().await.unwrap();
         server.stop().await;
@@ -328,7 +333,7 @@ async fn a_power_cut_may_take_the_tail_of_any_stream() {
                 let subject = format!("rhio-deltas.c.{}._.w", rhio_crdt::entity_token("z"));
                 js.publish(subject, signed.bytes().clone()).await.unwrap().await.unwrap();
             }
-            node = Node::start(&server, spec()).await;
+            node = Node::start(&server, alone()).await;
             node.expect("z", json!({ "n": 3 })).await;
         }
         assert_eq!(json!(node.write(keyed(add("a", 10), "k")).await.entity), json!({ "n": 11 }), "{name}");

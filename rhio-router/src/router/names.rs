@@ -58,6 +58,7 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
             ),
             None => not_joined(&entry.author),
         };
+        let reason = reason.of_collection(configured.repaired_streams.contains(&entry.stream));
         blocked.push((Blocked::Subject(entry.clone()), reason));
         false
     });
@@ -76,7 +77,10 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
     });
 
     let mut conditions = Vec::new();
-    let subjects = desired.publish.nats_subjects.iter().map(|entry| (entry.subject.as_str(), &entry.allow));
+    // A collection reports its own unresolved members.
+    let subjects =
+        desired.publish.nats_subjects.iter().filter(|entry| !desired.repaired_streams.contains(&entry.stream));
+    let subjects = subjects.map(|entry| (entry.subject.as_str(), &entry.allow));
     let buckets = desired.publish.s3_buckets.iter().map(|entry| (entry.bucket.as_str(), &entry.allow));
     for (source, allow) in subjects.chain(buckets) {
         let unknown = allow.iter().flatten().filter(|peer| peer.resolve(nodes).is_none());

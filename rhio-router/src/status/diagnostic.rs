@@ -12,6 +12,7 @@ use rhio_core::wire::CloseCode;
 use rhio_net::records::Unconnected;
 use rhio_net::stream::StreamError;
 
+mod collections;
 mod nats;
 
 /// Makes the enum and its table of one list, so that no cause can be without a code, a meaning or a remedy.
@@ -416,6 +417,14 @@ causes! {
     CollectionMismatch: "collection-mismatch" =>
         "Another member defines a collection differently, so the two views can differ.",
         "give the collection the same members, 'former_members', 'schema' and 'resolve' at every site";
+    CollectionRecovering: "collection-recovering" =>
+        "A collection lost deltas at this site and has not caught up with another member.",
+        "start or reconnect another member, and rhio recovers the deltas automatically; until then, entities may be missing \
+         or outdated here (docs/guides/collections.md)";
+    CollectionMemberUnresolved: "collection-member-unresolved" =>
+        "A name in a collection's members has no key at this site, so that member's writes are ignored.",
+        "link this site with that member, in 'nodes' or with 'rhio invite' (docs/guides/linking.md), or replace the name by \
+         its public key in 'members', 'former_members' or 'validation.voters'";
     ValidatorFailed: "validator-failed" =>
         "The site's validator is missing, slow or failing, so objects have no vote from this node.",
         "check that a validator replies on 'validation.subject' within 'validation.timeout', and that rhio's NATS user \
@@ -464,12 +473,14 @@ impl ErrorCode {
 pub struct Diagnostic {
     cause: ErrorCode,
     words: String,
+    /// Whether it is about an entry that rhio derives from a collection.
+    is_of_collection: bool,
 }
 
 impl Diagnostic {
     /// A trouble with its sentence.
     pub fn new(cause: ErrorCode, words: impl Into<String>) -> Self {
-        Self { cause, words: words.into() }
+        Self { cause, words: words.into(), is_of_collection: false }
     }
 
     /// What is behind it.
@@ -484,7 +495,13 @@ impl Diagnostic {
 
     /// The next thing to do.
     pub fn remedy(&self) -> &'static str {
-        self.cause.remedy()
+        if self.is_of_collection { self.cause.collection_remedy() } else { self.cause.remedy() }
+    }
+
+    /// Says whether it is about a collection's publication or subscription, which have other remedies.
+    #[must_use]
+    pub(crate) fn of_collection(self, is_of_collection: bool) -> Self {
+        Self { is_of_collection, ..self }
     }
 
     /// Whether another one only has other numbers in its sentence, if that differs at all.

@@ -48,7 +48,7 @@ struct Inner {
     /// When the current failure was last logged.
     logged: Option<Instant>,
     losses: Losses,
-    /// Whether a layer above recovers lost messages from other peers.
+    /// Whether it belongs to a collection, which recovers lost messages from other members.
     is_repaired: bool,
     /// Why obsolete messages stay in the destination stream.
     cleanup_failure: Option<Diagnostic>,
@@ -214,6 +214,10 @@ impl EntryStatus {
         self.with(|inner| inner.is_repaired = is_repaired);
     }
 
+    pub fn is_repaired(&self) -> bool {
+        self.with(|inner| inner.is_repaired)
+    }
+
     pub fn set_paused(&self, is_paused: bool) {
         match (self.with(|inner| std::mem::replace(&mut inner.is_paused, is_paused)), is_paused) {
             (false, true) => {
@@ -263,6 +267,7 @@ impl EntryStatus {
 
     /// Marks it waiting. A new cause is logged at once, and a lasting one every minute.
     pub fn waiting(&self, diagnostic: Diagnostic) {
+        let diagnostic = diagnostic.of_collection(self.is_repaired());
         let log = self.with(|inner| {
             let before = match &inner.report.state {
                 State::Waiting(before) => Some(before),
@@ -373,6 +378,7 @@ impl EntryStatus {
 
     /// Reports an error about one item, such as an object, while the rest continues. Logging is rate-limited.
     pub fn diagnostic(&self, diagnostic: &Diagnostic) {
+        let diagnostic = &diagnostic.clone().of_collection(self.is_repaired());
         if self.with(|inner| inner.record_error(diagnostic)) {
             warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "{diagnostic}");
         } else {

@@ -9,24 +9,29 @@ pub(super) async fn waiting(world: &World) -> Vec<(Item, CheckResult)> {
     let Some(status) = world.daemon().await else { return Vec::new() };
     let publications = status.publications.iter().filter_map(|entry| {
         let name = entry.label.as_ref().unwrap_or(&entry.name);
-        finding("publication", name, entry.code.as_deref()?, entry.waits_for.as_deref()?)
+        finding("publication", name, entry.code.as_deref()?, entry.waits_for.as_deref()?, entry.remedy.as_deref())
     });
     let subscriptions = status.subscriptions.iter().filter_map(|entry| {
         let name = entry.label.as_ref().unwrap_or(&entry.name);
-        finding("subscription", name, entry.code.as_deref()?, entry.waits_for.as_deref()?)
+        finding("subscription", name, entry.code.as_deref()?, entry.waits_for.as_deref()?, entry.remedy.as_deref())
     });
     publications.chain(subscriptions).collect()
 }
 
-fn finding(kind: &'static str, name: &str, code: &str, cause: &str) -> Option<(Item, CheckResult)> {
+fn finding(
+    kind: &'static str,
+    name: &str,
+    code: &str,
+    cause: &str,
+    remedy: Option<&str>,
+) -> Option<(Item, CheckResult)> {
     let (known, detail) = (ErrorCode::find(code), format!("the daemon is waiting: {cause}"));
+    let remedy = remedy.or(known.map(ErrorCode::remedy)).unwrap_or("see `rhio status`");
     let result = match known {
         // The peer's own finding has it.
         _ if code.starts_with("peer-") => return None,
-        Some(code @ (ErrorCode::NotPublished | ErrorCode::NothingPublished)) => {
-            CheckResult::fail(detail, code.remedy())
-        }
-        _ => CheckResult::warn(detail, known.map_or("see `rhio status`", ErrorCode::remedy)),
+        Some(ErrorCode::NotPublished | ErrorCode::NothingPublished) => CheckResult::fail(detail, remedy),
+        _ => CheckResult::warn(detail, remedy),
     };
     Some((Item::named(kind, kind, name), result))
 }

@@ -1,22 +1,32 @@
 //! Describes collections for the status and for health. No IO.
 
-use rhio_collections::State;
 use rhio_collections::store::bucket;
 use rhio_collections::sync::{MemberState, MemberStatus};
+use rhio_collections::{Recovery, State};
 use rhio_router::{Diagnostic, ErrorCode};
 
 use super::model::{CollectionMember, CollectionState, CollectionStatus};
 
 pub fn describe(status: rhio_collections::CollectionStatus) -> CollectionStatus {
+    let recovery = status.recovery.map(|stage| match stage {
+        Recovery::Holding => "this site lost deltas; requests wait while it recovers them from the other members",
+        Recovery::Serving => {
+            "this site lost deltas and has not caught up with a member; it serves an incomplete collection"
+        }
+    });
+    let failure = status.error.map(|failure| (ErrorCode::CollectionFailed, failure.message));
+    let (code, error) =
+        failure.or(recovery.map(|message| (ErrorCode::CollectionRecovering, message.to_owned()))).unzip();
     CollectionStatus {
         state: match status.state {
             State::Starting => CollectionState::Starting,
             State::Rebuilding => CollectionState::Rebuilding,
+            State::Recovering => CollectionState::Recovering,
             State::Ready => CollectionState::Ready,
             State::Failed => CollectionState::Failed,
         },
-        code: status.error.as_ref().map(|_| ErrorCode::CollectionFailed.code().to_owned()),
-        error: status.error.map(|failure| failure.message),
+        code: code.map(|code| code.code().to_owned()),
+        error,
         bucket: bucket(&status.name),
         name: status.name,
         entities: status.entities,
@@ -33,6 +43,7 @@ pub fn describe(status: rhio_collections::CollectionStatus) -> CollectionStatus 
 fn member(status: MemberStatus) -> CollectionMember {
     let code = match status.state {
         MemberState::Failing => ErrorCode::CollectionSyncFailed,
+        MemberState::Unresolved => ErrorCode::CollectionMemberUnresolved,
         _ => ErrorCode::CollectionMismatch,
     };
     let public_key = status.key.map(|key| key.to_string());
@@ -50,7 +61,10 @@ fn member(status: MemberStatus) -> CollectionMember {
 
 /// What degrades health, each with what it is about. A rejected delta does not: it blocks nothing, and stays for ever.
 pub fn conditions(collection: &CollectionStatus) -> impl Iterator<Item = (String, Diagnostic)> {
-    let members = collection.members.iter().map(|member| (&member.code, &member.problem));
+    // A name without a key makes the members differ from every other site's, whatever the configurations say.
+    let has_unresolved = collection.members.iter().any(|member| member.state == MemberState::Unresolved.as_str());
+    let members = collection.members.iter().filter(move |member| !has_unresolved || member.differs != ["members"]);
+    let members = members.map(|member| (&member.code, &member.problem));
     [(&collection.code, &collection.error)].into_iter().chain(members).filter_map(|(code, message)| {
         let problem = Diagnostic::new(ErrorCode::find(code.as_ref()?)?, message.as_ref()?);
         Some((format!("collection '{}'", collection.name), problem))

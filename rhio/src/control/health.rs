@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rhio_collections::store::deltas_stream;
 use rhio_core::fork::{Contradiction, Fork};
 
 use super::checks::Subject;
@@ -128,6 +129,9 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
             let problem = check.last_error.clone().unwrap_or_else(|| "not responding".to_owned());
             let cause = cause(check.last_error_code.as_ref());
             let remedy = match cause {
+                cause if kind == "stream" && check.name.starts_with(&deltas_stream("")) => {
+                    cause.collection_remedy().to_owned()
+                }
                 ErrorCode::StreamMissing => {
                     format!("create it: nats stream add {} --subjects …; rhio resumes automatically", check.name)
                 }

@@ -171,7 +171,7 @@ async fn a_site_that_lost_its_stream_or_all_of_jetstream_recovers_its_own_deltas
     let [mut a, mut b, mut c] = sharing(names, collection(&names)).await;
     for site in [&mut a, &mut b, &mut c] {
         common::expect_outages(site);
-        site.rhio.allow_event(LogEvent::code("collection_interrupted"));
+        site.rhio.allow_events(["collection_interrupted", "collection_deltas_lost"]);
     }
     for site in [&a, &b] {
         add(site, "first", 1).await;
@@ -252,6 +252,7 @@ async fn a_new_member_gets_the_deltas_of_an_author_that_is_gone_without_forwardi
 
     // As a former member, for a site that starts empty.
     new.rhio.kill();
+    new.rhio.allow_event("collection_deltas_lost");
     common::delete_stream(&new, DELTAS).await;
     let mut retired = collection(&["old", "new"]);
     retired["former_members"] = json!(["gone"]);

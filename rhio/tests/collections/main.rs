@@ -8,11 +8,12 @@
     reason = "a test fails by a panic"
 )]
 
-mod api;
 mod anti_entropy;
+mod api;
 mod clients;
 mod cluster;
 mod convergence;
 mod daemon;
+mod recovery;
 mod sites;
 mod votes;

@@ -121,13 +121,13 @@ async fn refuse(
             peer = %peer,
             subjects = names.join(", "),
             "denied a peer's subscription: it is not allowed to read these subjects; to allow it, add its public key \
-             to 'nodes' or to the publication's 'allow'"
+             to 'nodes' or to the publication's 'allow' (for a collection, to its 'members')"
         );
     }
-    let reason = format!(
-        "{peer} is not allowed to read '{}'; the author must add this key to 'nodes' or 'allow'",
-        names.join(", ")
-    );
+    let is_collection = matching.iter().any(|publication| publication.status.is_repaired());
+    let list = if is_collection { "the collection's 'members'" } else { "'nodes' or 'allow'" };
+    let reason =
+        format!("{peer} is not allowed to read '{}'; the author must add this key to {list}", names.join(", "));
     within(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::Refused { code: CloseCode::Refused, reason })).await
 }
 

@@ -11,6 +11,8 @@ pub enum CollectionState {
     Starting,
     /// It computes its view from all deltas.
     Rebuilding,
+    /// It lost deltas, and holds requests while it gets them from other members.
+    Recovering,
     /// It serves reads and writes.
     Ready,
     /// It retries after an error.
@@ -19,13 +21,14 @@ pub enum CollectionState {
 
 impl CollectionState {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Starting, Self::Rebuilding, Self::Ready, Self::Failed];
+    pub const ALL: [Self; 5] = [Self::Starting, Self::Rebuilding, Self::Recovering, Self::Ready, Self::Failed];
 
     /// Its name in the API and in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Starting => "starting",
             Self::Rebuilding => "rebuilding",
+            Self::Recovering => "recovering",
             Self::Ready => "ready",
             Self::Failed => "failed",
         }
@@ -39,7 +42,7 @@ pub struct CollectionStatus {
     pub name: String,
     /// What it is doing.
     pub state: CollectionState,
-    /// Its last failure, until it is ready again.
+    /// Its last failure, until it is ready again; or a loss of deltas, until it has caught up.
     pub error: Option<String>,
     /// Stable error code.
     pub code: Option<String>,
@@ -70,7 +73,7 @@ pub struct CollectionMember {
     pub name: String,
     /// Its public key; `null` until it has joined.
     pub public_key: Option<String>,
-    /// `synced`, `syncing`, `connecting`, `unreachable`, `unlisted`, `mismatch`, `refused`, `unsupported` or `failing`.
+    /// `synced`, `syncing`, `connecting`, `unreachable`, `unresolved`, `unlisted`, `mismatch`, `refused`, `unsupported` or `failing`.
     pub state: String,
     /// The parts of its definition that differ: `members`, `schema`, `resolvers`.
     pub differs: Vec<String>,

@@ -30,7 +30,7 @@ fn row(status: &NodeStatus, collection: &CollectionStatus) -> Row {
     let tone = match collection.state {
         CollectionState::Ready => Tone::Good,
         CollectionState::Failed => Tone::Bad,
-        CollectionState::Starting | CollectionState::Rebuilding => Tone::Odd,
+        CollectionState::Starting | CollectionState::Rebuilding | CollectionState::Recovering => Tone::Odd,
     };
     let unsynced: Vec<_> = collection.members.iter().filter(|member| member.state != "synced").collect();
     let members = match collection.members.len() {

@@ -1,7 +1,8 @@
 // ---- Collections: their state from the status, and a browser that requests a page only when the user navigates.
 
 const COLLECTION_STATES = {
-  starting: ["starting", "Starting"], rebuilding: ["starting", "Rebuilding"], ready: ["active", "Ready"], failed: ["failing", "Failed"],
+  starting: ["starting", "Starting"], rebuilding: ["starting", "Rebuilding"], recovering: ["starting", "Recovering"],
+  ready: ["active", "Ready"], failed: ["failing", "Failed"],
 };
 const VOTES = "_votes";
 
