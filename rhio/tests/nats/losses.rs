@@ -260,6 +260,8 @@ async fn a_subscriber_of_a_part_hears_of_what_went_after_it_was_signed() {
     stream(&a, "S").await.purge().sequence(7).await.expect("it is purged");
     b.start().await;
     wait_for_records(&b, "S", 2).await;
+    // Losses are counted with the checkpoint, which follows the write.
+    eventually!(SOON, "the last checkpoint", told(&a, &b).await[1]["at_most"].as_u64() >= Some(3));
     let both = told(&a, &b).await;
     assert_eq!(both[1]["gone_before_fetching"], Value::Null, "{both:?}");
     // 1, 3 and 5 were wanted.
