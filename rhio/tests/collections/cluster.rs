@@ -38,7 +38,7 @@ impl Api {
 }
 
 #[tokio::test]
-#[ignore = "needs NATS clusters: make test-all"]
+#[ignore = "needs NATS clusters: make test-release"]
 async fn sums_stay_exact_when_stream_leaders_change_and_the_rhio_leader_freezes() {
     let configure = |config: &mut RhioConfig| {
         config.nats_lines.push_str("  state: { replicas: 3 }\n");

@@ -51,7 +51,7 @@ async fn the_leader_of_each_stream_is_killed_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-all"]
+#[ignore = "needs NATS clusters: make test-release"]
 async fn the_leader_of_each_stream_steps_down_every_two_seconds() {
     let (a, b, running, witness) = under_load(3).await;
     let clients = [a.client().await, b.client().await];

@@ -20,7 +20,7 @@ async fn a_leader_that_steps_down_every_two_seconds_is_not_seen_by_consumers() {
 
 /// The server does not say then that nobody has taken a message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-all"]
+#[ignore = "needs NATS clusters: make test-release"]
 async fn nor_is_it_while_somebody_listens_to_all_subjects() {
     step_down(Some(">")).await;
 }

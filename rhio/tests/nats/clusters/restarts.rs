@@ -31,7 +31,7 @@ async fn restart(cluster: &mut Cluster, index: usize, end: End) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-all"]
+#[ignore = "needs NATS clusters: make test-release"]
 async fn servers_of_both_sides_are_started_anew_and_no_log_begins() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
@@ -65,7 +65,7 @@ async fn wait_for_some(b: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-all"]
+#[ignore = "needs NATS clusters: make test-release"]
 async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_start() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
