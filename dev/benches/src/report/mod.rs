@@ -16,10 +16,12 @@ pub mod fan_out;
 pub mod links;
 pub mod on_demand;
 pub mod providers;
+mod ratios;
 pub mod scale;
 
 use blobs::BlobReport;
 use links::LinkReport;
+pub use ratios::Target;
 
 /// Something that is measured.
 #[derive(Clone, Copy, Debug)]
@@ -124,6 +126,8 @@ pub struct Report {
     pub on_demand: Vec<on_demand::Row>,
     /// What was measured of buckets with very many objects.
     pub scale: Vec<scale::Row>,
+    /// Ratios that have a target.
+    targets: ratios::Ratios,
 }
 
 impl Report {
@@ -131,6 +135,11 @@ impl Report {
     pub fn add(&mut self, key: &'static str, side: Side, value: f64) {
         debug_assert!(METRICS.iter().any(|metric| metric.key == key), "{key} is in the table");
         self.samples.push(Sample { key, side, turn: self.turn, value });
+    }
+
+    /// Adds a sample of a ratio to a baseline. The median of the samples with one name and baseline counts.
+    pub fn ratio(&mut self, name: impl Into<String>, baseline: impl Into<String>, value: f64, target: Target) {
+        self.targets.add(name.into(), baseline.into(), value, target);
     }
 
     /// Adds a sentence that a reader must know.
@@ -164,7 +173,7 @@ impl Report {
     /// Whether nothing was measured.
     pub fn is_empty(&self) -> bool {
         let of_many = self.fan_out.is_empty() && self.providers.is_empty() && self.scale.is_empty();
-        let of_links = self.links.is_empty() && self.on_demand.is_empty();
+        let of_links = self.links.is_empty() && self.on_demand.is_empty() && self.targets.is_empty();
         self.samples.is_empty() && self.blobs.is_empty() && self.collections.is_empty() && of_links && of_many
     }
 
@@ -222,6 +231,10 @@ impl Report {
             line(String::new());
             line(scale::table(&self.scale));
         }
+        if !self.targets.is_empty() {
+            line(String::new());
+            line(self.targets.table());
+        }
         for note in &self.notes {
             line(format!("! {note}"));
         }
@@ -265,6 +278,7 @@ impl Report {
             "on_demand": on_demand::json(&self.on_demand),
             "collections": self.collections.json(),
             "scale": scale::json(&self.scale),
+            "ratios": self.targets.json(),
             "threads": self.threads,
             "datagrams": self.datagrams,
             "notes": self.notes,
