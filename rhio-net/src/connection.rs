@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::flow::Flow;
 use super::priority::{Place, Places, Priority};
 use super::protocol::{Capabilities, Version};
+use super::savings::Savings;
 use super::windows::{MAX_CONTENTS, MAX_LIVE_CONTENTS, MAX_USER_CONTENTS};
 
 /// How long after the handshake [`Connection::supports`] waits for the peer's capabilities.
@@ -28,6 +29,7 @@ pub struct Connection {
     capabilities: Arc<SetOnce<Capabilities>>,
     established: Instant,
     ephemeral: bool,
+    savings: Savings,
 }
 
 /// One response's share of a connection.
@@ -95,7 +97,13 @@ impl Connection {
     pub(crate) fn new(quic: iroh::endpoint::Connection, flow: Arc<Flow>, version: Version, ephemeral: bool) -> Self {
         let capabilities = Arc::new(SetOnce::new_with((version == Version::V1).then(Capabilities::default)));
         let contents = Arc::new(Places::new([MAX_CONTENTS, MAX_LIVE_CONTENTS, MAX_USER_CONTENTS]));
-        Self { quic, flow, contents, version, capabilities, established: Instant::now(), ephemeral }
+        let (established, savings) = (Instant::now(), Savings::default());
+        Self { quic, flow, contents, version, capabilities, established, ephemeral, savings }
+    }
+
+    /// Counts the bytes that the peer did not have to send.
+    pub fn savings(&self) -> &Savings {
+        &self.savings
     }
 
     /// Whether it uses another local port than the configured one.

@@ -320,6 +320,7 @@ impl Links {
                 let (received, sent) = traffic(&link.connection);
                 record.received += received;
                 record.sent += sent;
+                record.saved += link.connection.savings().get();
             }
             let best = links.iter().rev().filter(alive).max_by_key(|link| link.dialled);
             let endpoints = directory.nodes.get(&peer).map(Vec::as_slice).unwrap_or_default();
@@ -446,6 +447,7 @@ impl Links {
         self.lock_records().change(peer, |record| {
             record.received += received;
             record.sent += sent;
+            record.saved += connection.savings().get();
             record.last_error = why.map(Unconnected::Ended).or(record.last_error.take());
         });
     }

@@ -11,6 +11,7 @@ use rhio_core::wire::CloseCode;
 use super::connection::{Connection, Ended};
 use super::learnt::Origin;
 use super::protocol::{Capabilities, Version};
+use super::savings::Saved;
 
 /// What a peer's connections did that are over, and how many there were.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct PeerRecord {
     pub received: u64,
     /// UDP payload that went out through them.
     pub sent: u64,
+    /// Bytes that the peer did not have to send through them.
+    pub saved: Saved,
     /// Why the last attempt failed, or the last connection ended.
     pub last_error: Option<Unconnected>,
 }

@@ -88,6 +88,11 @@ pub fn peer(PeerStatus { name, is_joined, link: report, logs, .. }: PeerStatus) 
         remote_address: live.and_then(|live| live.remote),
         received_bytes: record.received,
         sent_bytes: record.sent,
+        saved_bytes: model::SavedBytes {
+            compression: record.saved.compression,
+            delta: record.saved.delta,
+            compact: record.saved.compact,
+        },
         connects: record.connects,
     }
 }

@@ -371,6 +371,8 @@ fn peers(page: &Page, peers: &[model::Peer]) -> prometheus::Result<()> {
     let received =
         page.counter("rhio_peer_received_bytes_total", "UDP payload bytes received from the peer", &["peer"])?;
     let sent = page.counter("rhio_peer_sent_bytes_total", "UDP payload bytes sent to the peer", &["peer"])?;
+    let saved =
+        page.counter("rhio_peer_saved_bytes_total", "Bytes that the peer did not have to send", &["peer", "method"])?;
     let connects = page.counter("rhio_peer_connects_total", "Connections established with the peer", &["peer"])?;
     // Strangers of an open network can make any number of keys.
     for peer in peers.iter().filter(|peer| peer.configured) {
@@ -391,6 +393,9 @@ fn peers(page: &Page, peers: &[model::Peer]) -> prometheus::Result<()> {
         }
         received.with_label_values(&label).inc_by(peer.received_bytes);
         sent.with_label_values(&label).inc_by(peer.sent_bytes);
+        for (method, bytes) in peer.saved_bytes.by_method() {
+            saved.with_label_values(&[label[0], method]).inc_by(bytes);
+        }
         connects.with_label_values(&label).inc_by(peer.connects);
     }
     Ok(())

@@ -269,6 +269,7 @@ mod tests {
             path_bytes_per_second: None,
             received_bytes: 0,
             sent_bytes: 0,
+            saved_bytes: Default::default(),
             connects: 0,
             last_error: None,
             code: (!connected).then(|| ErrorCode::NotConnected.code().to_owned()),

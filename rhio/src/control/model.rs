@@ -23,7 +23,7 @@ pub use content::{Blob, BlobTotals, Direction, Transfer};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
 pub use entries::{Handover, HandoverReason, HeldBack};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
-pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, Side, Way, title};
+pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, SavedBytes, Side, Way, title};
 pub use receipts::{
     Audit, AuditState, Missing, MissingReason, MissingUnit, ReaderReceipt, ReceiptState, Wait, WaitState,
 };

@@ -107,12 +107,33 @@ pub struct Peer {
     pub received_bytes: u64,
     /// UDP payload sent to it since the process started.
     pub sent_bytes: u64,
+    /// Bytes that it did not have to send to this node since the process started.
+    #[serde(default)]
+    pub saved_bytes: SavedBytes,
     /// Connections made with it since the process started.
     pub connects: u64,
     /// Last connection error, if known.
     pub last_error: Option<String>,
     /// Stable error code; `null` while connected.
     pub code: Option<String>,
+}
+
+/// Bytes that did not cross the link, by method.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SavedBytes {
+    /// By compressing objects and messages.
+    pub compression: u64,
+    /// By reading unchanged ranges of objects from the local copy.
+    pub delta: u64,
+    /// By leaving out fields of messages that this node can compute.
+    pub compact: u64,
+}
+
+impl SavedBytes {
+    /// Each method's name and bytes.
+    pub fn by_method(self) -> [(&'static str, u64); 3] {
+        [("compression", self.compression), ("delta", self.delta), ("compact", self.compact)]
+    }
 }
 
 /// An invite that is neither used nor expired.

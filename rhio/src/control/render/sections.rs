@@ -400,7 +400,11 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         let path = (!path.is_empty()).then(|| (Tone::Dim, path.join(", ")));
         let key =
             alone.then(|| (Tone::Dim, format!("{}{}", peer.public_key, if peer.joined { " (joined)" } else { "" })));
-        Row { cells, notes: key.into_iter().chain(error.map(|error| (Tone::Odd, error.clone()))).chain(path).collect() }
+        let saved = peer.saved_bytes.by_method().into_iter().filter(|(_, saved)| *saved > 0);
+        let saved: Vec<_> = saved.map(|(method, saved)| format!("{} ({method})", bytes(saved))).collect();
+        let saved = (!saved.is_empty()).then(|| (Tone::Dim, format!("saved {}", saved.join(", "))));
+        let error = error.map(|error| (Tone::Odd, error.clone()));
+        Row { cells, notes: [key, error, path, saved].into_iter().flatten().collect() }
     };
     let rows: Vec<_> = status.peers.iter().map(row).collect();
     section("Peers", &columns, &rows, view)

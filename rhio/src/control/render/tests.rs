@@ -119,6 +119,7 @@ fn peer(connected: bool) -> Peer {
         path_bytes_per_second: connected.then_some(11_800_000),
         received_bytes: 58_720_256,
         sent_bytes: 5_872,
+        saved_bytes: Default::default(),
         connects: 1,
         last_error: (!connected).then(|| "does not answer: no connection within 10 s".into()),
         code: (!connected).then(|| "peer-not-connected".into()),

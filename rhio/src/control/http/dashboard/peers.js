@@ -45,6 +45,8 @@ const peers = new List(slots(byId("peers")).table, "t-peer", (view) => {
       ["Replicas", peer.holds.map(({ author, log, name, messages }) =>
         author === peer.public_key ? `${name ?? key10(log)}: ${count(messages)} messages`
           : `${name ?? key10(log)} of ${nameOf(author)}: its subscribed part of ${count(messages)} messages`).join("; ") || "none advertised"],
+      ["Bytes saved", Object.entries(peer.saved_bytes ?? {}).filter(([, saved]) => saved > 0)
+        .map(([method, saved]) => `${bytes(saved)} (${method})`).join(", ") || "none"],
       ["Connections since start", count(peer.connects)],
       ["Connected since", peer.connected_since ? { time: peer.connected_since } : "not connected"],
       ["Last error", peer.last_error ?? "none"],

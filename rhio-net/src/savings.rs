@@ -1,0 +1,55 @@
+//! Counts the bytes that a peer did not have to send.
+
+use std::ops::AddAssign;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// How bytes were saved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Method {
+    /// zstd, for objects and messages.
+    Compression,
+    /// Unchanged ranges of an object were read from the local copy.
+    Delta,
+    /// Fields of messages were computed by the receiver.
+    Compact,
+}
+
+/// Bytes saved, by [`Method`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Saved {
+    /// By [`Method::Compression`].
+    pub compression: u64,
+    /// By [`Method::Delta`].
+    pub delta: u64,
+    /// By [`Method::Compact`].
+    pub compact: u64,
+}
+
+impl AddAssign for Saved {
+    fn add_assign(&mut self, other: Self) {
+        self.compression += other.compression;
+        self.delta += other.delta;
+        self.compact += other.compact;
+    }
+}
+
+/// One connection's counters, kept by the receiver. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Savings(Arc<Mutex<Saved>>);
+
+impl Savings {
+    /// Counts bytes that did not cross the link.
+    pub fn add(&self, method: Method, bytes: u64) {
+        let mut saved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match method {
+            Method::Compression => saved.compression += bytes,
+            Method::Delta => saved.delta += bytes,
+            Method::Compact => saved.compact += bytes,
+        }
+    }
+
+    /// The totals so far.
+    pub fn get(&self) -> Saved {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
