@@ -97,7 +97,7 @@
   # PEM file with the relays' CA. Default: the public web PKI roots.
 #  relay_ca: "/etc/rhio/relay-ca.pem"
 
-  # Message compression: "auto" (on slow paths), "always" or "never".
+  # Compression of sent messages and objects: "auto" (on slow paths), "always" or "never".
 #  compression: "auto"
 
   # Send rate limit for all peers together. Default: unlimited.
@@ -113,6 +113,12 @@
   # PEM files with the certificate chain and its key, reloaded when they change. Without them the relay serves plain HTTP,
   # for use behind an ingress that terminates TLS.
 #  tls: { cert: "/etc/rhio/relay.pem", key: "/etc/rhio/relay-key.pem" }
+
+  # Every URL under which nodes list this relay. Behind a proxy that terminates TLS, nodes bind their login to it.
+#  urls: ["https://relay.example.org:9443"]
+
+  # Refuse logins that another relay could have obtained from a node. Default: true with "tls", otherwise false.
+#  require_bound_login: true
 
   # UDP port on which nodes discover their public address for NAT traversal. Nodes always query 7842. Requires "tls";
   # 0 disables it.
@@ -314,6 +320,9 @@
 #      shard: { among: ["berlin", "munich", "cologne"], copies: 2 }
       # Holds back every object whose content the voters have not found valid. It needs the "validation" section.
 #      require: "valid"
+      # Reads the stored version of a changed object and fetches only the blocks that differ. Turn it off where reading the
+      # destination costs more than the link.
+#      delta: true
 
   # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
   # publisher into one stream must not overlap, neither in "subject" nor in "local_subject".

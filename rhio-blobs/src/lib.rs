@@ -6,7 +6,11 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod blocks;
 pub mod bucket;
+#[doc(hidden)]
+pub mod chunks;
 pub mod fetch;
 pub mod hashing;
 pub mod memory;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use iroh::endpoint::{ConnectionError, RecvStream, SendStream, VarInt};
 use rhio_core::wire::CloseCode;
+use rhio_core::wire::packed::Effort;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
@@ -44,6 +45,11 @@ impl Lane {
     /// The QUIC priority for its stream: that of live messages if it is expedited, else that of all bulk data.
     pub fn stream_priority(&self) -> i32 {
         self.is_expedited.into()
+    }
+
+    /// How hard to compress what is written next; `None` for not at all.
+    pub fn effort(&self) -> Option<Effort> {
+        self.flow.effort()
     }
 
     /// Waits until the connection and the rate limits have room. Returns how many of so many bytes may be written.

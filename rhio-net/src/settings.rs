@@ -19,7 +19,7 @@ pub struct Transport {
     pub relay_roots: Vec<CertificateDer<'static>>,
 }
 
-/// When batches are made smaller before they are sent.
+/// When batches and object content are compressed before they are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
     /// Where the path is slow enough to gain from it.
@@ -29,6 +29,15 @@ pub enum Compression {
     Always,
     /// Nowhere.
     Never,
+}
+
+/// A congestion controller of the QUIC library, which the benchmark compares with ours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LibraryController {
+    /// BBRv3.
+    Bbr3,
+    /// CUBIC.
+    Cubic,
 }
 
 /// Where another node listens. Displays as `host:port`.

@@ -26,6 +26,7 @@ use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::record::Position;
 use rhio_core::wire::{Batch, Frame, LogState, Pull};
 use rhio_net::connection::Connection;
+use rhio_net::protocol::content;
 use rhio_net::stream::{FrameReader, FrameWriter};
 use tempfile::TempDir;
 
@@ -254,6 +255,12 @@ impl Author {
                 while let Ok(Some(_)) = reader.next().await {}
             }
             Ok(Some(Frame::Blob)) => {
+                if let (Ok(send), Ok(recv)) = (writer.into_stream(), reader.into_stream()) {
+                    self.serve_blob(send, recv).await;
+                }
+            }
+            // Only if the test has advertised the capability. Its `Manner` then makes the chunks.
+            Err(_) if reader.next_extension(content::ZSTD_REQUEST, content::PAYLOAD_LEN).await.is_ok() => {
                 if let (Ok(send), Ok(recv)) = (writer.into_stream(), reader.into_stream()) {
                     self.serve_blob(send, recv).await;
                 }

@@ -12,8 +12,11 @@
 
 mod applier;
 mod blob_request;
+mod block_hashes;
 mod checkpoint;
+mod chunks;
 mod collections;
+mod compact;
 mod decode;
 mod filter;
 mod join;
@@ -42,8 +45,9 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 31] = [
+pub const TARGETS: [Target; 34] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
+    Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
     Target { name: "join_frame", run: join::frame, seeds: join::frames },
     Target { name: "record", run: decode::record, seeds: seeds::records },
@@ -66,6 +70,8 @@ pub const TARGETS: [Target; 31] = [
     Target { name: "entity_state", run: collections::entity_state, seeds: collections::entity_states },
     Target { name: "seen", run: collections::seen, seeds: collections::seen_sets },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
+    Target { name: "content_chunks", run: chunks::run, seeds: chunks::seeds },
+    Target { name: "block_hashes", run: block_hashes::run, seeds: block_hashes::seeds },
     Target { name: "s3_response", run: s3::parse_response, seeds: s3::responses },
     Target { name: "signed", run: signed::run, seeds: signed::seeds },
     Target { name: "filter", run: filter::run, seeds: seeds::filters },

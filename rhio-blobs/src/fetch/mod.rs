@@ -18,6 +18,7 @@ use iroh_blobs::util::{RecvStream, SendStream};
 use rhio_core::id::BlobHash;
 use thiserror::Error;
 
+use crate::chunks::InvalidChunk;
 use crate::hashing::tree::{self, CHUNK, Cv};
 use crate::hashing::{GROUP, MAX_SIZE};
 use crate::serve::request::encode_request;
@@ -338,6 +339,7 @@ impl<R: RecvStream> Response<R> {
 /// wanted, as "invalid data".
 fn failed(error: io::Error, offset: u64) -> FetchError {
     match error.kind() {
+        _ if error.get_ref().is_some_and(|error| error.is::<InvalidChunk>()) => FetchError::Violation { offset },
         io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => FetchError::Ended { offset },
         _ => lost(error),
     }

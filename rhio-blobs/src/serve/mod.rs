@@ -21,9 +21,11 @@ use bao_tree::{ChunkNum, ChunkRangesRef};
 use bytes::{Bytes, BytesMut};
 use iroh_blobs::util::RecvStream;
 use rhio_core::object::ObjectKey;
+use rhio_core::wire::packed::Effort;
 use thiserror::Error;
 
 use crate::bucket::{BodyError, Bucket, BucketError, Etag};
+use crate::chunks::{self, Encoder};
 use crate::hashing::GROUP;
 use crate::hashing::tree::{self, CHUNK, Cv, GROUP_CHUNKS, GROUP_LEVEL};
 use crate::memory::InMemory;
@@ -41,6 +43,7 @@ pub use request::{BlobRequest, MAX_RANGES, MAX_REQUEST_LEN, RequestError, decode
 
 /// Bytes that go to the stream at once: fewer, larger writes are cheaper, and a peer waits for no more than this.
 const WRITE: usize = 64 * 1024;
+const _: () = assert!(WRITE + GROUP <= chunks::MAX_LEN, "one write is one chunk");
 /// How long a peer may take for what is written at once. Generous: on a thin link others may go first for long.
 const STANDSTILL: Duration = Duration::from_secs(600);
 
@@ -135,6 +138,31 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
     send: &mut W,
     turn: impl Fn(usize) -> T + Send + Sync,
 ) -> Result<Sent, ServeError> {
+    respond_as(Encoding::Plain, request, source, send, turn).await
+}
+
+/// How a response is sent.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub enum Encoding<'a> {
+    /// As iroh-blobs sends it.
+    Plain,
+    /// In [`chunks`]. The function is asked for each whether to compress it.
+    Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
+}
+
+/// [`respond_in_turn`] in an encoding. Turns and [`Sent::total`] count encoded bytes.
+///
+/// # Errors
+/// As [`respond`].
+#[doc(hidden)]
+pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
+    encoding: Encoding<'_>,
+    request: &BlobRequest,
+    source: &BlobLocation,
+    send: &mut W,
+    turn: impl Fn(usize) -> T + Send + Sync,
+) -> Result<Sent, ServeError> {
     let outboard = &source.outboard;
     if request.hash != outboard.hash() {
         return Err(ServeError::OtherBlob);
@@ -144,26 +172,31 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
         outboard,
         neighbours: ReadPairs::default(),
         reader: RangeReader::new(source, groups(ranges, outboard.size())),
-        out: BytesMut::with_capacity(WRITE + GROUP),
+        out: BytesMut::new(),
         expected: vec![*outboard.hash().as_bytes()],
         group: BytesMut::new(),
         group_start: None,
         content: 0,
     };
-    response.out.extend_from_slice(&outboard.size().to_le_bytes());
+    let header_len = if matches!(encoding, Encoding::Plain) { 0 } else { chunks::HEADER_LEN };
+    let (mut items, mut encoder) = (ResponseIterRef::new(outboard.tree(), ranges).peekable(), Encoder::default());
     let mut total = 0;
-    for item in ResponseIterRef::new(outboard.tree(), ranges) {
-        response.add(item).await?;
-        if response.out.len() >= WRITE {
-            let out = response.out.split().freeze();
-            total += out.len() as u64;
-            write(out, send, &turn).await?;
-            response.out.reserve(WRITE + GROUP);
+    while total == 0 || items.peek().is_some() {
+        response.out.reserve(header_len + WRITE + GROUP);
+        response.out.resize(header_len, 0);
+        if total == 0 {
+            response.out.extend_from_slice(&outboard.size().to_le_bytes());
         }
+        while let Some(item) = items.next_if(|_| response.out.len() < header_len + WRITE) {
+            response.add(item).await?;
+        }
+        let out = match encoding {
+            Encoding::Plain => response.out.split().freeze(),
+            Encoding::Chunks(effort) => encoder.encode(response.out.split(), effort()).await,
+        };
+        total += out.len() as u64;
+        write(out, send, &turn).await?;
     }
-    let out = response.out.freeze();
-    total += out.len() as u64;
-    write(out, send, &turn).await?;
     send.sync().await.map_err(ServeError::Send)?;
     Ok(Sent { content: response.content, total })
 }

@@ -11,7 +11,10 @@ use super::join;
 
 /// What this node advertises. A feature that adds a frame or a request adds its name here.
 const LOCAL: &[&str] = &[
+    super::compact::CAPABILITY,
     super::content::CAPABILITY,
+    super::content::ZSTD_CAPABILITY,
+    super::delta::CAPABILITY,
     join::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,

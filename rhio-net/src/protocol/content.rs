@@ -8,9 +8,13 @@ use crate::priority::Priority;
 pub const CAPABILITY: &str = "content-priority";
 /// The kind of the request frame.
 pub const REQUEST: u8 = 20;
+/// The capability for [`ZSTD_REQUEST`].
+pub const ZSTD_CAPABILITY: &str = "content-zstd";
+/// Like [`REQUEST`], but the response comes in chunks that the provider may compress.
+pub const ZSTD_REQUEST: u8 = 31;
 /// The kind of the frames that precede the response to a user request.
 pub const STATUS: u8 = 21;
-/// The payload length of both frames.
+/// The payload length of all these frames.
 pub const PAYLOAD_LEN: usize = 1;
 /// The status payload after which the response follows.
 pub const READY: [u8; PAYLOAD_LEN] = [0];

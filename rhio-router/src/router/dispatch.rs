@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use rhio_net::links::Incoming;
-use rhio_net::priority::Priority;
-use rhio_net::protocol::join;
+use rhio_net::protocol::{content, join};
 use rhio_net::stream::{self, StreamError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -16,7 +15,7 @@ use super::layers::Layers;
 use super::peer_requests::PeerRequests;
 use super::{pull, replica_watch};
 use crate::messages::publisher::watch;
-use crate::objects::publisher::content_server::{self, BlobError};
+use crate::objects::publisher::content_server::{self, BlobError, RequestOptions};
 use crate::objects::publisher::{redirect, watch as bucket_watch};
 use crate::objects::shards;
 use crate::replication::session_error::SessionError;
@@ -88,11 +87,14 @@ async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incomi
     let deadline = Instant::now() + FIRST_FRAME;
     let outcome = match timeout_at(deadline, incoming.extension_kind()).await {
         Ok(Ok(Some(join::REQUEST))) => cx.replication.links.serve_join(incoming).await.map_err(Into::into),
-        Ok(Ok(Some(rhio_net::protocol::content::REQUEST))) => {
-            match content_server::read_priority(&mut incoming).await {
-                Ok(priority) => serve_content(cx, incoming, priority).await,
+        Ok(Ok(Some(kind @ (content::REQUEST | content::ZSTD_REQUEST)))) => {
+            match content_server::read_options(&mut incoming, kind).await {
+                Ok(options) => serve_content(cx, incoming, options).await,
                 Err(error) => Err(error.into()),
             }
+        }
+        Ok(Ok(Some(rhio_net::protocol::delta::REQUEST))) => {
+            Box::pin(crate::objects::publisher::hash_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
         }
         Ok(Ok(Some(rhio_net::protocol::shard::REQUEST))) => shards::server::serve(&cx.objects, incoming).await,
         Ok(Ok(Some(rhio_net::protocol::partial::NOTICE))) => {
@@ -139,7 +141,7 @@ async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -
             cx.replication.gossip.answer(incoming, seen_at).await.map_err(Into::into)
         }
         Ok(Ok(Some(Frame::Pull(pull)))) => Box::pin(pull::serve(cx, incoming, pull)).await,
-        Ok(Ok(Some(Frame::Blob))) => serve_content(cx, incoming, Priority::History).await,
+        Ok(Ok(Some(Frame::Blob))) => serve_content(cx, incoming, RequestOptions::PLAIN).await,
         Ok(Ok(Some(_))) => Err(StreamError::Unexpected.into()),
         Ok(Ok(None)) => Ok(()),
         Ok(Err(error)) => Err(error.into()),
@@ -147,9 +149,9 @@ async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -
     }
 }
 
-async fn serve_content(cx: &Layers, incoming: Incoming, priority: Priority) -> Result<(), SessionError> {
+async fn serve_content(cx: &Layers, incoming: Incoming, options: RequestOptions) -> Result<(), SessionError> {
     let (peer, connection) = (incoming.peer, incoming.connection.clone());
-    match content_server::serve(&cx.objects, incoming, priority).await {
+    match content_server::serve(&cx.objects, incoming, options).await {
         Err(BlobError::Stream(error)) => Err(error.into()),
         Err(error) if error.is_violation() => {
             warn!(

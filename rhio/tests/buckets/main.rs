@@ -10,7 +10,9 @@
 
 mod access;
 mod capabilities;
+mod compression;
 mod control;
+mod delta;
 mod folders;
 mod formats;
 mod idle;

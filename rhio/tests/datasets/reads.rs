@@ -7,6 +7,7 @@ use std::time::Duration;
 use common::buckets::{Kind, cluster, content, keys, put, wait_for_object};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, expect_departures};
+use testkit::sensors::{Format, readings};
 use testkit::{Cluster, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -138,6 +139,28 @@ async fn a_range_comes_verified_from_whichever_provider_is_left() {
     tokio::join!(async { missing.await.expect_error(503, "is not reachable").await }, async {
         read(&c, &a, "large", Some(tail.clone())).await.expect(&large[tail.clone()]).await;
     });
+    tokio::join!(b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_replica_compresses_a_range() {
+    let [mut a, mut b, mut c] = sites(Kind::Folder, "100MB/s").await;
+    b.rhio.config.extra += "network: { compression: always }\n";
+    let json = readings(Format::Json, 1, 2 * MIB);
+    put(&a, "out", "json", &json[..]).await;
+    tokio::join!(a.start(), b.start(), c.start());
+    tokio::join!(wait_for_object(&b, "inbox", "json", &json), wait_for_catalog(&c, "json"));
+    eventually!(SOON, "the replica to forward", {
+        b.rhio.get("/api/v1/subscriptions").await.json()[0]["forwardable_until"].is_string()
+            && !b.rhio.get("/api/v1/catalog").await.body.contains("false")
+    });
+    a.rhio.kill();
+
+    let range = 70_001..70_001 + MIB;
+    read(&c, &a, "json", Some(range.clone())).await.expect(&json[range]).await;
+    let peers = c.rhio.get("/api/v1/peers").await.json();
+    let replica = peers.as_array().unwrap().iter().find(|peer| peer["public_key"] == b.rhio.public_key()).unwrap();
+    assert!(replica["saved_bytes"]["compression"].as_u64() > Some(MIB as u64 * 3 / 4), "{replica}");
     tokio::join!(b.rhio.finish(), c.rhio.finish());
 }
 

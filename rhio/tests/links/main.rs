@@ -9,9 +9,11 @@
     reason = "a test fails by a panic"
 )]
 
+mod compression;
 mod crowds;
 mod forms;
 mod moves;
+mod other_relays;
 mod partitions;
 mod relays;
 mod steps;

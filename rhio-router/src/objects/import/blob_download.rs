@@ -6,12 +6,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_blobs::fetch::{Fetch, FetchError, fetch, fetch_whole};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_net::connection::Connection;
+use rhio_net::priority::Priority;
 use tokio::sync::mpsc;
 
 use super::source::Source;
 use crate::objects::context::Context;
-use crate::objects::writer::download;
 use crate::objects::writer::error::WriteError;
+use crate::objects::writer::{content_stream, download};
 use crate::status::command_error::CommandError;
 
 /// Pieces that wait to be stored.
@@ -103,8 +104,8 @@ impl<'a> Arrival<'a> {
     async fn change(&mut self, failure: &WriteError) -> Result<(), String> {
         while let Some(peer) = self.others.pop() {
             let Some(connection) = self.cx.replication.links.get(&peer) else { continue };
-            let Ok((writer, reader)) = download::ask(&connection).await else { continue };
-            if let (Ok(send), Ok(recv)) = (writer.into_stream(), reader.into_stream()) {
+            let Ok((send, response)) = content_stream::open(&connection, Priority::Live).await else { continue };
+            if let Ok(recv) = response.into_body() {
                 self.body = fetch(recv, send, self.hash, self.size, self.offset..self.size);
                 (self.peer, self.connection) = (peer, connection);
                 return Ok(());
@@ -122,8 +123,8 @@ fn is_doubtful(error: &WriteError) -> bool {
 /// Asks a node for all of a blob. Its first piece must have come: with a size that is made up, it hardly has the hash.
 async fn open(cx: &Context, peer: PublicKey, hash: BlobHash) -> Result<(Connection, u64, Fetch), WriteError> {
     let connection = cx.replication.links.get(&peer).ok_or(WriteError::Nowhere)?;
-    let (writer, reader) = download::ask(&connection).await?;
-    let (send, recv) = (writer.into_stream()?, reader.into_stream()?);
+    let (send, response) = content_stream::open(&connection, Priority::Live).await?;
+    let recv = response.into_body()?;
     let asking = async {
         let (size, body) = fetch_whole(recv, send, hash).await?;
         let mut body = body.fuse();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_blobs::bucket::BucketError;
-use rhio_blobs::serve::{self, BlobLocation, BlobRequest, ServeError};
+use rhio_blobs::serve::{self, BlobLocation, BlobRequest, Encoding, ServeError};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::Lane;
@@ -65,7 +65,7 @@ pub enum BlobError {
 }
 
 impl BlobError {
-    fn code(&self) -> CloseCode {
+    pub(super) fn code(&self) -> CloseCode {
         match self {
             Self::Stream(error) => error.code(),
             Self::Serve(ServeError::Request(_)) => CloseCode::Protocol,
@@ -82,21 +82,34 @@ impl BlobError {
     }
 }
 
-/// Reads the frame that starts a request with a priority.
+/// What the first frame of a content stream asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestOptions {
+    priority: Priority,
+    /// The response comes in chunks that may be compressed.
+    is_chunked: bool,
+}
+
+impl RequestOptions {
+    /// Those of `Frame::Blob`.
+    pub const PLAIN: Self = Self { priority: Priority::History, is_chunked: false };
+}
+
+/// Reads the extension frame of this kind that starts a request.
 ///
 /// # Errors
 /// When it is invalid or late.
-pub async fn read_priority(incoming: &mut Incoming) -> Result<Priority, StreamError> {
-    let frame = tokio::time::timeout(REQUEST, incoming.reader.next_extension(frames::REQUEST, frames::PAYLOAD_LEN));
+pub async fn read_options(incoming: &mut Incoming, kind: u8) -> Result<RequestOptions, StreamError> {
+    let frame = tokio::time::timeout(REQUEST, incoming.reader.next_extension(kind, frames::PAYLOAD_LEN));
     let payload = frame.await.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?;
-    Ok(frames::decode(&payload)?)
+    Ok(RequestOptions { priority: frames::decode(&payload)?, is_chunked: kind == frames::ZSTD_REQUEST })
 }
 
 /// Answers one request.
 ///
 /// # Errors
 /// When it can't be answered to its end.
-pub async fn serve(cx: &Context, incoming: Incoming, priority: Priority) -> Result<(), BlobError> {
+pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) -> Result<(), BlobError> {
     let Incoming { peer, writer, reader, connection } = incoming;
     let mut send = writer.into_stream()?;
     let mut recv = reader.into_stream()?;
@@ -104,11 +117,11 @@ pub async fn serve(cx: &Context, incoming: Incoming, priority: Priority) -> Resu
     let outcome: Result<(), BlobError> = async {
         let request = tokio::time::timeout(REQUEST, serve::read_request(&mut recv)).await;
         let request = request.map_err(|_| StreamError::Timeout)??;
-        let lane = connection.lane(priority, requested_len(&request));
+        let lane = connection.lane(options.priority, requested_len(&request));
         let _ = send.set_priority(lane.stream_priority());
         tokio::select! {
             biased;
-            outcome = answer(cx, peer, (priority, &lane), &request, &mut send) => outcome,
+            outcome = answer(cx, peer, (options, &lane), &request, &mut send) => outcome,
             // Nobody else is to wait for a peer that does not.
             _ = left => Err(BlobError::Left),
         }
@@ -145,7 +158,7 @@ async fn send_status(send: &mut impl serve::SendStream, status: &[u8]) -> Result
 async fn answer(
     cx: &Context,
     peer: PublicKey,
-    (priority, lane): (Priority, &Lane),
+    (RequestOptions { priority, is_chunked }, lane): (RequestOptions, &Lane),
     request: &BlobRequest,
     send: &mut impl serve::SendStream,
 ) -> Result<(), BlobError> {
@@ -195,10 +208,12 @@ async fn answer(
         content,
         outboard,
     };
+    let effort = || lane.effort();
+    let encoding = if is_chunked { Encoding::Chunks(&effort) } else { Encoding::Plain };
     let sent = tokio::select! {
         biased;
         () = struck_off(cx, &peer, &location) => return Err(BlobError::NotFound),
-        sent = serve::respond_in_turn(request, &source, send, |bytes| lane.turn(bytes)) => sent,
+        sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.turn(bytes)) => sent,
     };
     let sent = match sent {
         Ok(sent) => sent,
@@ -219,7 +234,7 @@ async fn answer(
 
 /// Waits for the catalogs that may list this content. After a failover, subscribers resume their downloads at once, and a
 /// refusal would make them back off.
-async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
+pub(super) async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
     let timeout = RECOVERY_TIMEOUT.saturating_sub(Duration::from_millis(now_millis().saturating_sub(cx.started)));
     let all = async {
         for publication in publications {
@@ -242,7 +257,7 @@ async fn struck_off(cx: &Context, peer: &PublicKey, location: &Location) {
 }
 
 /// Finds content that a node may have: in a bucket of ours, or among others' objects that are here.
-async fn find<'a>(
+pub(super) async fn find<'a>(
     cx: &Context,
     peer: &PublicKey,
     admitted: &'a [Arc<BucketPublication>],

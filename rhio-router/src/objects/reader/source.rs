@@ -20,7 +20,8 @@ use crate::objects::context::Context;
 use crate::objects::publication::Location;
 use crate::objects::publisher::content_server::{self, BlobError};
 use crate::objects::publisher::hashing;
-use crate::objects::writer::download::{self, patiently};
+use crate::objects::writer::content_stream;
+use crate::objects::writer::download::patiently;
 use crate::objects::writer::error::WriteError;
 use crate::replication::source_selection::CONNECT_TIMEOUT;
 
@@ -68,23 +69,23 @@ impl Source {
         let connection = connection.map_err(|_| Failure::Unreachable)?;
         let has_status = connection.supports(content::CAPABILITY).await;
         let _place = connection.place(Priority::User).await;
-        let (writer, mut reader) = download::request(&connection, Priority::User).await?;
-        let send = writer.into_stream()?;
+        let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
         let (offset, (hash, size)) = (range.start, (wanted.hash, wanted.size));
         if !has_status {
-            let mut body = fetch(reader.into_stream()?, send, hash, size, range);
+            let mut body = fetch(response.into_body()?, send, hash, size, range);
             let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| WriteError::Stalled)?;
             let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(WriteError::from)?;
             return Ok((Self::Peer { connection, body, _place }, first));
         }
-        let response = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(WriteError::from)?;
+        let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(WriteError::from)?;
         loop {
-            let status = patiently(&connection, reader.next_extension(content::STATUS, content::PAYLOAD_LEN)).await??;
+            let status =
+                patiently(&connection, response.frames.next_extension(content::STATUS, content::PAYLOAD_LEN)).await??;
             if *status.ok_or(StreamError::Truncated)? == content::READY {
                 break;
             }
         }
-        Self::Peer { connection, body: response.read(reader.into_stream()?), _place }.next(cx, wanted).await
+        Self::Peer { connection, body: requested.read(response.into_body()?), _place }.next(cx, wanted).await
     }
 
     /// The next piece. The range must have more.

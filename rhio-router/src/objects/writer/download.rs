@@ -12,19 +12,18 @@ use futures_util::StreamExt;
 use rhio_blobs::fetch::{Fetch, fetch};
 use rhio_core::catalog::Put;
 use rhio_core::id::PublicKey;
+use rhio_core::object::ObjectKey;
 use rhio_core::spread::WantedContent;
-use rhio_core::wire::Frame;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
-use rhio_net::protocol::content;
-use rhio_net::stream::{self, FrameReader, FrameWriter};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use super::content_stream;
 use super::error::{WriteError, stall};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::sources::ContentSource;
-use crate::runtime::timeouts::{IdleTimeout, within};
+use crate::runtime::timeouts::IdleTimeout;
 use crate::status::Rejection;
 use crate::status::diagnostic::Diagnostic;
 
@@ -34,6 +33,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_STALLS: u32 = 10;
 /// The maximum number of switches for speed alone.
 const MAX_SWITCHES: u32 = 4;
+
+/// An object's content at its sources.
+#[derive(Clone)]
+pub(super) struct Remote {
+    pub subscription: Arc<BucketSubscription>,
+    /// The catalog entry that needs it.
+    pub wanted: WantedContent,
+    pub put: Put,
+    pub priority: Priority,
+}
 
 /// The download of one range.
 pub(super) struct Delivery {
@@ -55,16 +64,11 @@ pub(super) struct Delivery {
     checked: Instant,
 }
 
-impl Delivery {
+impl Remote {
     /// Returns once a source has accepted the request.
-    pub(super) async fn begin(
-        subscription: Arc<BucketSubscription>,
-        wanted: WantedContent,
-        put: Put,
-        range: Range<u64>,
-        priority: Priority,
-    ) -> Result<Self, WriteError> {
-        let mut delivery = Self {
+    pub(super) async fn download(&self, range: Range<u64>) -> Result<Delivery, WriteError> {
+        let Self { subscription, wanted, put, priority } = self.clone();
+        let mut delivery = Delivery {
             was_advertised: subscription.sources.is_advertised(wanted),
             subscription,
             wanted,
@@ -80,7 +84,9 @@ impl Delivery {
         delivery.ask().await?;
         Ok(delivery)
     }
+}
 
+impl Delivery {
     /// The next bytes; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
         let mut idle = idle_timeout();
@@ -159,26 +165,7 @@ impl Delivery {
             subscription.sources.failed(peer);
         }
         if error.is_violation() {
-            let diagnostic = Diagnostic::from(&error).with_message(format!("rejected the content of '{key}': {error}"));
-            if subscription.status.refused_part(Rejection::Digest, &diagnostic) {
-                warn!(
-                    parent: subscription.status.span(),
-                    code = "peer_content_rejected",
-                    peer = %peer,
-                    %key,
-                    %error,
-                    "rejected object content that failed verification; check that peer's version and storage"
-                );
-            } else {
-                debug!(
-                    parent: subscription.status.span(),
-                    peer = %peer,
-                    %key,
-                    %error,
-                    "rejected object content that failed verification"
-                );
-            }
-            subscription.sources.lied(peer);
+            reject_content(subscription, peer, key, &error);
         } else {
             debug!(
                 parent: subscription.status.span(),
@@ -203,6 +190,30 @@ impl Delivery {
     }
 }
 
+/// Reports and bans a peer whose data failed verification.
+pub(super) fn reject_content(subscription: &BucketSubscription, peer: PublicKey, key: &ObjectKey, error: &WriteError) {
+    let diagnostic = Diagnostic::from(error).with_message(format!("rejected the content of '{key}': {error}"));
+    if subscription.status.refused_part(Rejection::Digest, &diagnostic) {
+        warn!(
+            parent: subscription.status.span(),
+            code = "peer_content_rejected",
+            peer = %peer,
+            %key,
+            %error,
+            "rejected object content that failed verification; check that peer's version and storage"
+        );
+    } else {
+        debug!(
+            parent: subscription.status.span(),
+            peer = %peer,
+            %key,
+            %error,
+            "rejected object content that failed verification"
+        );
+    }
+    subscription.sources.lied(peer);
+}
+
 fn idle_timeout() -> IdleTimeout {
     IdleTimeout::new(stall(), stall() * MAX_STALLS)
 }
@@ -220,29 +231,7 @@ pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Ou
     }
 }
 
-/// Opens a content stream for a blob that a message references.
-pub(crate) async fn ask(connection: &Connection) -> Result<(FrameWriter, FrameReader), WriteError> {
-    request(connection, Priority::Live).await
-}
-
-/// Opens a content stream. The priority is sent only if the peer is known to support it.
-pub(crate) async fn request(
-    connection: &Connection,
-    priority: Priority,
-) -> Result<(FrameWriter, FrameReader), WriteError> {
-    let is_supported = connection.capabilities().is_some_and(|all| all.contains(content::CAPABILITY));
-    let opening = async {
-        let (mut writer, reader) = stream::open(connection).await?;
-        match is_supported && priority > Priority::History {
-            true => writer.send_extension(content::REQUEST, &content::encode(priority)).await?,
-            false => writer.send(&Frame::Blob).await?,
-        }
-        Ok((writer, reader))
-    };
-    within(stall(), opening).await
-}
-
 async fn open(source: &ContentSource, put: &Put, range: Range<u64>, priority: Priority) -> Result<Fetch, WriteError> {
-    let (writer, reader) = request(&source.connection, priority).await?;
-    Ok(fetch(reader.into_stream()?, writer.into_stream()?, put.hash, put.size, range))
+    let (send, response) = content_stream::open(&source.connection, priority).await?;
+    Ok(fetch(response.into_body()?, send, put.hash, put.size, range))
 }

@@ -3,8 +3,10 @@
 //! [`rhio_policy::bucket`] chooses the requests and decides what happens to an existing object. These modules do the IO.
 
 pub mod adoption;
+pub mod content_stream;
 pub mod copy;
 pub mod delete;
+pub mod delta;
 pub mod destination;
 pub mod download;
 pub mod error;

@@ -1,0 +1,54 @@
+//! Opens the stream on which a peer is asked for content, in the best form that the peer supports.
+
+use rhio_blobs::chunks::{ChunkReader, RecvStream};
+use rhio_blobs::serve::SendStream;
+use rhio_core::wire::Frame;
+use rhio_net::connection::Connection;
+use rhio_net::priority::Priority;
+use rhio_net::protocol::content;
+use rhio_net::savings::{Method, Savings};
+use rhio_net::stream::{self, FrameReader};
+
+use super::error::{WriteError, stall};
+use crate::runtime::timeouts::within;
+
+/// The receiving half of a content stream.
+pub(crate) struct Response {
+    /// For the status frames that precede the response to a user request.
+    pub(crate) frames: FrameReader,
+    /// Set if the response comes in chunks.
+    savings: Option<Savings>,
+}
+
+impl Response {
+    /// The bytes of the iroh-blobs response.
+    pub(crate) fn into_body(self) -> Result<impl RecvStream, WriteError> {
+        let recv = self.frames.into_stream()?;
+        Ok(match self.savings {
+            Some(savings) => ChunkReader::new(recv, move |bytes| savings.add(Method::Compression, bytes)),
+            None => ChunkReader::unframed(recv),
+        })
+    }
+}
+
+/// Opens a content stream, without waiting for the peer's capabilities. The caller sends the iroh-blobs request.
+pub(crate) async fn open(
+    connection: &Connection,
+    priority: Priority,
+) -> Result<(impl SendStream + use<>, Response), WriteError> {
+    let supports = |name| connection.capabilities().is_some_and(|all| all.contains(name));
+    let is_chunked = supports(content::ZSTD_CAPABILITY);
+    let opening = async {
+        let (mut writer, frames) = stream::open(connection).await?;
+        if is_chunked {
+            writer.send_extension(content::ZSTD_REQUEST, &content::encode(priority)).await?;
+        } else if supports(content::CAPABILITY) && priority > Priority::History {
+            writer.send_extension(content::REQUEST, &content::encode(priority)).await?;
+        } else {
+            writer.send(&Frame::Blob).await?;
+        }
+        let savings = is_chunked.then(|| connection.savings().clone());
+        Ok((writer.into_stream()?, Response { frames, savings }))
+    };
+    within(stall(), opening).await
+}
