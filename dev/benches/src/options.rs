@@ -74,6 +74,36 @@ pub struct Options {
     /// Over links only payloads of this kind
     #[arg(long, value_enum)]
     pub payload: Option<Payload>,
+    /// Senders of `--only congestion`, separated by commas [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    sender: Vec<Sender>,
+    /// Seconds for which a sender and TCP share a link [default: 40, quick: 8]
+    #[arg(long, value_name = "SECONDS")]
+    shared_for: Option<u64>,
+}
+
+/// What sends in a measurement of congestion control.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Sender {
+    /// rhio's transport with its own controller
+    Own,
+    /// The same with the QUIC library's BBRv3
+    Bbr3,
+    /// The same with the QUIC library's CUBIC
+    Cubic,
+    /// Two daemons that replicate an object
+    Daemon,
+}
+
+impl Sender {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Own => "rhio",
+            Self::Bbr3 => "noq BBRv3",
+            Self::Cubic => "noq CUBIC",
+            Self::Daemon => "rhio daemons",
+        }
+    }
 }
 
 /// A make of S3 servers.
@@ -102,6 +132,8 @@ pub enum Part {
     Reconnect,
     /// Memory when nothing happens, and the state of messages that come one by one
     Footprint,
+    /// CPU and NATS connections of 30 and of 300 idle streams
+    IdleStreams,
     /// What an app's own signature costs
     Signing,
     /// Collection writes beside plain KV puts; memory and restart time with many entities
@@ -130,10 +162,18 @@ pub enum Part {
     LinkMessages,
     /// Of these, only the objects
     LinkObjects,
+    /// CSV and JSON objects over a link of 100 Mbit/s, which needs root
+    Compressed,
+    /// A large object with 1 % changed, over an emulated link, which needs root
+    Delta,
     /// Objects from one node and from two, over a link of 100 Mbit/s each, which needs root
     Providers,
+    /// Congestion controllers on lossy links and against TCP, which needs root
+    Congestion,
     /// Ranged reads through a light node over an emulated link, which needs root
     OnDemand,
+    /// IP bytes per small message over an emulated link, which needs root
+    WireBytes,
     /// What leaves an author that has 1, 5, 10 and 20 readers: only when it is named
     FanOut,
     /// Of these, only 5 and 10 readers that do not forward, and the ratio of their times
@@ -147,8 +187,15 @@ impl Part {
             Self::CatchUp | Self::Live | Self::Latency | Self::Reconnect | Self::Footprint | Self::Signing => {
                 Some(Self::Messages)
             }
+            Self::IdleStreams => Some(Self::Messages),
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
-            Self::LinkMessages | Self::LinkObjects | Self::Providers | Self::OnDemand => Some(Self::Links),
+            Self::WireBytes
+            | Self::LinkMessages
+            | Self::LinkObjects
+            | Self::Compressed
+            | Self::Providers
+            | Self::OnDemand => Some(Self::Links),
+            Self::Congestion | Self::Delta => Some(Self::Links),
             Self::NoForwarding => Some(Self::FanOut),
             Self::Messages
             | Self::Blobs
@@ -229,6 +276,17 @@ impl Options {
     /// Turns of each link: there are many of them.
     pub fn link_repetitions(&self) -> usize {
         self.repetitions.unwrap_or(1).max(1)
+    }
+
+    /// The senders whose congestion control is measured.
+    pub fn senders(&self) -> Vec<Sender> {
+        if self.sender.is_empty() { Sender::value_variants().to_vec() } else { self.sender.clone() }
+    }
+
+    /// How long a sender runs alone on a link, and beside TCP.
+    pub fn congestion_times(&self) -> (Duration, Duration) {
+        let (alone, shared) = if self.quick { (3, 8) } else { (10, 40) };
+        (Duration::from_secs(alone), Duration::from_secs(self.shared_for.unwrap_or(shared).max(1)))
     }
 
     /// Messages in common before a reconnect.

@@ -94,11 +94,26 @@ impl Servers {
 
     /// Puts many there.
     pub async fn many(&self, key: &'static str, count: u64, size: usize) -> anyhow::Result<Source> {
+        let random = |_| {
+            let mut content = vec![0; size];
+            fastrand::fill(&mut content);
+            content
+        };
+        self.generated(key, count, size, random).await
+    }
+
+    /// The same, with `size` bytes of content for each object's number.
+    pub async fn generated(
+        &self,
+        key: &'static str,
+        count: u64,
+        size: usize,
+        content: impl Fn(u64) -> Vec<u8>,
+    ) -> anyhow::Result<Source> {
         let bucket = self.a.create_bucket(&format!("{key}-source")).await;
         let put = async |number: u64| {
             let name = format!("folder-{}/object-{number}", number % 10);
-            let mut content = vec![0; size];
-            fastrand::fill(&mut content);
+            let content = content(number);
             let hash = hash(&content)?;
             bucket.put(&name, content).await;
             anyhow::Ok((name, hash))
@@ -146,6 +161,11 @@ impl Servers {
         let found = content_hash(&client(&self.a, bucket)?, key).await?;
         ensure!(found == hash, "'{key}' was imported wrong");
         Ok(())
+    }
+
+    /// Reads and hashes one object.
+    pub async fn hash_of(&self, server: Place, bucket: &str, key: &str) -> anyhow::Result<BlobHash> {
+        content_hash(&client(self.at(server), bucket)?, key).await
     }
 }
 

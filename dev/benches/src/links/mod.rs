@@ -1,9 +1,13 @@
 //! Messages and [`objects`] over links that are long, narrow, and lose packets: rhio beside NATS's leaf-node source, and
 //! beside rclone, on the same emulated link in the same run. And objects that [several nodes](providers) have.
 
+mod compressed;
+mod congestion;
+mod delta;
 mod objects;
 mod on_demand;
 mod providers;
+mod wire_bytes;
 
 use std::time::{Duration, Instant};
 
@@ -64,8 +68,12 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
         messages(options, report, failed).await;
     }
     objects::run(options, report, failed).await;
+    compressed::run(options, report, failed).await;
+    delta::run(options, report, failed).await;
     providers::run(options, report, failed).await;
     on_demand::run(options, report, failed).await;
+    wire_bytes::run(options, report, failed).await;
+    congestion::run(options, report, failed).await;
 }
 
 async fn messages(options: &Options, report: &mut Report, failed: &mut Vec<String>) {

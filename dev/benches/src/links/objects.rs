@@ -8,8 +8,8 @@ use testkit::wan::{Site, Wan};
 
 use crate::blobs::{Bucket, Nodes, Place, Rclone, Servers, Source, Store};
 use crate::options::{Options, Part, Side};
-use crate::report::Report;
 use crate::report::links::Point;
+use crate::report::{Report, Target};
 use crate::usage::settle;
 
 use super::{line, points};
@@ -47,23 +47,40 @@ async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -
                     let what = format!("turn {}, {point:?}, {}, {who}", turn + 1, source.key);
                     eprintln!("{what}");
                     let bucket = servers.bucket(Place::B).await;
-                    let result = measure(*point, side, (&servers, source, &bucket), rclone.as_ref(), report).await;
-                    crate::keep(failed, &what, result);
+                    let result = transfer(*point, side, (&servers, source, &bucket), rclone.as_ref()).await;
+                    if let Ok(Some((took, _))) = result {
+                        report.links.add(
+                            source.key,
+                            *point,
+                            side,
+                            source.bytes as f64 * 8.0 / 1e6 / took.as_secs_f64(),
+                        );
+                    }
+                    crate::keep(failed, &what, result.map(drop));
                     servers.remove(Place::B, &bucket).await;
                 }
             }
         }
     }
+    for source in &sources {
+        let worst = links.iter().map(|point| report.links.ratio(source.key, point)).fold(f64::NAN, f64::min);
+        report.ratio(
+            format!("{} random objects, worst link", source.key),
+            "tuned rclone",
+            worst,
+            Target::AtLeast(0.95),
+        );
+    }
     Ok(())
 }
 
-async fn measure(
+/// Copies a source over a link. Returns the time and the IP bytes towards the destination; `None` without rclone.
+pub(super) async fn transfer(
     point: Point,
     side: Side,
     (servers, source, bucket): (&Servers, &Source, &str),
     rclone: Option<&Rclone>,
-    report: &mut Report,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<(Duration, u64)>> {
     let wan = Wan::try_new(2)?;
     wan.set_all(line(&point));
     let (from, to) = (window(wan.site(0), &servers.a)?, window(wan.site(1), &servers.b)?);
@@ -83,15 +100,14 @@ async fn measure(
             let endpoints = [format!("http://{}:{from}", wan.site(0).address()), format!("http://127.0.0.1:{to}")];
             rclone.copy_at(wan.site(1), servers.a.provider(), endpoints, &source.bucket, bucket).await?.time
         }
-        (Side::Source, None) => return Ok(()),
+        (Side::Source, None) => return Ok(None),
     };
     servers.check(source, bucket).await?;
-    report.links.add(source.key, point, side, source.bytes as f64 * 8.0 / 1e6 / took.as_secs_f64());
-    Ok(())
+    Ok(Some((took, wan.carried(0, 1).bytes)))
 }
 
 /// A port of a site that leads to a server outside.
-fn window(site: &Site, server: &Store) -> anyhow::Result<u16> {
+pub(super) fn window(site: &Site, server: &Store) -> anyhow::Result<u16> {
     let port = server.endpoint().rsplit(':').next().unwrap_or_default().parse()?;
     site.open_window(port)?;
     Ok(port)

@@ -110,10 +110,15 @@ impl LinkReport {
         out
     }
 
+    /// rhio's median over the baseline's; NaN if either is missing.
+    pub fn ratio(&self, key: &str, point: &Point) -> f64 {
+        median(&self.of(key, point, Side::Rhio)) / median(&self.of(key, point, Side::Source))
+    }
+
     /// Both sides, and their ratio.
     fn pair(&self, key: &str, point: &Point, digits: usize) -> [String; 3] {
         let [source, rhio] = [Side::Source, Side::Rhio].map(|side| self.of(key, point, side));
-        let ratio = median(&rhio) / median(&source);
+        let ratio = self.ratio(key, point);
         let ratio = if ratio.is_finite() { format!("{ratio:.2}") } else { "-".to_owned() };
         [spread(&source, digits), spread(&rhio, digits), ratio]
     }
