@@ -293,6 +293,10 @@ relay:
     keys:
       cert: tls.crt
       key: tls.key
+  # Every URL under which nodes list the relay. Behind an ingress, nodes bind their login to it.
+  urls: []
+  # true or false: refuse logins that another relay could have obtained from a node. Empty: true with a certificate.
+  requireBoundLogin: ""
   # Rate limit per node, such as 10Mbit/s. Empty: no limit.
   maxRate: ""
   maxConnections: 1024

@@ -26,6 +26,7 @@ pub mod protocol;
 pub mod records;
 mod registry;
 pub mod relay;
+pub mod relay_login;
 pub mod savings;
 pub mod settings;
 pub mod stream;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use iroh::{Endpoint, RelayConfig, RelayUrl};
+use iroh::{Endpoint, RelayConfig, RelayUrl, RelayUrlParseError};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use thiserror::Error;
@@ -35,6 +35,13 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RelayEr
     let found = CertificateDer::pem_file_iter(path).map_err(|e| bad(e.to_string()))?;
     let found: Vec<_> = found.collect::<Result<_, _>>().map_err(|e| bad(e.to_string()))?;
     if found.is_empty() { Err(bad("the file contains no PEM certificate".to_owned())) } else { Ok(found) }
+}
+
+/// Parses a relay's URL and drops its path: relays serve `/relay` and `/ping` at the root.
+pub(crate) fn parse_url(text: &str) -> Result<RelayUrl, RelayUrlParseError> {
+    let mut url = (*text.parse::<RelayUrl>()?).clone();
+    url.set_path("/");
+    Ok(url.into())
 }
 
 /// Others find this node at the relay that it has chosen. When that one is gone, it chooses another. The library would do so by

@@ -5,6 +5,12 @@
 {{- if $relay.tls.existingSecret }}
 {{- $_ := set $settings "tls" (dict "cert" (printf "/etc/rhio-tls/%s" $relay.tls.keys.cert) "key" (printf "/etc/rhio-tls/%s" $relay.tls.keys.key)) }}
 {{- end }}
+{{- with $relay.urls }}
+{{- $_ := set $settings "urls" . }}
+{{- end }}
+{{- if kindIs "bool" $relay.requireBoundLogin }}
+{{- $_ := set $settings "require_bound_login" $relay.requireBoundLogin }}
+{{- end }}
 {{- with $relay.maxConnections }}
 {{- $_ := set $settings "max_connections" (int .) }}
 {{- end }}

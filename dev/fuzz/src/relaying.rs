@@ -1,13 +1,19 @@
 //! What nodes say to a relay: read without a panic, and handed on with only the first byte and the key changed.
 
 use bytes::BytesMut;
+use data_encoding::BASE64URL_NOPAD;
 use rhio_core::relaying::{CHALLENGE_LEN, MAX_MESSAGE, Said, gone, ping, proven, read};
+use rhio_net::relay_login::{verify_session, verify_url};
 
 const FROM: [u8; 32] = [0xa5; 32];
 
 pub fn run(input: &[u8]) {
     // Nobody can sign by chance.
     assert!(proven(input, &[1; CHALLENGE_LEN]).is_err());
+    assert!(verify_url(input, &[1; CHALLENGE_LEN], &["https://relay.example.org/".to_owned()]).is_err());
+    for header in [input, BASE64URL_NOPAD.encode(input).as_bytes()] {
+        assert!(verify_session(header, |_, _| Some([9; 32])).is_none());
+    }
     let Ok(said) = read(BytesMut::from(input), &FROM) else { return };
     match said {
         Said::Packet { to, message } => {
@@ -21,5 +27,8 @@ pub fn run(input: &[u8]) {
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let packet = |kind: u8| [&[kind][..], &[7; 32], b"\0sealed"].concat();
-    vec![packet(4), packet(5), ping().to_vec(), gone(&FROM).to_vec(), [&[1][..], &[7; 32], &[64], &[9; 64]].concat()]
+    let key = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key();
+    let signed = [&key.as_bytes()[..], &[64], &[9; 64]].concat();
+    let (response, header) = ([&[1], &signed[..]].concat(), [&signed[..], &[9; 16]].concat());
+    vec![packet(4), packet(5), ping().to_vec(), gone(&FROM).to_vec(), response, header]
 }

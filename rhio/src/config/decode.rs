@@ -164,6 +164,15 @@ fn relay(table: Table) -> Relay {
         }
         section.done();
     }
+    let urls = table.get("urls").map(|item| item.list("a list of relay URLs")).unwrap_or_default();
+    relay.urls = urls.iter().filter_map(relay_url).collect();
+    relay.require_bound_login = relay.tls.is_some();
+    if let Some(item) = table.get("require_bound_login") {
+        set(&mut relay.require_bound_login, switch(&item));
+        if relay.require_bound_login && relay.tls.is_none() && urls.is_empty() {
+            item.problem("needs relay.tls or relay.urls; without them no node can log in".to_owned());
+        }
+    }
     let most = table.get("max_connections").and_then(|item| item.number(1, 100_000, "a number of connections"));
     set(&mut relay.max_connections, most.map(|most| most as usize));
     relay.max_rate = table.get("max_rate").and_then(|item| item.parse(RATE, parse_rate));

@@ -160,6 +160,10 @@ pub struct Relay {
     pub bind_port: u16,
     /// Its certificate; `None`: plain HTTP, for an ingress that has one.
     pub tls: Option<RelayTls>,
+    /// The URLs under which nodes reach it. They let a node bind its login to this relay through a TLS proxy.
+    pub urls: Vec<String>,
+    /// Whether it refuses logins that another relay could have obtained from a node. Default: only with `tls`.
+    pub require_bound_login: bool,
     /// UDP port at which nodes ask for the address that they are seen at. 0: none. Without a certificate there is none
     /// either. Default 7842, which is where nodes ask.
     pub address_port: u16,
@@ -183,6 +187,8 @@ impl Default for Relay {
         Self {
             bind_port: DEFAULT_RELAY_PORT,
             tls: None,
+            urls: Vec::new(),
+            require_bound_login: false,
             address_port: rhio_net::observer::DEFAULT_PORT,
             max_connections: 1024,
             max_rate: None,

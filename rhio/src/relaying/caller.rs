@@ -15,6 +15,7 @@ use super::allowance::Allowance;
 use super::exchange::{Key, Outbox, Own, Waiting};
 use super::greeting::Socket;
 use super::house::House;
+use super::login::Binding;
 
 /// A node that has said nothing for so long is asked whether it is there. It asks too, when it hears nothing for 15 s.
 const SILENCE: Duration = Duration::from_secs(15);
@@ -26,10 +27,10 @@ const STUCK: Duration = Duration::from_secs(10);
 const MAX_REMEMBERED: usize = 4096;
 
 /// Hands on what a node says, and tells it what others say, until it leaves.
-pub(super) async fn serve(socket: Socket, node: Key, house: &House) -> Result<()> {
+pub(super) async fn serve(socket: Socket, node: Key, binding: Binding, house: &House) -> Result<()> {
     let (outbox, waiting) = Outbox::new();
     let own = outbox.own();
-    let number = house.exchange.enter(node, outbox);
+    let number = house.exchange.enter(node, outbox, binding != Binding::Unbound);
     let (sink, stream) = socket.split();
     let mut sent_to = HashSet::new();
     let ended = tokio::select! {

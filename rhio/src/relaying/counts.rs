@@ -27,6 +27,8 @@ pub(super) struct Counts {
 pub(super) enum Refusal {
     /// The node is not listed.
     Unlisted,
+    /// Its login is not bound to this relay.
+    Unbound,
     /// There are too many.
     Full,
     /// It did not say what a node says, or not in time.
@@ -59,7 +61,7 @@ impl Counts {
             over: dropped.with_label_values(&["rate"]),
         };
         // So that each begins at 0.
-        for reason in [Refusal::Unlisted, Refusal::Full, Refusal::Nonsense] {
+        for reason in [Refusal::Unlisted, Refusal::Unbound, Refusal::Full, Refusal::Nonsense] {
             counts.of(reason).reset();
         }
         Ok(counts)
@@ -68,6 +70,7 @@ impl Counts {
     fn of(&self, reason: Refusal) -> IntCounter {
         let label = match reason {
             Refusal::Unlisted => "unlisted",
+            Refusal::Unbound => "unbound",
             Refusal::Full => "full",
             Refusal::Nonsense => "protocol",
         };

@@ -88,6 +88,7 @@ impl Waiting {
 struct Seat {
     number: u64,
     outbox: Outbox,
+    is_bound: bool,
 }
 
 /// Everybody who is there.
@@ -110,15 +111,18 @@ impl Exchange {
     }
 
     /// A node is there. Its oldest connection ends when it has too many: nobody writes to it any more.
-    pub(super) fn enter(&self, node: Key, outbox: Outbox) -> u64 {
+    ///
+    /// Connections with a bound login rank above the others, so a relayed login neither gets their packets nor evicts them.
+    pub(super) fn enter(&self, node: Key, outbox: Outbox, is_bound: bool) -> u64 {
         let mut seats = self.seats.write().unwrap_or_else(PoisonError::into_inner);
         seats.next += 1;
         let number = seats.next;
         let own = seats.of.entry(node).or_default();
-        if own.len() >= MAX_PER_NODE {
+        own.push(Seat { number, outbox, is_bound });
+        own.sort_by_key(|seat| (seat.is_bound, seat.number));
+        if own.len() > MAX_PER_NODE {
             own.remove(0);
         }
-        own.push(Seat { number, outbox });
         self.count(&seats);
         number
     }
@@ -179,8 +183,8 @@ mod tests {
     async fn a_packet_goes_to_the_last_connection_of_a_node_and_to_an_older_one_when_that_is_over() {
         let exchange = exchange();
         let ((old, mut at_old), (new, mut at_new)) = (Outbox::new(), Outbox::new());
-        exchange.enter(A, old);
-        let number = exchange.enter(A, new);
+        exchange.enter(A, old, true);
+        let number = exchange.enter(A, new, true);
         exchange.hand_on(&A, Bytes::from_static(b"one"));
         assert_eq!(at_new.next().await.unwrap(), "one");
         exchange.leave(&A, number, &HashSet::new());
@@ -195,8 +199,8 @@ mod tests {
     async fn who_was_sent_something_hears_when_the_sender_is_gone() {
         let exchange = exchange();
         let ((a, _at_a), (b, mut at_b)) = (Outbox::new(), Outbox::new());
-        let number = exchange.enter(A, a);
-        exchange.enter(B, b);
+        let number = exchange.enter(A, a, true);
+        exchange.enter(B, b, true);
         exchange.leave(&A, number, &HashSet::from([B]));
         assert_eq!(at_b.next().await.unwrap(), gone(&A));
         assert_eq!(exchange.counts.nodes.get(), 1);

@@ -1,44 +1,56 @@
-//! What comes before a node is at the relay: the request for a WebSocket, and the proof of its key.
+//! What comes before a node is at the relay: the request for a WebSocket, and the decision about it.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, anyhow, ensure};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use data_encoding::BASE64;
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::SinkExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use rhio_core::id::PublicKey;
-use rhio_core::relaying::{CHALLENGE_LEN, MAX_MESSAGE, admitted, challenge, proven, refused};
-use tokio::io::{AsyncRead, AsyncWrite};
+use rhio_core::relaying::{MAX_MESSAGE, admitted, refused};
+use rhio_net::relay_login::{CLIENT_AUTH_HEADER, ProtocolVersion};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 use tokio_websockets::{Limits, Message, ServerBuilder, WebSocketStream};
 
 /// Longest header of a request.
 const MAX_HEADER: usize = 16 * 1024;
 /// Where nodes ask for a WebSocket, and where they measure how far the relay is.
 const PATHS: (&str, &str) = ("/relay", "/ping");
-/// The versions of the protocol, the newest first. What differs are messages that this relay does not send.
-const VERSIONS: [&str; 2] = ["iroh-relay-v2", "iroh-relay-v1"];
+/// The versions of the protocol, the newest first. They differ in the login, and in messages that this relay does not send.
+const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3, ProtocolVersion::V2, ProtocolVersion::V1];
 /// What a WebSocket's key is hashed with, by its standard.
 const WEBSOCKET: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
+/// An accepted connection, with or without TLS.
+pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 /// A node's connection.
-pub(super) type Socket = WebSocketStream<TokioIo<Upgraded>>;
+pub(super) type Socket = WebSocketStream<Stream>;
 
-/// Answers one HTTP request. When it was for a WebSocket, this is it.
-pub(super) async fn answer<S>(stream: S) -> Result<Option<Socket>>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let asked: Arc<Mutex<Option<OnUpgrade>>> = Arc::default();
+/// A WebSocket whose client has not logged in yet.
+pub(super) struct Opened {
+    pub(super) socket: Socket,
+    pub(super) version: ProtocolVersion,
+    /// The client's signature over its TLS session, unverified.
+    pub(super) auth_header: Option<HeaderValue>,
+}
+
+/// Answers one HTTP request. When it was for a WebSocket, this is it. Version 3 is offered only by a relay that knows its URLs.
+pub(super) async fn answer(stream: Stream, has_urls: bool) -> Result<Option<Opened>> {
+    let asked: Mutex<Option<(OnUpgrade, ProtocolVersion, Option<HeaderValue>)>> = Mutex::default();
     let service = service_fn(|mut request: Request<Incoming>| {
-        let response = respond(&request);
-        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            *asked.lock().unwrap_or_else(PoisonError::into_inner) = Some(hyper::upgrade::on(&mut request));
+        let version = negotiate(request.headers(), has_urls);
+        let response = respond(&request, version);
+        if let (StatusCode::SWITCHING_PROTOCOLS, Some(version)) = (response.status(), version) {
+            let auth_header = request.headers_mut().remove(CLIENT_AUTH_HEADER);
+            let upgrade = hyper::upgrade::on(&mut request);
+            *asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((upgrade, version, auth_header));
         }
         async { Ok::<_, Infallible>(response) }
     });
@@ -48,13 +60,24 @@ where
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades()
         .await?;
-    let Some(upgrade) = asked.lock().unwrap_or_else(PoisonError::into_inner).take() else { return Ok(None) };
-    let stream = TokioIo::new(upgrade.await?);
+    let asked = asked.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let Some((upgrade, version, auth_header)) = asked else { return Ok(None) };
+    // The login needs the TLS session.
+    let parts = upgrade.await?.downcast::<TokioIo<Stream>>().map_err(|_| anyhow!("unexpected stream type"))?;
+    ensure!(parts.read_buf.is_empty(), "client sent data before the upgrade");
     let limits = Limits::default().max_payload_len(Some(MAX_MESSAGE));
-    Ok(Some(ServerBuilder::new().limits(limits).serve(stream)))
+    let socket = ServerBuilder::new().limits(limits).serve(parts.io.into_inner());
+    Ok(Some(Opened { socket, version, auth_header }))
 }
 
-fn respond(request: &Request<Incoming>) -> Response<Body> {
+/// The newest version that both sides support.
+fn negotiate(asked: &HeaderMap, has_urls: bool) -> Option<ProtocolVersion> {
+    let offered = asked.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
+    let mut supported = VERSIONS.into_iter().filter(|version| has_urls || *version < ProtocolVersion::V3);
+    supported.find(|version| offered.split(',').any(|name| name.trim() == version.to_str()))
+}
+
+fn respond(request: &Request<Incoming>, version: Option<ProtocolVersion>) -> Response<Body> {
     let status = |status: StatusCode| {
         let mut response = Response::new(Body::from(status.canonical_reason().unwrap_or_default()));
         *response.status_mut() = status;
@@ -63,7 +86,7 @@ fn respond(request: &Request<Incoming>) -> Response<Body> {
     match request.uri().path() {
         _ if request.method() != "GET" => status(StatusCode::METHOD_NOT_ALLOWED),
         path if path == PATHS.1 => status(StatusCode::OK),
-        path if path == PATHS.0 => match switching(request.headers()) {
+        path if path == PATHS.0 => match version.and_then(|version| switching(request.headers(), version)) {
             Some(headers) => {
                 let mut response = status(StatusCode::SWITCHING_PROTOCOLS);
                 *response.body_mut() = Body::empty();
@@ -77,14 +100,12 @@ fn respond(request: &Request<Incoming>) -> Response<Body> {
 }
 
 /// The headers that open a WebSocket, when it was asked for in a way that this relay knows.
-fn switching(asked: &HeaderMap) -> Option<HeaderMap> {
+fn switching(asked: &HeaderMap, version: ProtocolVersion) -> Option<HeaderMap> {
     let text = |name: header::HeaderName| asked.get(name).and_then(|value| value.to_str().ok());
     let is_websocket = text(header::UPGRADE)?.eq_ignore_ascii_case("websocket");
     if !is_websocket || text(header::SEC_WEBSOCKET_VERSION)? != "13" {
         return None;
     }
-    let offered = text(header::SEC_WEBSOCKET_PROTOCOL)?;
-    let version = VERSIONS.into_iter().find(|known| offered.split(',').any(|name| name.trim() == *known))?;
     let mut hash = ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY);
     hash.update(asked.get(header::SEC_WEBSOCKET_KEY)?.as_bytes());
     hash.update(WEBSOCKET);
@@ -93,22 +114,8 @@ fn switching(asked: &HeaderMap) -> Option<HeaderMap> {
         (header::CONNECTION, HeaderValue::from_static("upgrade")),
         (header::UPGRADE, HeaderValue::from_static("websocket")),
         (header::SEC_WEBSOCKET_ACCEPT, accepted),
-        (header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(version)),
+        (header::SEC_WEBSOCKET_PROTOCOL, version.to_header_value()),
     ]))
-}
-
-/// Has a node prove its key. The node still waits for an answer.
-pub(super) async fn identify(socket: &mut Socket) -> Result<PublicKey> {
-    let mut random = [0; CHALLENGE_LEN];
-    let system = ring::rand::SystemRandom::new();
-    ring::rand::SecureRandom::fill(&system, &mut random)
-        .map_err(|_| anyhow::anyhow!("failed to generate a random challenge"))?;
-    socket.send(Message::binary(challenge(&random))).await?;
-    let answer = socket.next().await.context("client disconnected during the handshake")??;
-    if !answer.is_binary() {
-        bail!("client sent a non-binary handshake response");
-    }
-    Ok(proven(answer.as_payload(), &random)?)
 }
 
 /// Tells a node whether it may use the relay.
@@ -135,6 +142,8 @@ mod tests {
 
     #[test]
     fn a_websocket_is_opened_for_who_asks_for_a_known_version() {
+        assert_eq!(negotiate(&headers(header::ORIGIN, "x"), true), Some(ProtocolVersion::V3));
+        let switching = |asked: &HeaderMap| switching(asked, negotiate(asked, false)?);
         let answer = switching(&headers(header::ORIGIN, "x")).unwrap();
         assert_eq!(answer[header::SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert_eq!(answer[header::SEC_WEBSOCKET_PROTOCOL], "iroh-relay-v2");

@@ -8,9 +8,10 @@ mod door;
 mod exchange;
 mod greeting;
 mod house;
+mod login;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -19,6 +20,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use rhio_net::observer::Observer;
+use rhio_net::relay_login::signed_url;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +33,7 @@ use crate::control::http;
 use crate::shutdown::{ControlEvent, Signals};
 use certificate::Certificate;
 use counts::Counts;
-use door::Door;
+use door::{Door, Throttle};
 use house::House;
 
 /// How often the configuration file is looked at.
@@ -106,10 +108,20 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
         %address,
         tls = tls.is_some(),
         address_port = relay.address_port,
+        require_bound_login = relay.require_bound_login,
         "listening for nodes on TCP"
     );
     let places = Arc::new(Semaphore::new(relay.max_connections));
-    let door = Door { house: Arc::clone(&house), tls, places, logged: Mutex::default() };
+    let urls = relay.urls.iter().map(|url| signed_url(url).with_context(|| format!("invalid URL {url} in relay.urls")));
+    let door = Door {
+        house: Arc::clone(&house),
+        tls,
+        places,
+        urls: urls.collect::<Result<_>>()?,
+        require_bound_login: relay.require_bound_login,
+        unlisted_log: Throttle::default(),
+        unbound_log: Throttle::default(),
+    };
     tasks.spawn(door.run(listener, stop.clone()));
     if config.http_bind_port != 0 {
         let listener = http::bind(config.http_bind_address, config.http_bind_port).await?;

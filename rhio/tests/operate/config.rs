@@ -104,7 +104,8 @@ blobs_dir: "b"
 network:
   {{ gossip: false, discovery: true, mdns: true, addresses: ["rhio.example.org", "192.0.2.7"],
      relays: ["https://r.example"], relay_ca: "r.pem", compression: never, max_rate: 8Mbit/s }}
-relay: {{ bind_port: 443, tls: {{ cert: "c.pem", key: "k.pem" }}, address_port: 0, max_connections: 9, max_rate: 1MB/s }}
+relay: {{ bind_port: 443, tls: {{ cert: "c.pem", key: "k.pem" }}, address_port: 0, max_connections: 9, max_rate: 1MB/s,
+  urls: ["https://r.example"], require_bound_login: false }}
 nats:
   endpoint: "a:1, tls-free.example:2,[::1]:3"
   credentials: {{ token: 0123 }}
@@ -152,7 +153,15 @@ subscribe:
     };
     assert_eq!(config.network, network);
     let tls = Some(RelayTls { cert: "c.pem".into(), key: "k.pem".into() });
-    let relay = Relay { bind_port: 443, tls, address_port: 0, max_connections: 9, max_rate: Some(1_000_000) };
+    let relay = Relay {
+        bind_port: 443,
+        tls,
+        urls: vec!["https://r.example".to_owned()],
+        require_bound_login: false,
+        address_port: 0,
+        max_connections: 9,
+        max_rate: Some(1_000_000),
+    };
     assert_eq!(config.relay, relay);
     let endpoints: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
     assert_eq!(endpoints, ["a:1", "tls-free.example:2", "[::1]:3"]);

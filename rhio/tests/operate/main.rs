@@ -26,6 +26,7 @@ mod lifecycle;
 mod names;
 mod panics;
 mod relay;
+mod relay_logins;
 mod reload;
 mod secrets;
 mod status;

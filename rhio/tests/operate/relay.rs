@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 
 /// A relay on this machine. Nodes may find the direct way afterwards; here it is about being let in.
 pub struct Relay {
-    rhio: Rhio,
-    port: PortLease,
+    pub rhio: Rhio,
+    pub port: PortLease,
     tls: String,
 }
 
@@ -49,7 +49,7 @@ impl Relay {
     }
 
     /// Waits until a metric is at least so large.
-    async fn until(&self, name: &str, least: f64) {
+    pub async fn until(&self, name: &str, least: f64) {
         eventually!(SOON, name, {
             let page = self.rhio.get("/metrics").await.body;
             let line = page.lines().find(|line| line.starts_with(name)).map(str::to_owned);
@@ -61,16 +61,21 @@ impl Relay {
     /// A node that knows nobody's address but the relay's.
     async fn node(&self, key: &SigningKey, authority: Option<&Path>) -> (Network, mpsc::Receiver<Connection>) {
         let scheme = if authority.is_some() { "https" } else { "http" };
-        let transport = Transport {
-            relays: vec![format!("{scheme}://localhost:{}", self.port.port())],
-            relay_roots: authority.map(|file| certificates(file).expect("a certificate")).unwrap_or_default(),
-            ..Transport::default()
-        };
-        Network::bind_as(key, "network", 0, &transport).await.expect("a free port")
+        node_at(&format!("{scheme}://localhost:{}", self.port.port()), key, authority).await
     }
 }
 
-async fn dial(from: &Network, to: &SigningKey) -> Result<Connection, NetworkError> {
+/// A node whose only relay has this URL.
+pub async fn node_at(url: &str, key: &SigningKey, authority: Option<&Path>) -> (Network, mpsc::Receiver<Connection>) {
+    let transport = Transport {
+        relays: vec![url.to_owned()],
+        relay_roots: authority.map(|file| certificates(file).expect("a certificate")).unwrap_or_default(),
+        ..Transport::default()
+    };
+    Network::bind_as(key, "network", 0, &transport).await.expect("a free port")
+}
+
+pub async fn dial(from: &Network, to: &SigningKey) -> Result<Connection, NetworkError> {
     from.dial(to.verifying_key().into(), &[]).await
 }
 
