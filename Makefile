@@ -35,7 +35,11 @@ test-all: ## Runs test and test-extra
 
 .PHONY: test-release
 test-release: ## Runs only the tests that are too slow for CI
-	@scripts/test release compat kubernetes
+	@scripts/test release compat relays kubernetes
+
+.PHONY: test-relays
+test-relays: ## Tests nodes at iroh's relay and at released relays (needs root); part of test-release
+	@scripts/test relays
 
 .PHONY: test-kubernetes
 test-kubernetes: ## Tests the chart and failover on real pods (ARGS: pytest's); part of test-release
@@ -109,8 +113,9 @@ demo: demo-servers ## Two clusters on this machine, replicating until Ctrl-C (ON
 
 .PHONY: bench
 bench: demo-servers ## Measures speed beside NATS's own replication and rclone (ARGS=--quick, ARGS=--help)
+	@scripts/servers rclone
 	@$(CARGO) build --release --bin rhio --bin bench
-	@$(CARGO) run --quiet --release --bin bench -- $(ARGS)
+	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet --release --bin bench -- $(ARGS)
 
 .PHONY: bench-failover
 bench-failover: ## Measures failover times on real pods (ARGS='--runs 5', ARGS=--help)

@@ -70,13 +70,13 @@ export_commit() {
     git -C "$root" archive "$1" | tar -x -m -C "$2"
 }
 
-# cargo_install <crate> <version>: builds a tool, unoptimised, as .servers/<crate>-<version>/bin/<crate>.
+# cargo_install <crate> <version> [<option>...]: builds a tool, unoptimised, as .servers/<crate>-<version>/bin/<crate>.
 cargo_install() {
     say "building $1 $2 into .servers"
     make_work_folder
     # The wrapper and the flags of rhio's build are not meant for it.
     env -u RUSTC_WORKSPACE_WRAPPER -u RUSTFLAGS CARGO_PROFILE_DEV_DEBUG=0 timeout 1800 \
-        "${CARGO:-cargo}" install "$1" --version "=$2" --locked --quiet --debug \
+        "${CARGO:-cargo}" install "$1" --version "=$2" "${@:3}" --locked --quiet --debug \
         --config 'profile.dev.package."*".opt-level=0' --root "$work/root" --target-dir "$work/target" >&2 || return
     rm -rf "${home:?}/$1-$2"
     mv "$work/root" "$home/$1-$2"

@@ -8,13 +8,13 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testkit::login::Certificates;
 use testkit::wan::{Line, Nat, Site, Wan};
-use testkit::{Cluster, LogEvent, NatsOptions, Rhio, S3Section, eventually};
+use testkit::{Cluster, LogEvent, NatsOptions, Rhio, RhioBuilder, S3Section, eventually};
 
 use super::SOON;
 
 /// The library looks for a direct way once a minute when nothing tells it of a change.
 const DIRECT: Duration = Duration::from_secs(75);
-const PORT: u16 = 9443;
+pub const PORT: u16 = 9443;
 
 /// A relay with a certificate of its own.
 struct Relay {
@@ -62,10 +62,19 @@ impl Relay {
 
 /// Two clusters with folders as buckets. What `a` publishes under `s.>` goes to `b`, which knows no address of `a`.
 async fn apart(wan: &Wan, folders: &Path) -> (Cluster, Cluster) {
+    apart_with(wan, folders, |_, rhio| rhio).await
+}
+
+/// The same, with a change to the daemon of each name.
+pub async fn apart_with(
+    wan: &Wan,
+    folders: &Path,
+    change: impl Fn(&str, RhioBuilder) -> RhioBuilder,
+) -> (Cluster, Cluster) {
     let cluster = async |name: &str, site: &Site| {
         std::fs::create_dir_all(folders.join(name).join("files")).expect("a folder");
         let buckets = S3Section::folder(&folders.join(name));
-        Cluster::with(name, NatsOptions::new().at(site), |rhio| rhio.at(site).s3(buckets)).await
+        Cluster::with(name, NatsOptions::new().at(site), |rhio| change(name, rhio.at(site).s3(buckets))).await
     };
     let (mut a, mut b) = tokio::join!(cluster("a", wan.site(0)), cluster("b", wan.site(1)));
     for cluster in [&mut a, &mut b] {
@@ -106,7 +115,7 @@ fn meet_at(clusters: [&mut Cluster; 2], relays: &[&Relay], folder: &Path) {
 }
 
 /// Whether the way from a cluster to its peer is `direct` or `relayed`, and its address.
-async fn way(cluster: &Cluster) -> (String, String) {
+pub async fn way(cluster: &Cluster) -> (String, String) {
     let peers: Value = cluster.rhio.get("/api/v1/peers").await.json();
     let text = |key: &str| peers[0][key].as_str().unwrap_or_default().to_owned();
     (text("path"), text("remote_address"))
