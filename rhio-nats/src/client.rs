@@ -16,6 +16,7 @@ use thiserror::Error;
 use crate::complaints::Complaints;
 use crate::home::Home;
 use crate::inbound::{Inbound, Messages};
+use crate::polling::Polls;
 use crate::raw::exchange::Pool;
 use crate::settings::Credentials;
 
@@ -104,6 +105,7 @@ pub struct Client {
     pub(crate) home: Arc<Home>,
     /// What the server has said against us.
     pub(crate) complaints: Arc<Complaints>,
+    pub(crate) polls: Arc<Polls>,
     pub(crate) pins_server: bool,
 }
 

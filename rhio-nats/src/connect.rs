@@ -70,7 +70,8 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         handshake::either(attempt(&watch, settings, false), attempt(&watch, settings, true)).await?
     };
     let complaints = Arc::clone(&watch.complaints);
-    Ok(Client { sdk, pool: Pool::new(known), inbound, home: Arc::default(), complaints, pins_server })
+    let (home, polls) = Default::default();
+    Ok(Client { sdk, pool: Pool::new(known), inbound, home, complaints, polls, pins_server })
 }
 
 /// Tries each server once, with the TLS handshake before or after its `INFO`.

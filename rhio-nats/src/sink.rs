@@ -5,6 +5,7 @@
 //! the sink; the next one looks at what the stream really holds before it writes.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, Stream};
@@ -61,8 +62,6 @@ use rights::Rights;
 /// Any error, in its own words.
 pub type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A stream that keeps fewer messages, or bytes, or keeps them for less time, may lose some before they are looked for.
-const FEW: (i64, i64, Duration) = (1_000_000, 256 << 20, Duration::from_secs(60));
 /// Bytes of the header with a condition, at most.
 const MAX_CONDITION: usize = 60;
 /// How long all servers of the list together may take to answer.
@@ -225,15 +224,11 @@ impl From<WriteError> for SinkError {
 
 fn capabilities(client: &Client, info: &Info) -> StreamCapabilities {
     let (config, cluster) = (&info.config, info.cluster.as_ref().and_then(|cluster| cluster.name.as_deref()));
-    let within = |limit: i64, few: i64| (1..few).contains(&limit);
     StreamCapabilities {
         acks: !config.no_ack,
         deletes: !config.deny_delete,
         is_queue: config.retention != RetentionPolicy::Limits,
-        is_short_lived: config.max_messages_per_subject > 0
-            || within(config.max_messages, FEW.0)
-            || within(config.max_bytes, FEW.1)
-            || (!config.max_age.is_zero() && config.max_age < FEW.2),
+        is_short_lived: config.max_messages_per_subject > 0 || StreamFacts::from(info).has_short_retention(),
         // Even a stream with one replica can be scaled or moved at any time.
         may_drop: cluster.is_some_and(|name| !name.is_empty()) || client.is_far(),
         may_reject: config.discard != DiscardPolicy::Old || config.max_message_size > 0,
@@ -346,9 +341,9 @@ impl Sink {
 
     /// Looks at the stream. The sink can be used meanwhile.
     pub fn look(&self) -> impl Future<Output = Result<Look, BoxedError>> + Send + 'static {
-        let stream = self.stream.clone();
+        let (stream, polls) = (self.stream.clone(), Arc::clone(&self.client.polls));
         async move {
-            let now = stream.get_info().await?;
+            let now = polls.info(&stream).await?;
             let alike = stream.cached_info().config == now.config && stream.cached_info().created == now.created;
             let newest = (now.config.max_messages_per_subject > 0).then_some(now.state.messages);
             let (first, last) = (LocalSeq(now.state.first_sequence), LocalSeq(now.state.last_sequence));

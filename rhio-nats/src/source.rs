@@ -187,7 +187,7 @@ impl SourceStream {
     /// When it is gone, or NATS does not answer.
     pub async fn bounds(&self) -> Result<Bounds, SourceError> {
         self.client.look_home().await;
-        let info = self.stream.get_info().await.map_err(|e| self.failed(e))?;
+        let info = self.client.polls.info(&self.stream).await.map_err(|e| self.failed(e))?;
         let created = u64::try_from(info.created.unix_timestamp_nanos()).unwrap_or_default();
         Ok(Bounds {
             created,

@@ -16,6 +16,9 @@ use super::settings::State;
 use super::state::is_missing;
 use super::subjects::replaces;
 
+/// A stream that keeps fewer messages, or bytes, or keeps them for less time, may lose some before they are looked for.
+const FEW: (u64, u64, Duration) = (1_000_000, 256 << 20, Duration::from_secs(60));
+
 /// When a stream drops messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Retention {
@@ -112,6 +115,13 @@ impl From<&Info> for StreamFacts {
 }
 
 impl StreamFacts {
+    /// Whether its limits may remove a message soon after it was stored.
+    pub fn has_short_retention(&self) -> bool {
+        self.max_messages.is_some_and(|max| max < FEW.0)
+            || self.max_bytes.is_some_and(|max| max < FEW.1)
+            || self.max_age.is_some_and(|max| max < FEW.2)
+    }
+
     /// How long whoever reads the stream with a consumer of its own may be away without missing anything; `None`: for ever.
     /// An interest stream keeps messages only for consumers that it has.
     pub fn waits_for(&self) -> Option<Duration> {
@@ -205,6 +215,19 @@ impl Survey {
             }
             Err(_) => Err(StreamError::Silent("JetStream request timed out".to_owned())),
         }
+    }
+
+    /// Checks that a stream exists. A successful poll or check that is younger than `max_age` saves the request.
+    ///
+    /// # Errors
+    /// As [`Self::stream`].
+    pub async fn check_stream(&self, name: &str, max_age: Duration) -> Result<(), StreamError> {
+        if self.client.polls.was_found(name, max_age) {
+            return Ok(());
+        }
+        let found = self.stream(name).await;
+        self.client.polls.record(name, found.is_ok());
+        found.map(drop)
     }
 
     /// The stream that captures a subject. `None` also when nothing comes in time: many users may not ask.

@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 use crate::load::{Load, SIZE, Shape, wait_for};
 use crate::options::{Options, Side};
 use crate::pair::{PLAIN, Pair, STREAM};
-use crate::report::Report;
+use crate::report::{Report, Target};
 use crate::stats::{median, quantile};
 use crate::throughput::finish;
 use crate::usage::{Meter, settle};
@@ -62,6 +62,10 @@ pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::
         report.add(key, side, quantile(samples, share));
     }
     report.add("added_p50", side, median(&linked) - median(&plain));
+    let [source, rhio] = [Side::Source, Side::Rhio].map(|side| report.samples("added_p50", side));
+    if let Some((rhio, source)) = rhio.last().zip(source.last()).filter(|_| rhio.len() == source.len()) {
+        report.ratio("added median latency, loopback", "NATS source", rhio / source, Target::AtMost(3.0));
+    }
     finish(pair, report).await
 }
 

@@ -4,7 +4,7 @@
 //! leaf-node source, once over rhio, in turns. Each turn begins with new servers. Objects go from an S3 server A to an S3
 //! server B: once by `rclone copy`, once over rhio, in turns, each time into a new bucket. Messages also go over links that
 //! are long, narrow and lose packets. Nothing is asserted about time; what was measured is printed and written to
-//! `target/bench.json`.
+//! `target/bench.json`, and plotted with `--plots`.
 
 #![forbid(unsafe_code)]
 
@@ -13,19 +13,24 @@ mod collections;
 mod fan_out;
 mod footprint;
 mod forwarder;
+mod idle_streams;
 mod latency;
 mod links;
 mod load;
 mod options;
 mod pair;
+mod plot;
 mod reconnect;
+mod regions;
 mod report;
 mod scale;
 mod signing;
+mod sites;
 mod stats;
 mod throughput;
 mod usage;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -39,21 +44,7 @@ use report::Report;
 #[tokio::main]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    let mut report = Report::default();
-    let noise = usage::noise().await;
-    if noise > usage::QUIET {
-        report.note(format!("{noise:.2} processors were busy before this began: the numbers are worth little"));
-        eprintln!("this machine is not quiet: {noise:.2} processors are busy");
-    }
-    let begun = Instant::now();
-    let result = watched(&options, &mut report).await;
-    if !report.is_empty() {
-        println!("\n{}", report.table());
-        match report.write(&options, noise) {
-            Ok(path) => println!("{} s; written to {}", begun.elapsed().as_secs(), path.display()),
-            Err(e) => eprintln!("{e:#}"),
-        }
-    }
+    let result = if options.from.is_empty() { run(&options).await } else { plots(&options, &options.from) };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
@@ -61,6 +52,36 @@ async fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Measures, and reports whatever has succeeded.
+async fn run(options: &Options) -> anyhow::Result<()> {
+    let mut report = Report::default();
+    let noise = usage::noise().await;
+    if noise > usage::QUIET {
+        report.note(format!("{noise:.2} processors were busy before this began: the numbers are worth little"));
+        eprintln!("this machine is not quiet: {noise:.2} processors are busy");
+    }
+    let begun = Instant::now();
+    let result = watched(options, &mut report).await;
+    if !report.is_empty() {
+        println!("\n{}", report.table());
+        let path = report.write(options, noise)?;
+        println!("{} s; written to {}", begun.elapsed().as_secs(), path.display());
+        plots(options, &[path])?;
+    }
+    result
+}
+
+/// Draws the plots of these JSON files, if they are wanted.
+fn plots(options: &Options, files: &[PathBuf]) -> anyhow::Result<()> {
+    let Some(folder) = &options.plots else { return Ok(()) };
+    let paths = plot::write(files, folder)?;
+    if paths.is_empty() {
+        println!("nothing that was measured has a plot");
+    }
+    paths.iter().for_each(|path| println!("plotted {}", path.display()));
+    Ok(())
 }
 
 /// Measures until the end or a signal. Servers and rhios end with what owns them, whatever happens.
@@ -99,6 +120,10 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         eprintln!("memory and state");
         keep(&mut failed, "footprint", footprint::run(options, report).await);
     }
+    if rhio && options.wants(Part::IdleStreams) {
+        eprintln!("idle streams");
+        keep(&mut failed, "idle streams", idle_streams::run(options, report).await);
+    }
     if rhio && options.wants(Part::Reconnect) {
         eprintln!("reconnect");
         keep(&mut failed, "reconnect", reconnect::run(options, report).await);
@@ -112,6 +137,8 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     links::run(options, report, &mut failed).await;
     fan_out::run(options, report, &mut failed).await;
     scale::run(options, report, &mut failed).await;
+    regions::run(options, report, &mut failed).await;
+    keep(&mut failed, "sites", sites::run(options, report).await);
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("; ")) }
 }
 

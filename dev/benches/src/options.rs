@@ -1,5 +1,6 @@
 //! What to measure, and how much of it.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
@@ -19,6 +20,18 @@ pub struct Options {
     /// Measure only this (may be given several times)
     #[arg(long, value_enum, value_name = "NAME")]
     pub only: Vec<Part>,
+    /// Where to write the results [default: target/bench.json]
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+    /// Also draw SVG plots into this folder, such as docs/images
+    #[arg(long, value_name = "DIR")]
+    pub plots: Option<PathBuf>,
+    /// Measure nothing, and plot these earlier results; where they overlap, the later file counts
+    #[arg(long, value_name = "FILE", num_args = 1.., requires = "plots", conflicts_with_all = ["only", "json"])]
+    pub from: Vec<PathBuf>,
+    /// Site counts of `--only sites`, separated by commas [default: 10,30,100,300,1000, quick: 10,30]
+    #[arg(long, value_name = "COUNTS", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(2..=1025))]
+    sites: Vec<u16>,
     /// Measure only rhio, or only what it is compared with
     #[arg(long, value_enum)]
     pub side: Option<Side>,
@@ -174,6 +187,10 @@ pub enum Part {
     OnDemand,
     /// IP bytes per small message over an emulated link, which needs root
     WireBytes,
+    /// A data set to five sites on four continents, and to a new site, which needs root
+    Regions,
+    /// Simulated discovery and fan-out with up to 1,000 sites
+    Sites,
     /// What leaves an author that has 1, 5, 10 and 20 readers: only when it is named
     FanOut,
     /// Of these, only 5 and 10 readers that do not forward, and the ratio of their times
@@ -203,6 +220,8 @@ impl Part {
             | Self::Huge
             | Self::Many
             | Self::Scale
+            | Self::Regions
+            | Self::Sites
             | Self::Links
             | Self::FanOut => None,
         }
@@ -287,6 +306,12 @@ impl Options {
     pub fn congestion_times(&self) -> (Duration, Duration) {
         let (alone, shared) = if self.quick { (3, 8) } else { (10, 40) };
         (Duration::from_secs(alone), Duration::from_secs(self.shared_for.unwrap_or(shared).max(1)))
+    }
+
+    /// The numbers of simulated sites.
+    pub fn sites(&self) -> Vec<usize> {
+        let usual: &[u16] = if self.quick { &[10, 30] } else { &[10, 30, 100, 300, 1000] };
+        if self.sites.is_empty() { usual } else { &self.sites }.iter().copied().map(usize::from).collect()
     }
 
     /// Messages in common before a reconnect.

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use rhio_core::text::without_digits;
 use super::eviction::Replica;
 use super::info::ServerInfo;
 use crate::address;
+use crate::idle::idle_interval;
 use crate::settings::{Credentials, Endpoint, Nats, Transport};
 
 /// Servers that are remembered beside those of the settings: one that is there is enough.
@@ -35,6 +36,8 @@ pub struct Servers {
     complaints: Mutex<HashMap<String, (Instant, u64)>>,
     /// Set with high availability.
     pub(crate) replica: OnceLock<Replica>,
+    /// The publications and subscriptions that poll their streams.
+    pub(crate) pollers: AtomicUsize,
 }
 
 impl Deref for Servers {
@@ -48,9 +51,14 @@ impl Deref for Servers {
 impl Servers {
     /// Those of the settings, which have said nothing yet.
     pub fn new(mut settings: Nats) -> Arc<Self> {
-        let (others, tls_first, complaints) = Default::default();
+        let (others, tls_first, complaints, pollers) = Default::default();
         let credentials = Mutex::new(settings.credentials.take());
-        Arc::new(Self { settings, credentials, others, tls_first, complaints, replica: OnceLock::new() })
+        Arc::new(Self { settings, credentials, others, tls_first, complaints, replica: OnceLock::new(), pollers })
+    }
+
+    /// The longest interval between two checks of an idle stream or connection.
+    pub(crate) fn idle_interval(&self) -> Duration {
+        idle_interval(self.pollers.load(Ordering::Relaxed))
     }
 
     /// What the next connection logs in with.

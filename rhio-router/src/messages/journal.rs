@@ -52,6 +52,7 @@ impl Journal {
 
     pub fn polled(&self, look: &Look) {
         self.reports().polled = Some(((look.first.0, look.last.0, look.messages), Instant::now()));
+        self.changed.notify_one();
     }
 
     pub fn request_audit(&self) {

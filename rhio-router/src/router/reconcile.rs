@@ -88,6 +88,7 @@ fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
 }
 
 fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
+    cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));

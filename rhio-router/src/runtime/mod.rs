@@ -4,6 +4,7 @@ pub mod barrier;
 pub mod budgets;
 pub mod clock;
 pub mod log_throttle;
+pub mod poll_timer;
 pub mod quotas;
 pub mod supervisor;
 pub mod timeouts;

@@ -1,6 +1,7 @@
 //! Looks at what the node needs, all the time, so that an answer about its health costs nothing and is never old.
 //!
 //! S3 requests may be billed, so a healthy bucket's check reuses a recent listing until any request to that bucket fails.
+//! With many streams, a stream's check likewise reuses a recent poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::join_all;
 
 use rhio_nats::client::Client;
+use rhio_nats::idle::idle_interval;
 use rhio_nats::state::StateStore;
 use rhio_nats::survey::Survey;
 use rhio_policy::polling;
@@ -189,9 +191,13 @@ pub async fn run(needed: Dependencies, checks: Checks) {
 
 async fn look(needed: &Dependencies, checks: &Checks) {
     let subjects = checks.subjects();
+    // A standby has no pollers, so the streams count too.
+    let streams = subjects.iter().filter(|subject| matches!(subject, Subject::Stream(_))).count();
+    let interval = idle_interval(streams).max(needed.client.idle_interval());
+    let stream_max_age = if interval.is_zero() { interval } else { interval + PERIOD };
     for some in subjects.chunks(MAX_TOGETHER) {
         join_all(some.iter().map(|subject| async {
-            let probe = tokio::time::timeout(DEADLINE, probe(needed, checks, subject));
+            let probe = tokio::time::timeout(DEADLINE, probe(needed, checks, subject, stream_max_age));
             let result = probe.await.unwrap_or_else(|_| Err(silent(needed, subject)));
             checks.note(subject, result);
         }))
@@ -214,7 +220,12 @@ fn silent(needed: &Dependencies, subject: &Subject) -> Diagnostic {
     Diagnostic::new(cause, format!("health check timed out after {} s{retry}", DEADLINE.as_secs()))
 }
 
-async fn probe(needed: &Dependencies, checks: &Checks, subject: &Subject) -> Result<(), Diagnostic> {
+async fn probe(
+    needed: &Dependencies,
+    checks: &Checks,
+    subject: &Subject,
+    stream_max_age: Duration,
+) -> Result<(), Diagnostic> {
     match subject {
         // Whether JetStream answers, the state stream shows.
         Subject::Nats => connected(needed),
@@ -225,8 +236,8 @@ async fn probe(needed: &Dependencies, checks: &Checks, subject: &Subject) -> Res
         Subject::Network => Ok(()),
         Subject::Stream(name) => {
             connected(needed)?;
-            let found = Survey::new(&needed.client, DEADLINE).stream(name).await;
-            found.map(|_| ()).map_err(|error| (&error).into())
+            let found = Survey::new(&needed.client, DEADLINE).check_stream(name, stream_max_age).await;
+            found.map_err(|error| (&error).into())
         }
         Subject::Bucket(name) => {
             let (uses, has_passed) = checks.begin_bucket_check(subject);

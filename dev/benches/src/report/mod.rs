@@ -12,12 +12,15 @@ use crate::stats::{median, range};
 
 pub mod blobs;
 pub mod collections;
+pub mod congestion;
 pub mod fan_out;
 pub mod links;
 pub mod on_demand;
 pub mod providers;
 mod ratios;
+pub mod regions;
 pub mod scale;
+pub mod sites;
 
 use blobs::BlobReport;
 use links::LinkReport;
@@ -42,7 +45,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
 }
 
 /// Everything, in the order of the table.
-const METRICS: [Metric; 48] = [
+const METRICS: [Metric; 58] = [
     metric("catch_up", "catch-up, nothing sealed before", "msg/s", 0, true),
     metric("catch_up_flow", "  from first to last arrival", "msg/s", 0, true),
     metric("catch_up_sealed", "catch-up, A has sealed it", "msg/s", 0, true),
@@ -68,6 +71,10 @@ const METRICS: [Metric; 48] = [
     metric("reconnect_around", "datagrams that went around the forwarder", "", 0, false),
     metric("idle_a", "memory, idle, rhio A", "MiB", 1, false),
     metric("idle_b", "  rhio B", "MiB", 1, false),
+    metric("idle_30_cpu", "CPU of both sites, 30 idle streams", "% of a core", 2, false),
+    metric("idle_300_cpu", "  300 idle streams", "% of a core", 2, false),
+    metric("idle_30_connections", "NATS connections of both sites, 30 idle streams", "", 0, false),
+    metric("idle_300_connections", "  300 idle streams", "", 0, false),
     metric("peak_a", "memory, peak of catch-up and live, rhio A", "MiB", 1, false),
     metric("peak_b", "  rhio B", "MiB", 1, false),
     metric("after_a", "memory, 3 s after that, rhio A", "MiB", 1, false),
@@ -90,6 +97,12 @@ const METRICS: [Metric; 48] = [
     metric("sign", "an app's own signature: made, one core", "msg/s", 0, false),
     metric("verify", "  verified, one core", "msg/s", 0, false),
     metric("publish_signed", "published plain, and signed 256 at once", "msg/s", 0, true),
+    metric("wire_backlog", "IP bytes per small message, backlog", "bytes", 1, true),
+    metric("wire_100", "  100 a second", "bytes", 0, true),
+    metric("wire_100_packets", "    packets", "", 2, true),
+    metric("wire_2", "  2 a second", "bytes", 0, true),
+    metric("wire_2_packets", "    packets", "", 2, true),
+    metric("wire_idle", "  idle link, per month", "MB", 0, true),
     metric("others", "processors that others kept busy meanwhile", "", 2, false),
 ];
 
@@ -116,6 +129,8 @@ pub struct Report {
     pub blobs: BlobReport,
     /// What was measured of collections.
     pub collections: collections::CollectionReport,
+    /// What was measured of congestion control.
+    pub congestion: congestion::CongestionReport,
     /// What was measured over links.
     pub links: LinkReport,
     /// What was measured of an author with many readers.
@@ -126,6 +141,10 @@ pub struct Report {
     pub on_demand: Vec<on_demand::Row>,
     /// What was measured of buckets with very many objects.
     pub scale: Vec<scale::Row>,
+    /// Five sites on an emulated WAN.
+    pub regions: Vec<regions::Row>,
+    /// The simulation of many sites.
+    pub sites: sites::SitesReport,
     /// Ratios that have a target.
     targets: ratios::Ratios,
 }
@@ -173,7 +192,9 @@ impl Report {
     /// Whether nothing was measured.
     pub fn is_empty(&self) -> bool {
         let of_many = self.fan_out.is_empty() && self.providers.is_empty() && self.scale.is_empty();
-        let of_links = self.links.is_empty() && self.on_demand.is_empty() && self.targets.is_empty();
+        let of_many = of_many && self.regions.is_empty() && self.sites.is_empty();
+        let of_links =
+            self.links.is_empty() && self.congestion.is_empty() && self.on_demand.is_empty() && self.targets.is_empty();
         self.samples.is_empty() && self.blobs.is_empty() && self.collections.is_empty() && of_links && of_many
     }
 
@@ -211,6 +232,10 @@ impl Report {
             line(String::new());
             line(self.links.table());
         }
+        if !self.congestion.is_empty() {
+            line(String::new());
+            line(self.congestion.table());
+        }
         if !self.fan_out.is_empty() {
             line(String::new());
             line(fan_out::table(&self.fan_out));
@@ -230,6 +255,14 @@ impl Report {
         if !self.scale.is_empty() {
             line(String::new());
             line(scale::table(&self.scale));
+        }
+        if !self.regions.is_empty() {
+            line(String::new());
+            line(regions::table(&self.regions));
+        }
+        if !self.sites.is_empty() {
+            line(String::new());
+            line(self.sites.table());
         }
         if !self.targets.is_empty() {
             line(String::new());
@@ -272,12 +305,15 @@ impl Report {
             "quick": options.quick,
             "metrics": metrics,
             "blobs": self.blobs.json(),
+            "congestion": self.congestion.json(),
             "links": self.links.json(),
             "fan_out": fan_out::json(&self.fan_out),
             "providers": providers::json(&self.providers),
             "on_demand": on_demand::json(&self.on_demand),
             "collections": self.collections.json(),
             "scale": scale::json(&self.scale),
+            "regions": regions::json(&self.regions),
+            "sites": self.sites.json(),
             "ratios": self.targets.json(),
             "threads": self.threads,
             "datagrams": self.datagrams,
@@ -285,12 +321,12 @@ impl Report {
         })
     }
 
-    /// Writes the JSON into cargo's target folder and says where.
+    /// Writes the JSON, by default into cargo's target folder, and says where.
     pub fn write(&self, options: &Options, noise: f64) -> anyhow::Result<PathBuf> {
         let this = std::env::current_exe().context("cannot tell where this program lies")?;
         // It lies in target/<profile>.
         let target = this.ancestors().nth(2).context("a program lies in a folder")?;
-        let path = target.join("bench.json");
+        let path = options.json.clone().unwrap_or_else(|| target.join("bench.json"));
         let text = serde_json::to_string_pretty(&self.json(options, noise))?;
         std::fs::write(&path, text + "\n").with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)

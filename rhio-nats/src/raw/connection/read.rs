@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::denied::Denied;
 use super::{FLOOD_SID, Incoming, Lost, MAX_AHEAD, PRESENCE_SID, Portion, SILENCE, Shared};
+use crate::idle::MAX_IDLE_INTERVAL;
 use crate::raw::info::ServerInfo;
 use crate::raw::parse::{Parser, ServerOp};
 
@@ -88,17 +89,23 @@ async fn read<S: AsyncRead + Unpin>(
     }
 }
 
-/// Reads something. A server that is silent is asked, once, whether it is there.
+/// Reads something, and pings a silent server once. With many streams, a connection that sends nothing pings less often.
 async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, shared: &Shared) -> Result<usize, Lost> {
-    let mut read = std::pin::pin!(socket.read_buf(buffer));
-    for was_asked in [false, true] {
-        match timeout(SILENCE, read.as_mut()).await {
-            Ok(read) => return read.map_err(|error| Lost::Io(error.to_string())),
-            Err(_) if was_asked => break,
-            Err(_) => _ = shared.ping(),
+    let written = shared.written.notified();
+    let keepalive = async {
+        sleep(SILENCE).await;
+        let backoff = (2 * shared.servers.idle_interval()).min(MAX_IDLE_INTERVAL).saturating_sub(SILENCE);
+        if !backoff.is_zero() {
+            let _ = timeout(backoff, written).await;
         }
+        shared.ping();
+        sleep(SILENCE).await;
+    };
+    tokio::select! {
+        biased;
+        read = socket.read_buf(buffer) => read.map_err(|error| Lost::Io(error.to_string())),
+        () = keepalive => Err(Lost::Silent),
     }
-    Err(Lost::Silent)
 }
 
 fn take(op: ServerOp, outlet: &mut Outlet, shared: &Shared) -> Result<(), Lost> {

@@ -16,7 +16,7 @@ use rhio_policy::publisher::admission::Rejection;
 use rhio_policy::publisher::losses::LossHistory;
 use rhio_policy::publisher::recovery::Recovery;
 use rhio_policy::queue::orphans::ConsumerCounts;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::error::PublishError;
 use super::queue::Streams;
@@ -25,6 +25,7 @@ use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::publication::live_log::LiveLog;
 use crate::runtime::clock::now_micros;
+use crate::runtime::poll_timer::PollTimer;
 use crate::status::Count;
 
 mod deliveries;
@@ -65,8 +66,7 @@ impl Session {
     pub async fn run(&mut self, mut follower: Follower) -> Result<Infallible, PublishError> {
         let (mut poll, mut lookup, mut redeliver) = (None, None, false);
         let mut committed = self.live.committed();
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut tick, mut last_poll) = (PollTimer::new(&self.cx.client, POLL_INTERVAL), None);
         loop {
             let is_ahead = self.live.is_ahead();
             if self.append.is_none() && !is_ahead {
@@ -105,14 +105,18 @@ impl Session {
                     self.polled(&mut follower, &bounds);
                     redeliver = follower.poll_missed(counts.deliveries, self.ingest.sealer.is_idle());
                     redeliver |= self.ingest.ledger.poll_orphans(counts);
+                    if last_poll.replace((bounds, counts)) != Some((bounds, counts)) || !self.may_back_off(&bounds, counts) {
+                        tick.touch();
+                    }
                 }
                 () = self.live.wait_for_pace(), if is_ahead => {}
-                _ = tick.tick(), if poll.is_none() => {
+                () = tick.tick(), if poll.is_none() => {
                     self.check_server()?;
-                    poll = Some(self.poll(follower.consumer().cloned(), redeliver));
+                    poll = Some(self.poll(follower.consumer().cloned(), redeliver, &tick));
                 }
                 delivered = follower.next(), if self.ingest.sealer.has_room_within(self.memory.limit()) => {
                     let delivered = delivered?;
+                    tick.touch();
                     // A restarted server may deliver other messages under sequences that are already signed.
                     self.check_server()?;
                     self.take_burst(delivered, &mut follower).await?;

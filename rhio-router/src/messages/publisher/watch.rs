@@ -11,11 +11,14 @@ use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_net::stream::StreamError;
+use tokio::sync::watch;
 use tracing::warn;
 
 use super::redirect::RedirectCheck;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
+use crate::messages::publication::live_log::LogProgress;
+use crate::replication::coalescing::may_delay_list;
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
@@ -54,6 +57,7 @@ async fn messages(
     incoming.writer.set_priority(PRIORITY);
     let mut published = cx.registry.watch_publications();
     let mut told: Option<Vec<LogState>> = None;
+    let mut told_at = tokio::time::Instant::now();
     let mut said: Vec<Bytes> = Vec::new();
     loop {
         published.borrow_and_update();
@@ -82,12 +86,16 @@ async fn messages(
             return Ok(());
         }
         said = charters.iter().map(|charter| charter.raw().clone()).collect();
+        let progress = admitted.iter().filter_map(|of| Some(of.logs().borrow().live.as_ref()?.progress())).collect();
         let logs = states(&admitted);
-        if told.as_ref() != Some(&logs) {
+        let is_idle = told.as_ref() == Some(&logs) && logs.iter().all(|log| log.closed || log.pending == Some(0));
+        let may_delay = |told: &Vec<_>| incoming.writer.is_metered() && may_delay_list(told, &logs, told_at.elapsed());
+        if told.as_ref().is_none_or(|told| *told != logs && !may_delay(told)) {
+            told_at = tokio::time::Instant::now();
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(logs.clone()))).await?;
             told = Some(logs);
         }
-        let mut watches: Vec<_> = admitted.iter().map(|publication| publication.logs()).collect();
+        let mut watches: Vec<_> = admitted.iter().chain(&refused).map(|publication| publication.logs()).collect();
         watches.iter_mut().for_each(|watch| {
             watch.borrow_and_update();
         });
@@ -101,11 +109,21 @@ async fn messages(
             }
             _ = published.changed() => {}
             Some(_) = changes.next() => {}
-            () = tokio::time::sleep(REFRESH) => {}
+            () = refresh(cx, progress, is_idle) => {}
         }
         drop(changes);
         tokio::time::sleep(PACE).await;
     }
+}
+
+/// Waits until the logs are to be compared again. On a node with many streams, idle ones wait longer unless one grows.
+async fn refresh(cx: &Context, mut logs: Vec<watch::Receiver<LogProgress>>, is_idle: bool) {
+    let backoff = cx.client.idle_interval().saturating_sub(REFRESH);
+    if is_idle && !backoff.is_zero() {
+        let mut growth: FuturesUnordered<_> = logs.iter_mut().map(watch::Receiver::changed).collect();
+        let _ = tokio::time::timeout(backoff, growth.next()).await;
+    }
+    tokio::time::sleep(REFRESH).await;
 }
 
 async fn refuse(

@@ -48,6 +48,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Out
             requesters,
             next_post: now,
             next_audit: now,
+            active_at: now,
         };
         subscription.stop.run_until_cancelled(task.run()).await;
     }
@@ -78,13 +79,15 @@ struct Task<'a> {
     requesters: Requesters,
     next_post: Instant,
     next_audit: Instant,
+    /// When something last changed.
+    active_at: Instant,
 }
 
 impl Task<'_> {
     async fn run(&mut self) {
         let (journal, started) = (&self.subscription.journal, Instant::now());
         loop {
-            let _ = timeout(TICK_INTERVAL, journal.changed.notified()).await;
+            let _ = timeout(TICK_INTERVAL.max(self.backoff()), journal.changed.notified()).await;
             sleep(DEBOUNCE).await;
             sleep_until(self.next_post).await;
             let replicas = self.subscription.held.all();
@@ -108,6 +111,11 @@ impl Task<'_> {
         }
     }
 
+    /// How much longer an idle task waits, on a node with many streams.
+    fn backoff(&self) -> Duration {
+        self.active_at.elapsed().min(self.cx.client.idle_interval())
+    }
+
     async fn update(&mut self, replicas: Vec<Arc<LogReplica>>) -> Result<()> {
         let mut has_changed = self.follow(replicas).await? || !self.requesters.is_empty();
         // A session reports a commit before it advances the replica, so these are not ahead of the deltas.
@@ -126,12 +134,13 @@ impl Task<'_> {
             }
             has_changed |= log.head != *end || log.coverage.audit().is_some() && Instant::now() >= self.next_audit;
         }
+        has_changed |= !reports.deltas.is_empty();
+        if has_changed || self.logs.iter().any(|log| log.coverage.audit().is_some()) {
+            self.active_at = Instant::now();
+        }
         if self.logs.is_empty() {
             self.post();
-        } else if has_changed
-            || !reports.deltas.is_empty()
-            || self.polled.is_none_or(|at| at.elapsed() >= POLL_INTERVAL)
-        {
+        } else if has_changed || self.polled.is_none_or(|at| at.elapsed() >= POLL_INTERVAL + self.backoff()) {
             self.check(ends, reports.deltas).await?;
         }
         if self.logs.iter().all(|log| log.coverage.audit().is_none()) {

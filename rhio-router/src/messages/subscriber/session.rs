@@ -28,6 +28,7 @@ use super::{checkpoint, peaks};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
+use crate::replication::coalescing::DelayedAck;
 use crate::replication::control::DRAIN_TIMEOUT;
 use crate::replication::replica::LogReplica;
 use crate::replication::source_selection::Provider;
@@ -45,8 +46,6 @@ pub use tracker::has_losses;
 use watchdog::Watchdog;
 pub use watchdog::lag;
 
-/// How often the watchdog runs.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the author's advertised head counts for the lag while a replica serves.
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
 /// How long to collect what a replica has after an incomplete operation.
@@ -172,10 +171,9 @@ impl Session<'_> {
         committing: &mut Committing,
     ) -> Result<(), ApplyError> {
         let mut upkeep: Upkeep = None;
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut watchdog = Watchdog::new(self.applier.durable().next());
+        let mut watchdog = Watchdog::new(self.cx, self.applier.durable().next());
         let mut lacking: Option<Gap> = None;
+        let mut ack = DelayedAck::default();
         let mut memory = self.cx.budgets.staged.join();
         loop {
             memory.hold(self.applier.held());
@@ -189,17 +187,22 @@ impl Session<'_> {
                 biased;
                 advanced = self.advance(committing) => {
                     if let Some(head) = advanced? {
-                        client::acknowledge::<ApplyError>(&mut self.writer, head).await?;
+                        // A queue releases its messages on the acknowledgement.
+                        let may_delay = self.writer.is_metered() && known.borrow().iter().all(|state| !state.consumed);
+                        if ack.committed(head, self.applier.durable().total.bytes, may_delay) {
+                            client::acknowledge::<ApplyError>(&mut self.writer, head).await?;
+                        }
                         self.note_lag(known.borrow().iter().find(|state| state.descriptor.id() == self.log));
                         failpoint::hit("applied-sent");
                     }
                 }
                 () = halt.cancelled() => return Err(ApplyError::Recalled),
+                head = ack.due() => client::acknowledge::<ApplyError>(&mut self.writer, head).await?,
                 Some(result) = OptionFuture::from(upkeep.as_mut()) => {
                     upkeep = None;
                     result?;
                 }
-                _ = tick.tick() => {
+                () = watchdog.tick() => {
                     if upkeep.is_none() && let Some(prune) = watchdog.looks(self.state_seq > 0) {
                         upkeep = Some(self.upkeep(prune));
                     }
@@ -216,6 +219,7 @@ impl Session<'_> {
                     if changed.is_err() {
                         return Err(StreamError::Lost("the peer stopped sending its log list".to_owned()).into());
                     }
+                    watchdog.touch();
                     let state = known.borrow_and_update().iter().find(|s| s.descriptor.id() == self.log).cloned();
                     if self.is_complete(state.as_ref()) {
                         return Ok(());
@@ -223,7 +227,13 @@ impl Session<'_> {
                     self.note_lag(state.as_ref());
                 }
                 frame = reader.next(), if has_room && lacking.is_none() => {
-                    match self.take(frame?, halt).await {
+                    let frame = frame?;
+                    watchdog.touch();
+                    // The write strategy depends on the destination's configuration.
+                    if watchdog.take_overdue_poll() {
+                        halt.run_until_cancelled(self.upkeep(false)).await.ok_or(ApplyError::Recalled)??;
+                    }
+                    match self.take(frame, halt).await {
                         Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
                             lacking = Some(Gap { log: self.log, from, until });
                         }

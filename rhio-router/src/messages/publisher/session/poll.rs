@@ -20,6 +20,7 @@ use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::pruning::prune_log;
 use crate::messages::publisher::queue;
 use crate::runtime::clock::{now_millis, now_nanos};
+use crate::runtime::poll_timer::PollTimer;
 
 /// Interval for pruning the log.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
@@ -32,12 +33,13 @@ impl Session {
         &mut self,
         consumer: Option<QueueConsumer>,
         redeliver: bool,
+        timer: &PollTimer,
     ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts), PublishError>> {
         let (live, state, now) = (Arc::clone(&self.live), Arc::clone(&self.cx.state), self.now());
         live.make_room();
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
-        let (prunes, mut checkpoint) = (self.pruned_at.elapsed() >= interval, None);
+        let (prunes, mut checkpoint) = (self.pruned_at.elapsed() >= timer.maintenance_interval(interval), None);
         if prunes {
             (self.pruned_at, checkpoint) = (Instant::now(), self.ingest.take_checkpoint());
         }
@@ -67,6 +69,16 @@ impl Session {
             }
             Ok((bounds, counts))
         })
+    }
+
+    /// Whether polls may become rarer while their result stays the same.
+    pub(super) fn may_back_off(&self, bounds: &Bounds, counts: ConsumerCounts) -> bool {
+        // Where gaps prove nothing, a message that comes and goes between two polls counts as possibly lost.
+        let is_estimating = bounds.may_lose && !self.ingest.counts_head_gap(bounds);
+        self.ingest.sealer.is_idle()
+            && counts.ack_pending == 0
+            && !self.is_stalled
+            && !(is_estimating && self.live.source.info().has_short_retention())
     }
 
     /// Reports the losses and the stall that a poll reveals.

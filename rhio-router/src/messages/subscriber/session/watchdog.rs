@@ -13,9 +13,12 @@ use super::{ADVERTISEMENT_TTL, Session, is_short};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, STALL_TIMEOUT};
 use crate::replication::source_selection::Provider;
+use crate::runtime::poll_timer::PollTimer;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::Lag;
 
+/// How often the watchdog runs.
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the local stream is looked at.
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the copy of the log is pruned.
@@ -27,6 +30,9 @@ const MIN_LOGGED_LAG: u64 = 10_000;
 
 /// Notices when nothing moves.
 pub(super) struct Watchdog {
+    timer: PollTimer,
+    /// The last poll of the local stream was put off.
+    is_poll_deferred: bool,
     moved: (u64, u64, u64),
     patience: IdleTimeout,
     /// What a holder has to bring next, and since when.
@@ -42,20 +48,58 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     /// Begins when `next` is the first operation that is not committed.
-    pub(super) fn new(next: OpSeq) -> Self {
+    pub(super) fn new(cx: &Context, next: OpSeq) -> Self {
         let now = Instant::now();
         let prune = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
         let patience = IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT);
-        Self { moved: (0, 0, 0), patience, next, fed: now, logged: now, lag: 0, looked: now, pruned: now, prune }
+        let timer = PollTimer::new(&cx.client, TICK_INTERVAL);
+        Self {
+            timer,
+            is_poll_deferred: false,
+            moved: (0, 0, 0),
+            patience,
+            next,
+            fed: now,
+            logged: now,
+            lag: 0,
+            looked: now,
+            pruned: now,
+            prune,
+        }
+    }
+
+    /// Waits until the next check is due. Cancel-safe.
+    pub(super) async fn tick(&mut self) {
+        self.timer.tick().await;
+    }
+
+    /// Records activity, which ends the backoff.
+    pub(super) fn touch(&mut self) {
+        if self.timer.is_backed_off() {
+            // Nothing was outstanding during the backoff.
+            self.patience.came(Instant::now());
+        }
+        self.is_poll_deferred |= self.timer.backoff() > STREAM_POLL_INTERVAL;
+        self.timer.touch();
+    }
+
+    /// Whether a backoff has put off a poll of the local stream. The caller makes up for it.
+    pub(super) fn take_overdue_poll(&mut self) -> bool {
+        let is_overdue = std::mem::take(&mut self.is_poll_deferred) && self.looked.elapsed() > STREAM_POLL_INTERVAL;
+        if is_overdue {
+            self.looked = Instant::now();
+        }
+        is_overdue
     }
 
     /// Whether it is time to look at the local stream; and then, whether the copy of the log is to be pruned too.
     pub(super) fn looks(&mut self, is_stored: bool) -> Option<bool> {
-        if self.looked.elapsed() < STREAM_POLL_INTERVAL.min(self.prune) {
+        // Half of the backoff, so that every tick of a timer that has backed off polls.
+        if self.looked.elapsed() < STREAM_POLL_INTERVAL.min(self.prune).max(self.timer.backoff() / 2) {
             return None;
         }
         self.looked = Instant::now();
-        let is_due = is_stored && self.pruned.elapsed() >= self.prune;
+        let is_due = is_stored && self.pruned.elapsed() >= self.timer.maintenance_interval(self.prune);
         if is_due {
             self.pruned = self.looked;
         }
@@ -112,6 +156,12 @@ impl Session<'_> {
         let moved = (durable.next().0, reader.received(), self.local.sent());
         if state.is_some() && !behind {
             self.subscription.status.active();
+        }
+        if behind || !self.applier.is_idle() {
+            watchdog.timer.touch();
+        } else if self.provider.is_replica() || self.guard.is_some() {
+            // Advertisements and rival subscriptions do not wake the session.
+            watchdog.timer.cancel_backoff();
         }
         self.check_holder(watchdog, behind)?;
         if moved != watchdog.moved || !behind {

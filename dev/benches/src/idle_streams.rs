@@ -1,0 +1,82 @@
+//! What idle streams cost: CPU and NATS connections of both rhios and both servers, for 30 streams and for 300.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use async_nats::jetstream;
+use serde_json::json;
+use testkit::{Cluster, create_stream, link};
+
+use crate::load::wait_for;
+use crate::options::{Options, Side};
+use crate::report::{Report, Target};
+
+/// The stream counts, and the keys of their CPU and connections.
+const CASES: [(usize, &str, &str); 2] =
+    [(30, "idle_30_cpu", "idle_30_connections"), (300, "idle_300_cpu", "idle_300_connections")];
+
+/// Both cases run at the same time, on servers of their own.
+pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
+    // The first time lets the backoff reach its limit; the second is a multiple of the slower periodic work.
+    let (settle, window) = if options.quick { (5, 10) } else { (40, 60) };
+    let (few, many) = (start(CASES[0].0).await?, start(CASES[1].0).await?);
+    tokio::time::sleep(Duration::from_secs(settle)).await;
+    let (started, before) = (Instant::now(), [cpu_seconds(&few), cpu_seconds(&many)]);
+    tokio::time::sleep(Duration::from_secs(window)).await;
+    let used = [cpu_seconds(&few) - before[0], cpu_seconds(&many) - before[1]];
+    let elapsed = started.elapsed().as_secs_f64();
+    report.ratio("CPU of 300 idle streams", "30 idle streams", used[1] / used[0], Target::AtMost(3.0));
+
+    for ((mut sites, seconds), (_, cpu, connections)) in [few, many].into_iter().zip(used).zip(CASES) {
+        report.add(cpu, Side::Rhio, 100.0 * seconds / elapsed);
+        let open = sites.iter().map(|site| tcp_connections(site.nats.port())).sum::<anyhow::Result<usize>>()?;
+        report.add(connections, Side::Rhio, open as f64);
+        for site in &mut sites {
+            ensure!(site.rhio.terminate().await.code() == Some(0), "rhio {} failed", site.rhio.name());
+        }
+    }
+    Ok(())
+}
+
+/// Two sites that have replicated one message of each stream.
+async fn start(streams: usize) -> anyhow::Result<[Cluster; 2]> {
+    let site = |name| Cluster::try_with(name, testkit::NatsOptions::new(), |rhio| rhio.allow_any_log());
+    let (mut a, mut b) = (site("a").await?, site("b").await?);
+    link(&mut a, &mut b);
+    let (client_a, client_b) = (a.client().await, b.client().await);
+    for number in 0..streams {
+        let (stream, subject) = (format!("S{number}"), format!("s.{number}"));
+        for client in [&client_a, &client_b] {
+            create_stream(client, &stream, &[&subject], json!({})).await?;
+        }
+        a.publish(&subject, &stream);
+        b.subscribe(&subject, &stream, &a);
+        jetstream::new(client_a.clone()).publish(subject, "x".into()).await?.await?;
+    }
+    a.rhio.try_start().await?;
+    b.rhio.try_start().await?;
+    for number in 0..streams {
+        wait_for(&client_b, &format!("S{number}"), 0, 1).await?;
+    }
+    Ok([a, b])
+}
+
+/// From the scheduler's nanoseconds: the 10 ms ticks of `stat` are too coarse for an idle process.
+fn cpu_seconds(sites: &[Cluster]) -> f64 {
+    let pids = sites.iter().flat_map(|site| [site.nats.process_id(), site.rhio.process_id()]);
+    let threads = pids.flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten());
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+    stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9
+}
+
+/// The established IPv4 connections to a local port.
+fn tcp_connections(port: u16) -> anyhow::Result<usize> {
+    let table = fs::read_to_string("/proc/net/tcp").context("cannot list TCP connections")?;
+    let port = format!(":{port:04X}");
+    let is_match = |line: &&str| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        matches!(fields[..], [_, _, remote, "01", ..] if remote.ends_with(&port))
+    };
+    Ok(table.lines().filter(is_match).count())
+}

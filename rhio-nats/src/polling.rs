@@ -1,0 +1,91 @@
+//! Shares the requests for a stream's info among its publications, its subscriptions and its health check.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_nats::jetstream::stream::{Info, InfoError, Stream};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::idle::MAX_IDLE_INTERVAL;
+
+/// The polls of each configured stream, by its name.
+#[derive(Debug, Default)]
+pub(crate) struct Polls(Mutex<HashMap<String, StreamPolls>>);
+
+#[derive(Debug, Default)]
+struct StreamPolls {
+    /// The callers whose request is not sent yet.
+    waiting: Vec<oneshot::Sender<Result<Arc<Info>, InfoError>>>,
+    /// When the last request succeeded, unless it failed.
+    found_at: Option<Instant>,
+}
+
+impl Polls {
+    fn streams(&self) -> MutexGuard<'_, HashMap<String, StreamPolls>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with<T>(&self, name: &str, access: impl FnOnce(&mut StreamPolls) -> T) -> T {
+        access(self.streams().entry(name.to_owned()).or_default())
+    }
+
+    /// Records the outcome of a request for a stream's info.
+    pub fn record(&self, name: &str, is_found: bool) {
+        self.with(name, |polls| polls.found_at = is_found.then(Instant::now));
+    }
+
+    /// Whether the last request for a stream's info succeeded, at most `max_age` ago.
+    pub fn was_found(&self, name: &str, max_age: Duration) -> bool {
+        self.streams().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
+    }
+
+    /// A stream's info, from a request that is sent after this call. Cancel-safe.
+    pub async fn info(self: &Arc<Self>, stream: &Stream) -> Result<Arc<Info>, InfoError> {
+        let (sender, response) = oneshot::channel();
+        let is_first = self.with(&stream.cached_info().config.name, |polls| {
+            polls.waiting.push(sender);
+            polls.waiting.len() == 1
+        });
+        if is_first {
+            // A task, because a caller may stop polling this future while others wait.
+            tokio::spawn(Arc::clone(self).request(stream.clone()));
+        }
+        match response.await {
+            Ok(info) => info,
+            // An error cannot be cloned, so only one caller gets it.
+            Err(_) => stream.get_info().await.map(Arc::new),
+        }
+    }
+
+    async fn request(self: Arc<Self>, stream: Stream) {
+        // Lets the callers join whose timers fired at the same instant.
+        tokio::task::yield_now().await;
+        let name = &stream.cached_info().config.name;
+        let mut waiting = self.with(name, |polls| std::mem::take(&mut polls.waiting));
+        let response = stream.get_info().await.map(Arc::new);
+        self.record(name, response.is_ok());
+        match response {
+            Ok(info) => waiting.into_iter().for_each(|caller| drop(caller.send(Ok(Arc::clone(&info))))),
+            Err(error) => drop(waiting.pop().map(|caller| caller.send(Err(error)))),
+        }
+    }
+}
+
+impl Client {
+    /// Sets how many publications and subscriptions poll their streams through this client.
+    pub fn set_pollers(&self, count: usize) {
+        self.pool.settings().pollers.store(count, Ordering::Relaxed);
+        // Forgets the streams that have left the configuration.
+        let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
+        self.polls.streams().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
+    }
+
+    /// The [idle interval](crate::idle::idle_interval) of this client's pollers.
+    pub fn idle_interval(&self) -> Duration {
+        self.pool.settings().idle_interval()
+    }
+}

@@ -1,0 +1,91 @@
+//! The timer of a worker's periodic checks. On a node with many streams, it backs off while the worker is idle.
+
+use std::pin::Pin;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use rhio_nats::client::Client;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// Timers of a node with many streams fire at multiples of this, so that they share wake-ups and requests.
+const ALIGNMENT: Duration = Duration::from_secs(1);
+/// How many of its longest intervals an idle worker may put off maintenance.
+const MAINTENANCE_INTERVALS: u32 = 10;
+
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// Ticks immediately, then every `period` while there is activity. Otherwise the interval doubles, up to the client's
+/// [idle interval](Client::idle_interval).
+pub struct PollTimer {
+    client: Client,
+    period: Duration,
+    active_at: Instant,
+    ticked_at: Instant,
+    is_backed_off: bool,
+    sleep: Pin<Box<Sleep>>,
+}
+
+impl PollTimer {
+    pub fn new(client: &Client, period: Duration) -> Self {
+        let now = Instant::now();
+        let sleep = Box::pin(sleep_until(now));
+        Self { client: client.clone(), period, active_at: now, ticked_at: now, is_backed_off: false, sleep }
+    }
+
+    /// Waits for the next tick. Cancel-safe.
+    pub async fn tick(&mut self) {
+        self.sleep.as_mut().await;
+        self.ticked_at = Instant::now();
+        self.schedule(self.backoff().max(self.period));
+    }
+
+    /// Records activity, which ends the backoff.
+    pub fn touch(&mut self) {
+        self.active_at = Instant::now();
+        self.cancel_backoff();
+    }
+
+    /// Makes the next tick follow the last one after `period`.
+    pub fn cancel_backoff(&mut self) {
+        if self.is_backed_off {
+            self.schedule(self.period);
+        }
+    }
+
+    pub fn reset_immediately(&mut self) {
+        self.sleep.as_mut().reset(Instant::now());
+    }
+
+    /// Whether the next tick is more than `period` after the last one.
+    pub fn is_backed_off(&self) -> bool {
+        self.is_backed_off
+    }
+
+    /// The current backoff; zero on a node with few streams.
+    pub fn backoff(&self) -> Duration {
+        self.active_at.elapsed().min(self.client.idle_interval())
+    }
+
+    /// The interval of work that mostly follows from activity, such as pruning. It is `usual` until that has run once after
+    /// the last activity.
+    pub fn maintenance_interval(&self, usual: Duration) -> Duration {
+        self.active_at.elapsed().min(self.client.idle_interval() * MAINTENANCE_INTERVALS).max(usual)
+    }
+
+    fn schedule(&mut self, interval: Duration) {
+        self.is_backed_off = interval > self.period;
+        let mut deadline = self.ticked_at + interval;
+        if !self.client.idle_interval().is_zero() {
+            let step = if interval >= ALIGNMENT { ALIGNMENT } else { self.period };
+            deadline = *EPOCH + round(deadline.saturating_duration_since(*EPOCH), step);
+        }
+        self.sleep.as_mut().reset(deadline);
+    }
+}
+
+/// The nearest multiple of `step`.
+fn round(time: Duration, step: Duration) -> Duration {
+    let late = time + step / 2;
+    let excess = late.as_nanos().checked_rem(step.as_nanos()).unwrap_or_default();
+    late.saturating_sub(Duration::from_nanos(u64::try_from(excess).unwrap_or_default()))
+}
