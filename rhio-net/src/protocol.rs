@@ -1,7 +1,9 @@
 //! Protocol versions and their wire formats, without IO. `docs/design/protocol.md` has the rules for extending them.
 
 mod capabilities;
+pub mod compact;
 pub mod content;
+pub mod delta;
 pub mod extension;
 mod header;
 pub mod join;

@@ -6,6 +6,7 @@
 pub mod backfill;
 pub mod bucket;
 pub mod churn;
+pub mod delta;
 pub mod keys;
 pub mod lease;
 pub mod listing;

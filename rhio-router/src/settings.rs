@@ -196,6 +196,8 @@ pub struct SubscribeBucket {
     pub local_prefix: String,
     /// Only content whose verdict is valid is stored.
     pub requires_valid: bool,
+    /// New versions reuse the unchanged blocks of stored ones.
+    pub delta: bool,
     /// Keys that are stored only after the data written before them. `None`: those of Spark, Delta and Iceberg.
     pub commit_markers: Option<KeyPatterns>,
 }

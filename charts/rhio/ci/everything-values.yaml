@@ -75,6 +75,7 @@ config:
         local_prefix: hamburg/
         commit_markers: []
         require: valid
+        delta: false
     nats_subjects:
       - subject: "weather.>"
         stream: incoming

@@ -61,6 +61,8 @@ pub struct BucketSubscription {
     pub deletes: Deletes,
     /// Only content whose verdict is valid is stored.
     pub requires_valid: bool,
+    /// New versions reuse the unchanged blocks of stored ones.
+    pub delta: bool,
     pub commit_markers: Option<KeyPatterns>,
     /// The operator has confirmed the held deletes.
     pub confirmed: Notify,
@@ -126,6 +128,7 @@ impl BucketSubscription {
             pins: Pins::new(status.state_key()),
             deletes: entry.deletes,
             requires_valid: entry.requires_valid,
+            delta: entry.delta,
             commit_markers: entry.commit_markers.clone(),
             confirmed: Notify::new(),
             held: LogReplicas::default(),
@@ -150,6 +153,7 @@ impl BucketSubscription {
             && self.bucket.name() == entry.local_bucket.as_deref().unwrap_or_default()
             && self.fetch == entry.fetch
             && self.keys == KeyMap::of(entry)
+            && self.delta == entry.delta
             && self.deletes == entry.deletes
             && self.requires_valid == entry.requires_valid
             && self.commit_markers == entry.commit_markers

@@ -66,6 +66,8 @@ struct Running {
     begun: SystemTime,
     since: Instant,
     moved: AtomicU64,
+    /// The part of `moved` that came from a local copy.
+    reused: AtomicU64,
     before: AtomicU64,
 }
 
@@ -101,6 +103,7 @@ impl Transfers {
             begun: SystemTime::now(),
             since: Instant::now(),
             moved: AtomicU64::new(0),
+            reused: AtomicU64::new(0),
             before: AtomicU64::new(0),
         });
         let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -170,6 +173,11 @@ impl TransferMeter {
         self.running.before.store(bytes, Ordering::Relaxed);
     }
 
+    /// Bytes that came from a local copy.
+    pub fn reused(&self) -> u64 {
+        self.running.reused.load(Ordering::Relaxed)
+    }
+
     /// It came to its end; one that goes without this has failed.
     pub fn done(&self) {
         self.done.store(true, Ordering::Relaxed);
@@ -193,6 +201,12 @@ impl Counter {
     pub fn add(&self, bytes: u64) {
         self.running.moved.fetch_add(bytes, Ordering::Relaxed);
         self.bytes.inc_by(bytes);
+    }
+
+    /// Counts bytes from a local copy: they are progress, but not traffic.
+    pub fn reuse(&self, bytes: u64) {
+        self.running.moved.fetch_add(bytes, Ordering::Relaxed);
+        self.running.reused.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 

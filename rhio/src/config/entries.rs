@@ -19,7 +19,7 @@ use super::network::parse_node_endpoint;
 use super::reader::{At, Item, Located, Notes, Table};
 use super::units::{integer, parse_rate};
 use super::values::{
-    BUCKET, NODE_ADDRESS, PUBLIC_KEY, RATE, STREAM, bucket_name, choice, name, public_key, stream_name,
+    BUCKET, NODE_ADDRESS, PUBLIC_KEY, RATE, STREAM, bucket_name, choice, name, public_key, stream_name, switch,
 };
 use super::{checks, mistakes, s3};
 
@@ -148,6 +148,7 @@ impl<'a> Context<'a> {
             table.problem("has a \"local_prefix\" but no \"local_bucket\", expected both or neither".into());
         }
         let requires_valid = table.get("require").is_some_and(|item| self.require(&item, is_light));
+        let delta = table.get("delta").and_then(|item| switch(&item)).unwrap_or(true);
         table.done();
         let local_bucket = if is_light { None } else { Some(local?) };
         let (remote_bucket, author, fetch) = (remote?, author?, fetch?);
@@ -163,6 +164,7 @@ impl<'a> Context<'a> {
                 prefix,
                 local_prefix,
                 requires_valid,
+                delta,
                 commit_markers,
             },
         ))

@@ -63,6 +63,11 @@ async fn messages_and_objects_replicate_in_both_directions() {
         assert_replicated(author, subject, reader, 1_700).await;
         wait_for_object(reader, "inbox", "small", b"overwritten").await;
         wait_until_gone(reader, "inbox", "tree").await;
+
+        // The released node has no delta transfer.
+        let appended = content(seed, 10 << 20);
+        put(author, "out", "parts", appended.clone()).await;
+        wait_for_object(reader, "inbox", "parts", &appended).await;
     }
     finish(a, b).await;
 }

@@ -5,6 +5,7 @@ pub mod content_server;
 pub mod epochs;
 pub mod filter;
 pub mod grant;
+pub mod hash_server;
 pub mod hashing;
 pub mod lanes;
 pub mod listings;

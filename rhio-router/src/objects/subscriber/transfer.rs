@@ -109,6 +109,7 @@ impl Transfer {
             is_requested,
             prefetched: None,
             outboard: Default::default(),
+            basis: Default::default(),
             is_volatile,
         };
         if let Some(release) = release {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use rhio_blobs::bucket::{BodyError, BucketError, Content};
+use rhio_blobs::bucket::{BodyError, BucketError, Content, Object};
 use rhio_blobs::outboard::Assembly;
 use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::SMALL;
@@ -15,12 +15,14 @@ use rhio_net::priority::Priority;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::delta::{Basis, DeltaReader};
 use super::destination::Destination;
-use super::download::Delivery;
+use super::download::{Delivery, Remote};
 use super::error::WriteError;
-use crate::objects::transfers::TransferMeter;
+use crate::objects::transfers::{Counter, TransferMeter};
 
-/// What a streamed body counts against the memory budget. It uses less, but more concurrency gains nothing.
+/// What a streamed body counts against the memory budget. It is one segment of a delta transfer. Other bodies use
+/// less, but more concurrency gains nothing.
 const STREAMED_COST: u64 = 8 * 1024 * 1024;
 
 /// The content of one object.
@@ -39,9 +41,47 @@ pub struct Fetcher<'a> {
     pub is_volatile: bool,
     /// Built from the downloaded ranges, so that serving the replica needs no rehash.
     pub outboard: OnceLock<Option<Arc<Assembly>>>,
+    /// The version that it replaces, if a delta transfer is worthwhile.
+    pub basis: OnceLock<Option<Arc<Basis>>>,
+}
+
+/// The verified bytes of one range.
+enum Source {
+    Full(Box<Delivery>, Counter),
+    Delta(DeltaReader),
+}
+
+impl Source {
+    async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
+        match self {
+            Self::Full(download, counter) => {
+                Ok(download.next().await?.inspect(|bytes| counter.add(bytes.len() as u64)))
+            }
+            Self::Delta(reader) => reader.next().await,
+        }
+    }
 }
 
 impl Fetcher<'_> {
+    /// Offers the object that is about to be overwritten as the basis of a delta transfer. That takes many requests, so
+    /// volatile content cannot use it.
+    pub fn replaces(&self, copy: &Object) {
+        self.basis.get_or_init(|| Basis::new(self.remote(), copy).filter(|_| !self.is_volatile).map(Arc::new));
+    }
+
+    fn remote(&self) -> Remote {
+        let subscription = Arc::clone(&self.destination.subscription);
+        Remote { subscription, wanted: self.wanted, put: self.put.clone(), priority: self.priority }
+    }
+
+    async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, WriteError> {
+        let basis = self.basis.get().and_then(Option::as_ref);
+        Ok(match basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter())) {
+            Some(reader) => Source::Delta(reader),
+            None => Source::Full(Box::new(self.remote().download(range).await?), meter.counter()),
+        })
+    }
+
     /// Caches the outboard, if all of the content was downloaded. Otherwise it is rebuilt when it is needed.
     pub async fn keep_outboard(&self) {
         let Some(assembly) = self.outboard.get().cloned().flatten() else { return };
@@ -76,19 +116,16 @@ impl Fetcher<'_> {
 
         self.is_requested.store(true, Ordering::Relaxed);
         let (assembly, mut offset) = (self.assembly(), range.start);
-        let request =
-            Delivery::begin(Arc::clone(&destination.subscription), self.wanted, self.put.clone(), range, self.priority);
-        let download = self.stop.run_until_cancelled(request).await.ok_or(WriteError::Superseded)??;
+        let source = self.stop.run_until_cancelled(self.source(range, meter)).await.ok_or(WriteError::Superseded)??;
         let failure = Arc::new(Mutex::new(None));
-        let state = (download, Arc::clone(&failure), meter.counter(), self.stop.clone());
+        let state = (source, Arc::clone(&failure), self.stop.clone());
         let body = futures_util::stream::unfold(Some(state), |state| async {
-            let (mut download, failure, counter, stop) = state?;
-            match stop.run_until_cancelled(download.next()).await.unwrap_or(Err(WriteError::Superseded)) {
+            let (mut source, failure, stop) = state?;
+            match stop.run_until_cancelled(source.next()).await.unwrap_or(Err(WriteError::Superseded)) {
                 Ok(bytes) => {
                     let bytes = bytes?;
-                    counter.add(bytes.len() as u64);
                     failpoint::hit("bytes-verified");
-                    Some((Ok(bytes), Some((download, failure, counter, stop))))
+                    Some((Ok(bytes), Some((source, failure, stop))))
                 }
                 Err(error) => {
                     let message = error.to_string();

@@ -107,7 +107,8 @@ async fn run(
         code = "upload_completed",
         key = %put.key,
         size = put.size,
-        fetched = put.size - resumed_at,
+        fetched = (put.size - resumed_at).saturating_sub(meter.reused()),
+        reused = meter.reused(),
         bytes_per_second = meter.report().rate as u64,
         "replicated a large object"
     );

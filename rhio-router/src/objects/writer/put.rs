@@ -165,6 +165,9 @@ impl<'a> ObjectWriter<'a> {
             .await?;
         let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
         self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
+        if replaces {
+            self.content.replaces(&object);
+        }
         Ok(match action {
             PutAction::Conflict => {
                 if inspection.evidence.get(Check::MatchesSource) == Ok(false) {
@@ -253,7 +256,10 @@ impl<'a> ObjectWriter<'a> {
         let meter = destination.cx.store.transfers.begin(Direction::Receive, name, &put.key, put.size, provider);
         let record_rate = || {
             let transfer = meter.report();
-            subscription.observe(|observed| observed.record_transfer(transfer.done, transfer.rate as u64));
+            // A delta transfer's rate is not the link's.
+            if meter.reused() == 0 {
+                subscription.observe(|observed| observed.record_transfer(transfer.done, transfer.rate as u64));
+            }
         };
         if put.size >= LOGGED_SIZE {
             info!(parent: span, code = "object_fetching", key = %put.key, size = put.size, "fetching a large object");

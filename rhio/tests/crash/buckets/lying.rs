@@ -183,6 +183,8 @@ async fn a_server_stores_and_does_not_confirm() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_checksums_prove_is_not_read() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
+    // A delta transfer would sample the replaced object.
+    b.rhio.rewrite_config(|config| config.subscribe_bucket_options.push((0, "delta: false".into())));
     let proxy = S3Proxy::of(&mut b).await;
     let mut source = Source::default();
     source.put(&a, "large", 7, LARGE).await;

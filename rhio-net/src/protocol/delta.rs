@@ -1,0 +1,56 @@
+//! The request for the hashes of a blob's blocks, with which a subscriber finds what its local copy lacks.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use rhio_core::codec::{DecodeError, Decoder};
+use rhio_core::id::BlobHash;
+
+use super::content;
+use crate::priority::Priority;
+
+/// The node responds to [`REQUEST`].
+pub const CAPABILITY: &str = "block-hashes";
+/// The kind of the request's frame.
+pub const REQUEST: u8 = 34;
+/// The kind of the response's frame. Its payload is the proof.
+pub const RESPONSE: u8 = 35;
+/// The most blocks in a request.
+pub const MAX_BLOCKS: u64 = 4096;
+/// The payload length of a request.
+pub const REQUEST_LEN: usize = 32 + 8 + 4 + content::PAYLOAD_LEN;
+/// The longest proof: one hash for each block, and at most two for each level of the tree.
+pub const MAX_RESPONSE_LEN: usize = 32 * (MAX_BLOCKS as usize + 2 * 64);
+
+/// The payload of a [`REQUEST`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HashRequest {
+    /// The blob.
+    pub hash: BlobHash,
+    /// From one to [`MAX_BLOCKS`] blocks.
+    pub blocks: Range<u64>,
+    /// That of the transfer that needs them.
+    pub priority: Priority,
+}
+
+impl HashRequest {
+    /// The hash, the first block u64, the number of blocks u32, and the priority.
+    pub fn encode(&self) -> Vec<u8> {
+        let (first, count) = (self.blocks.start, self.blocks.end.saturating_sub(self.blocks.start) as u32);
+        let priority = content::encode(self.priority);
+        [&self.hash.as_bytes()[..], &first.to_be_bytes(), &count.to_be_bytes(), &priority].concat()
+    }
+
+    /// Reads a payload.
+    ///
+    /// # Errors
+    /// When it has another length, or the number of blocks is out of bounds.
+    pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
+        let (mut payload, what) = (Decoder::new(payload), "range of blocks");
+        let hash = BlobHash::from_bytes(payload.array32("blob hash")?);
+        let (first, count) = (payload.u64(what)?, u64::from(payload.u32(what)?));
+        let end = first.checked_add(count).filter(|_| (1..=MAX_BLOCKS).contains(&count));
+        let blocks = first..end.ok_or(DecodeError::Invalid(what))?;
+        Ok(Self { hash, blocks, priority: content::decode(&payload.peek())? })
+    }
+}

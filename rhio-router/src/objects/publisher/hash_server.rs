@@ -1,0 +1,65 @@
+//! Sends the hashes of an object's blocks, for a delta transfer. Access and limits are those of its content.
+
+use std::sync::Arc;
+
+use rhio_blobs::blocks;
+use rhio_core::id::PublicKey;
+use rhio_net::links::Incoming;
+use rhio_net::protocol::delta::{self, HashRequest};
+use rhio_net::stream::{FrameWriter, StreamError};
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::content_server::{BlobError, broke, find, recovered};
+use super::{hashing, redirect};
+use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
+
+/// Responds to one request. A refusal resets the stream with its reason.
+///
+/// # Errors
+/// When the request is invalid or late.
+pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
+    let Incoming { peer, mut writer, mut reader, .. } = incoming;
+    let frame = timeout(RESPONSE_TIMEOUT, reader.next_extension(delta::REQUEST, delta::REQUEST_LEN)).await;
+    let request = HashRequest::decode(frame.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?)?;
+    let responded = tokio::select! {
+        biased;
+        responded = timeout(FRAME_TIMEOUT, respond(cx, peer, request, &mut writer)) => responded,
+        // The peer keeps its side open for as long as it waits.
+        _ = reader.next() => Ok(Err(BlobError::Left)),
+    };
+    match responded.unwrap_or(Err(StreamError::Timeout.into())) {
+        Ok(()) => writer.finish().await,
+        Err(error) => {
+            debug!(peer = %peer, %error, "failed to serve block hashes");
+            writer.reset(error.code());
+        }
+    }
+    Ok(())
+}
+
+async fn respond(
+    cx: &Context,
+    peer: PublicKey,
+    HashRequest { hash, blocks, priority }: HashRequest,
+    writer: &mut FrameWriter,
+) -> Result<(), BlobError> {
+    let _share = cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?;
+    let admitted: Vec<Arc<BucketPublication>> =
+        cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(&peer)).collect();
+    recovered(cx, &admitted, &hash).await;
+    let (publication, location) = find(cx, &peer, &admitted, &hash).await?;
+    if publication.is_some_and(|of| redirect::refuses(cx, of, peer, (hash, location.size))) {
+        return Err(BlobError::Crowded);
+    }
+    let proof = match hashing::outboard(&cx.store, &location, hash).await {
+        Ok(outboard) => blocks::prove(&outboard, blocks).map_err(BlobError::from),
+        Err(error) => Err(error.into()),
+    };
+    match proof {
+        Ok(proof) => Ok(writer.send_extension(delta::RESPONSE, &proof).await?),
+        Err(error) => Err(broke(cx, publication, &location, &hash, error).await),
+    }
+}

@@ -1,0 +1,61 @@
+//! Requests and verifies the block hashes of a new version.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use rhio_blobs::blocks::{BLOCK, BlockHashes};
+use rhio_blobs::fetch::FetchError;
+use rhio_net::connection::Connection;
+use rhio_net::protocol::delta::{self, HashRequest};
+use rhio_net::savings::Savings;
+use rhio_net::stream::{self, StreamError};
+use tracing::debug;
+
+use crate::objects::writer::download::{Remote, patiently, reject_content};
+use crate::objects::writer::error::WriteError;
+
+const _: () = assert!(rhio_policy::delta::WINDOW <= delta::MAX_BLOCKS);
+
+/// The verified hashes of a window of blocks.
+pub(super) struct Window {
+    pub hashes: BlockHashes,
+    /// The counters of the peer that sent them.
+    pub savings: Savings,
+}
+
+/// Tries each source that has the capability. `None` if none delivers.
+pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window> {
+    let Remote { subscription, wanted, put, priority } = remote;
+    let mut tried = BTreeSet::new();
+    loop {
+        let mut source = subscription.sources.ask(&tried, *wanted, (blocks.end - blocks.start) * 32)?;
+        tried.insert(source.peer);
+        if !source.connection.supports(delta::CAPABILITY).await {
+            continue;
+        }
+        source.place = source.connection.place(*priority).await;
+        match request(remote, &source.connection, blocks.clone()).await {
+            Ok(hashes) => return Some(Window { hashes, savings: source.connection.savings().clone() }),
+            Err(error) if error.is_violation() => reject_content(subscription, source.peer, &put.key, &error),
+            Err(error) => {
+                let (span, peer) = (subscription.status.span(), source.peer);
+                debug!(parent: span, peer = %peer, key = %put.key, %error, "failed to fetch block hashes from a peer");
+                if matches!(error, WriteError::Stalled) {
+                    subscription.sources.failed(peer);
+                }
+            }
+        }
+    }
+}
+
+async fn request(remote: &Remote, connection: &Connection, blocks: Range<u64>) -> Result<BlockHashes, WriteError> {
+    let request = HashRequest { hash: remote.put.hash, blocks, priority: remote.priority };
+    let exchange = async {
+        let (mut writer, mut reader) = stream::open(connection).await?;
+        writer.send_extension(delta::REQUEST, &request.encode()).await?;
+        reader.next_extension(delta::RESPONSE, delta::MAX_RESPONSE_LEN).await?.ok_or(StreamError::Truncated)
+    };
+    let proof = patiently(connection, exchange).await??;
+    let violation = FetchError::Violation { offset: request.blocks.start * BLOCK };
+    BlockHashes::verify(request.hash, remote.put.size, request.blocks, &proof).ok_or(violation.into())
+}

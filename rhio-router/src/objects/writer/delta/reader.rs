@@ -1,0 +1,150 @@
+//! Yields one range of the new version in order, from local blocks and downloads.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rhio_blobs::blocks::BLOCK;
+use rhio_blobs::hashing::GROUP;
+use rhio_net::savings::Method;
+use rhio_policy::delta::{Step, first_segment, requests};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::basis::Basis;
+use super::hashes::Window;
+use crate::objects::transfers::Counter;
+use crate::objects::writer::download::{Delivery, Remote};
+use crate::objects::writer::error::WriteError;
+
+/// Where the next bytes come from.
+enum Piece {
+    /// A verified block of the copy.
+    Local(Bytes, Arc<Window>),
+    /// A range within a segment. Those of one segment download concurrently, into memory.
+    Buffered { chunks: mpsc::Receiver<Result<Bytes, WriteError>>, _task: AbortOnDropHandle<()> },
+    /// A range of any length.
+    Streamed(Box<Delivery>),
+}
+
+/// It holds at most one segment in memory.
+pub struct DeltaReader {
+    basis: Arc<Basis>,
+    counter: Counter,
+    /// The blocks that have no piece yet.
+    left: Range<u64>,
+    pieces: VecDeque<Piece>,
+}
+
+impl DeltaReader {
+    /// `None` unless the range starts at a block, and ends at one or at the object's end.
+    pub fn new(basis: &Arc<Basis>, range: &Range<u64>, counter: Counter) -> Option<Self> {
+        let left = range.start / BLOCK..range.end.div_ceil(BLOCK);
+        (basis.bytes(&left) == *range).then(|| Self {
+            basis: Arc::clone(basis),
+            counter,
+            left,
+            pieces: VecDeque::new(),
+        })
+    }
+
+    /// The next verified bytes; `None` at the end. Not cancel-safe.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
+        loop {
+            let downloaded = match self.pieces.front_mut() {
+                None if self.left.is_empty() => return Ok(None),
+                None => {
+                    self.plan().await?;
+                    continue;
+                }
+                Some(Piece::Local(bytes, window)) => {
+                    let bytes = std::mem::take(bytes);
+                    window.savings.add(Method::Delta, bytes.len() as u64);
+                    self.counter.reuse(bytes.len() as u64);
+                    self.pieces.pop_front();
+                    return Ok(Some(bytes));
+                }
+                Some(Piece::Buffered { chunks, .. }) => chunks.recv().await.transpose()?,
+                Some(Piece::Streamed(download)) => download.next().await?,
+            };
+            if let Some(bytes) = downloaded {
+                self.counter.add(bytes.len() as u64);
+                return Ok(Some(bytes));
+            }
+            self.pieces.pop_front();
+        }
+    }
+
+    /// Takes one step of the plan.
+    async fn plan(&mut self) -> Result<(), WriteError> {
+        let basis = Arc::clone(&self.basis);
+        let step = basis.planner().step(self.left.clone());
+        let (span, samples) = match step {
+            Step::Fetch(blocks) => return self.stream(blocks).await,
+            Step::Compare(blocks) => (blocks, Vec::new()),
+            Step::Sample { span, samples } => (span, samples),
+        };
+        let Some(window) = basis.window(span.start).await else { return self.stream(span).await };
+        if !samples.is_empty() {
+            let read = join_all(samples.into_iter().map(|block| basis.read(&window, block..block + 1))).await;
+            if read.iter().flatten().all(Option::is_none) {
+                basis.planner().compared(false);
+                return self.stream(span).await;
+            }
+        }
+        let segment = first_segment(span);
+        // In a task, so that the parts of one object are hashed in parallel.
+        let reading = tokio::spawn({
+            let (basis, window, segment) = (Arc::clone(&basis), Arc::clone(&window), segment.clone());
+            async move { basis.read(&window, segment).await }
+        });
+        let read = AbortOnDropHandle::new(reading).await.unwrap_or_default();
+        basis.planner().compared(read.iter().any(Option::is_some));
+        if read.is_empty() {
+            return self.stream(segment).await;
+        }
+        self.merge(read, &window);
+        Ok(())
+    }
+
+    async fn stream(&mut self, blocks: Range<u64>) -> Result<(), WriteError> {
+        let download = self.basis.remote.download(self.basis.bytes(&blocks)).await?;
+        self.pieces.push_back(Piece::Streamed(Box::new(download)));
+        self.left.start = blocks.end;
+        Ok(())
+    }
+
+    /// Queues the next blocks: those that matched, and downloads for the others.
+    fn merge(&mut self, read: Vec<Option<Bytes>>, window: &Arc<Window>) {
+        let first = self.left.start;
+        let ranges = requests(first, read.iter().map(Option::is_some));
+        self.left.start += read.len() as u64;
+        for (block, content) in (first..).zip(read) {
+            self.pieces.extend(match ranges.iter().find(|range| range.contains(&block)) {
+                Some(range) if range.start == block => Some(buffer(self.basis.remote.clone(), self.basis.bytes(range))),
+                Some(_) => None,
+                None => content.map(|bytes| Piece::Local(bytes, Arc::clone(window))),
+            });
+        }
+    }
+}
+
+/// The channel has room for the whole range, so a download never holds the provider's permit while it waits for another.
+fn buffer(remote: Remote, range: Range<u64>) -> Piece {
+    let (sender, chunks) = mpsc::channel((range.end - range.start) as usize / GROUP + 2);
+    let task = tokio::spawn(async move {
+        let downloading = async {
+            let mut download = remote.download(range).await?;
+            while let Some(bytes) = download.next().await? {
+                let _ = sender.send(Ok(bytes)).await;
+            }
+            Ok::<(), WriteError>(())
+        };
+        if let Err(error) = downloading.await {
+            let _ = sender.send(Err(error)).await;
+        }
+    });
+    Piece::Buffered { chunks, _task: AbortOnDropHandle::new(task) }
+}
