@@ -14,7 +14,8 @@ use thiserror::Error;
 
 use super::connection::Connection;
 use super::flow::{Flow, SMALL};
-use super::protocol::{Header, UNSUPPORTED, Version, extension};
+use super::protocol::{Header, UNSUPPORTED, Version, compact, extension};
+use super::savings::{Method, Savings};
 
 /// How long a frame that has begun may stand still. Generous: on a thin link others may go first for long. A whole frame may
 /// take as long as it needs.
@@ -31,6 +32,10 @@ const UNPACKED: (u32, u32) = (4, 256);
 const CHUNK: usize = 256 * 1024;
 /// Memory that a frame's header alone may claim; an ordinary batch fits.
 const EAGER: usize = 1024 * 1024;
+/// The kind of a [`packed`] batch.
+const PACKED_BATCH: u8 = 132;
+/// Above this many bytes per second, the CPU limits a backlog, and hashing its records again would slow it.
+const MAX_COMPACT_RATE: u64 = 25_000_000;
 
 /// A conversation ended.
 #[derive(Debug, Error)]
@@ -104,17 +109,29 @@ pub struct FrameReader {
     /// What has arrived of the next frame: reading may be interrupted and goes on later.
     buffer: BytesMut,
     received: u64,
+    compact: Option<Box<compact::Decoder>>,
+    /// Compact frames are accepted only on streams that this node opened, which bounds the number of histories.
+    is_requester: bool,
+    savings: Option<Savings>,
 }
 
 impl FrameReader {
     /// Reads frames of protocol version 1 from this stream.
     pub fn new(stream: RecvStream) -> Self {
-        Self { stream, version: Version::V1, buffer: BytesMut::new(), received: 0 }
+        Self {
+            stream,
+            version: Version::V1,
+            buffer: BytesMut::new(),
+            received: 0,
+            compact: None,
+            is_requester: false,
+            savings: None,
+        }
     }
 
     /// Reads from this stream of a connection, in the connection's protocol version.
     pub fn on(connection: &Connection, stream: RecvStream) -> Self {
-        Self { version: connection.version(), ..Self::new(stream) }
+        Self { version: connection.version(), savings: Some(connection.savings().clone()), ..Self::new(stream) }
     }
 
     /// The next frame, or `None` when the peer has finished. Cancel-safe: what has arrived is kept.
@@ -127,8 +144,37 @@ impl FrameReader {
         }
         let mut header = [0; HEADER_LEN];
         header.copy_from_slice(&self.buffer[..HEADER_LEN]);
+        if self.is_requester && self.version >= Version::V2 && extension::kind(header) == Some(compact::KIND) {
+            return self.next_compact(header).await.map(Some);
+        }
+        let is_packed = header[1] == PACKED_BATCH;
         let header = Header::decode(header, self.version)?;
-        let whole = HEADER_LEN + header.len;
+        let payload = self.take_frame(HEADER_LEN + header.len).await?.slice(HEADER_LEN..);
+        let unpacked_len = payload.first_chunk().filter(|_| is_packed).map(|len| u32::from_be_bytes(*len) as usize);
+        let frame = header.frame(payload)?;
+        if let Some(unpacked_len) = unpacked_len {
+            self.count_saved(Method::Compression, unpacked_len.saturating_sub(header.len));
+        }
+        Ok(Some(frame))
+    }
+
+    async fn next_compact(&mut self, header: [u8; HEADER_LEN]) -> Result<Frame, StreamError> {
+        let frame = self.take_frame(frame_len(header, extension::max_frame_len(compact::MAX_LEN))?).await?;
+        let payload = extension::decode(compact::KIND, compact::MAX_LEN, frame)?;
+        let decoded = self.compact.get_or_insert_default().decode(payload)?;
+        self.count_saved(Method::Compact, decoded.elided);
+        self.count_saved(Method::Compression, decoded.compressed);
+        Ok(Frame::Batch(decoded.batch))
+    }
+
+    fn count_saved(&self, method: Method, bytes: usize) {
+        if let Some(savings) = &self.savings {
+            savings.add(method, bytes as u64);
+        }
+    }
+
+    /// Waits for a frame of `whole` bytes that has begun. Cancel-safe.
+    async fn take_frame(&mut self, whole: usize) -> Result<Bytes, StreamError> {
         self.buffer.reserve(whole.min(EAGER).saturating_sub(self.buffer.len()));
         while self.buffer.len() < whole {
             let next = whole.min(self.buffer.len() + STEP);
@@ -137,8 +183,7 @@ impl FrameReader {
                 return Err(StreamError::Truncated);
             }
         }
-        let payload = self.buffer.split_to(whole).freeze().slice(HEADER_LEN..);
-        Ok(Some(header.frame(payload)?))
+        Ok(self.buffer.split_to(whole).freeze())
     }
 
     /// The payload of the next frame, which must be an [`extension`] of this kind; `None` when the peer has finished.
@@ -162,11 +207,7 @@ impl FrameReader {
 
     /// The next frame with its header, undecoded. The caller sets the timeout.
     pub(crate) async fn next_raw(&mut self, max_len: usize) -> Result<Bytes, StreamError> {
-        let [_, _, len @ ..] = self.peek_header().await?.ok_or(StreamError::Truncated)?;
-        let whole = HEADER_LEN.saturating_add(u32::from_be_bytes(len) as usize);
-        if whole > max_len {
-            return Err(DecodeError::TooLarge { what: "frame length", got: whole as u64, max: max_len as u64 }.into());
-        }
+        let whole = frame_len(self.peek_header().await?.ok_or(StreamError::Truncated)?, max_len)?;
         if !self.fill(whole, whole).await? {
             return Err(StreamError::Truncated);
         }
@@ -208,6 +249,15 @@ impl FrameReader {
     }
 }
 
+/// The length of a frame with its header, if that is at most `max_len`.
+fn frame_len([_, _, len @ ..]: [u8; HEADER_LEN], max_len: usize) -> Result<usize, DecodeError> {
+    let whole = HEADER_LEN.saturating_add(u32::from_be_bytes(len) as usize);
+    if whole > max_len {
+        return Err(DecodeError::TooLarge { what: "frame length", got: whole as u64, max: max_len as u64 });
+    }
+    Ok(whole)
+}
+
 /// Writes frames.
 pub struct FrameWriter {
     stream: Option<SendStream>,
@@ -218,6 +268,7 @@ pub struct FrameWriter {
     priority: AtomicI32,
     /// Batches to send as they are before another is made smaller, and how many it were the last time.
     unpacked: (u32, u32),
+    compact: Option<Box<compact::Encoder>>,
     written: u64,
 }
 
@@ -239,6 +290,7 @@ impl FrameWriter {
             flow: None,
             priority: AtomicI32::new(0),
             unpacked: (0, UNPACKED.0),
+            compact: None,
             written: 0,
         }
     }
@@ -264,6 +316,40 @@ impl FrameWriter {
     /// As [`Self::send`].
     pub async fn send_extension(&mut self, kind: u8, payload: &[u8]) -> Result<(), StreamError> {
         self.send_bytes(extension::encode(kind, payload)).await
+    }
+
+    /// Sends an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains from that and the
+    /// peer is known to accept it. Not cancel-safe.
+    ///
+    /// # Errors
+    /// As [`Self::send_bytes`].
+    pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
+        let flow = connection.flow();
+        // On such a path only `compression: always` asks for any effort.
+        let is_near = flow.nearest() < Duration::from_millis(1);
+        let effort = flow.effort().filter(|_| {
+            let is_cheap = frame.len() <= SMALL || flow.rate() < Some(MAX_COMPACT_RATE) || is_near;
+            is_cheap && connection.capabilities().is_some_and(|peer| peer.contains(compact::CAPABILITY))
+        });
+        let compact = effort.and_then(|effort| self.compact.get_or_insert_default().encode(&frame, effort));
+        self.send_bytes(compact.unwrap_or(frame)).await
+    }
+
+    /// Whether [`Self::release_history`] may free anything.
+    pub fn has_history(&self) -> bool {
+        self.compact.is_some()
+    }
+
+    /// Frees the compression history of an idle stream.
+    pub fn release_history(&mut self) {
+        if let Some(encoder) = &mut self.compact {
+            encoder.release();
+        }
+    }
+
+    /// Whether bytes on this path are worth saving, by `network.compression`.
+    pub fn is_metered(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| flow.effort().is_some())
     }
 
     /// Sends a frame that is encoded already; a batch gets smaller where the path gains from it. Not cancel-safe. A large
@@ -354,7 +440,7 @@ pub async fn open(connection: &Connection) -> Result<(FrameWriter, FrameReader),
     let (send, recv) = connection.open_bi().await.map_err(|e| StreamError::Lost(e.to_string()))?;
     let writer = FrameWriter::on(connection, send);
     writer.set_priority(CONTROL);
-    Ok((writer, FrameReader::on(connection, recv)))
+    Ok((writer, FrameReader { is_requester: true, ..FrameReader::on(connection, recv) }))
 }
 
 /// Closes a connection with a code.

@@ -5,6 +5,7 @@
 
 pub mod audit_queue;
 pub mod client;
+pub mod coalescing;
 pub mod context;
 pub mod control;
 pub mod forks;

@@ -87,13 +87,25 @@ pub struct Receipts {
     pub audits: Quotas,
     /// Held from reading the board to storing its receipts, so that versions follow the order of posts.
     pub(super) signing: Mutex<()>,
+    /// When this node last completed an audit, which means that an author waits for receipts.
+    pub(super) audited: Mutex<Option<Instant>>,
 }
 
 impl Receipts {
     pub fn new(me: PublicKey) -> Self {
         let (inner, changes, loaded, board) = Default::default();
         let [streams, audits] = [(); 2].map(|()| Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1));
-        Self { me, inner, changes, loaded, board, streams, audits, signing: Mutex::default() }
+        Self {
+            me,
+            inner,
+            changes,
+            loaded,
+            board,
+            streams,
+            audits,
+            signing: Mutex::default(),
+            audited: Mutex::default(),
+        }
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {

@@ -1,6 +1,7 @@
 //! Serves a log of any kind to a subscriber. A [`ServedLog`] supplies the payloads.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub const CATCH_UP_PRIORITY: i32 = 0;
 const MAX_CATCH_UPS: (usize, usize) = (256, 64);
 /// Half the time after which a subscriber gives up on a silent connection.
 const CATCH_UP_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// An idle session frees its compression history after this long.
+const HISTORY_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub fn catch_ups() -> Quotas {
     Quotas::new(MAX_CATCH_UPS.0, MAX_CATCH_UPS.1)
@@ -316,7 +319,16 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 }
                 Step::Wait => {
                     catch_up = None;
-                    self.source.changed(&mut watch, &self.peer).await.map_err(SessionError::Refused)?;
+                    let mut changed = pin!(self.source.changed(&mut watch, &self.peer));
+                    let outcome = tokio::select! {
+                        biased;
+                        outcome = &mut changed => outcome,
+                        () = tokio::time::sleep(HISTORY_IDLE_TIMEOUT), if writer.has_history() => {
+                            writer.release_history();
+                            changed.await
+                        }
+                    };
+                    outcome.map_err(SessionError::Refused)?;
                 }
             }
         }
@@ -379,7 +391,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
         // Recorded first, because the acknowledgement may arrive before the write returns.
         self.session().sent(operation.seq());
         // No total timeout: a low-bandwidth link may take long.
-        writer.send_bytes(batch.frame).await?;
+        writer.send_batch(self.connection, batch.frame).await?;
         self.source.status().sent(batch.count);
         self.source.sent(operation, &self.peer, begun, batch.count);
         self.flow().sent(operation.seq(), writer.written());

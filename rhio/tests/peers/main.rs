@@ -12,6 +12,7 @@ mod access;
 mod bucket_holders;
 mod bucket_liars;
 mod bucket_providers;
+mod compact;
 mod discovery;
 mod fan_out;
 mod forks;

@@ -59,6 +59,7 @@ fn name(receipt: &Receipt) -> String {
 impl Findings {
     /// Signs what the audited subscriptions have posted.
     pub fn sign(cx: &Context, author: PublicKey, lost: u64, follows_deletes: bool) -> Self {
+        uplink::expedite(cx);
         uplink::sign(cx, author);
         let next_version = now_micros();
         let own = cx.receipts.select(|of| of.receipt.signer() == cx.me && of.receipt.claim().author == author);

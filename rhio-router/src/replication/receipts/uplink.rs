@@ -10,7 +10,7 @@ use rhio_net::connection::Connection;
 use rhio_net::protocol::receipts::{CAPABILITY, REQUEST};
 use rhio_net::stream::{self, StreamError};
 use rhio_proof::{Claim, NumberSet, Receipt};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
@@ -22,6 +22,10 @@ use crate::runtime::timeouts::FRAME_TIMEOUT;
 
 /// How often the routes are checked for a changed provider.
 const ROUTE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between receipts to their author on a metered link, unless it waits for them.
+const METERED_INTERVAL: Duration = Duration::from_secs(5);
+/// How long after an audit its wait is assumed to last.
+const EXPEDITE_FOR: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -54,7 +58,7 @@ async fn keep(cx: Arc<Context>, (author, peer): (PublicKey, PublicKey)) {
         let connection = cx.links.wait(&peer).await;
         let started = Instant::now();
         if connection.supports(CAPABILITY).await {
-            let Err(error) = session(&cx, author, &connection).await;
+            let Err(error) = session(&cx, (author, peer), &connection).await;
             debug!(%peer, %error, "receipt stream ended");
         }
         if started.elapsed() > MAX_BACKOFF {
@@ -68,7 +72,11 @@ async fn keep(cx: Arc<Context>, (author, peer): (PublicKey, PublicKey)) {
     }
 }
 
-async fn session(cx: &Context, author: PublicKey, connection: &Connection) -> Result<Infallible, StreamError> {
+async fn session(
+    cx: &Context,
+    (author, peer): (PublicKey, PublicKey),
+    connection: &Connection,
+) -> Result<Infallible, StreamError> {
     let store = &cx.receipts;
     let exchange = Exchange::new(store, author);
     let take = |receipt: Receipt| {
@@ -93,12 +101,19 @@ async fn session(cx: &Context, author: PublicKey, connection: &Connection) -> Re
     };
     let sending = async {
         let (mut receipts, mut board) = (store.changes(), store.board.changes());
+        let mut next = Instant::now();
         loop {
-            sign(cx, author);
+            // Every wait audits the connected nodes, but not those behind a replica.
+            let is_delayed = peer == author && writer.is_metered() && Instant::now() < next && !is_expedited(cx);
+            if !is_delayed {
+                sign(cx, author);
+                next = Instant::now() + METERED_INTERVAL;
+            }
             exchange.push(&mut writer, |_| true).await?;
             tokio::select! {
                 _ = receipts.changed() => {}
                 () = board.next() => {}
+                () = sleep_until(next), if is_delayed => {}
             }
         }
     };
@@ -106,6 +121,15 @@ async fn session(cx: &Context, author: PublicKey, connection: &Connection) -> Re
         outcome = receiving => outcome,
         outcome = sending => outcome,
     }
+}
+
+/// Suspends [`METERED_INTERVAL`], because an author waits.
+pub(super) fn expedite(cx: &Context) {
+    *cx.receipts.audited.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+}
+
+fn is_expedited(cx: &Context) -> bool {
+    cx.receipts.audited.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < EXPEDITE_FOR)
 }
 
 /// Signs what differs from the latest known receipts, and withdraws those that no subscription stands behind.
