@@ -8,6 +8,7 @@ use testkit::eventually;
 use crate::versions::{Version, cluster};
 
 #[tokio::test]
+#[ignore = "needs the released binary: make test-release"]
 async fn a_member_with_an_older_release_is_reported_and_keeps_replicating() {
     let (mut new, mut old) =
         tokio::join!(cluster("new", Kind::Folder, Version::Current), cluster("old", Kind::Folder, Version::Previous));
