@@ -258,9 +258,10 @@ class Pod:
                 yield child
                 child.send_signal(signal.SIGTERM)
                 check(child.wait(timeout=PATIENCE) == 0, f"ended with {child.returncode} on SIGTERM")
-                refused = [
-                    line for line in self.text().splitlines() if re.search(r"WARN.*(config\.yaml:[0-9]|RHIO_)", line)
-                ]
+                # The names of rhio's own streams start with RHIO_ too, so only variables that are set count.
+                variables = "|".join(name for name in self.environment if name.startswith("RHIO_"))
+                warning = re.compile(rf"WARN.*(config\.yaml:[0-9]|{variables})")
+                refused = [line for line in self.text().splitlines() if warning.search(line)]
                 check(not refused, f"rhio warns of its configuration: {refused}")
             except (Failed, subprocess.TimeoutExpired) as error:
                 raise Failed(f"{self.name}: {error}\n--- rhio's log ---\n{self.text()[-4000:]}") from error
@@ -332,10 +333,13 @@ def run_one(name, objects, binary, work):
     if name == "nats-creds":
         existing["rhio-nats"] = {"user.creds": creds_file()}
     with nats(home / "nats", streams_of(config_of(objects)), options) as port:
-        # Nodes are not there; their names need not be looked up.
-        pod = Pod(
-            name, objects, home, binary, port, existing, {"RHIO_NODES": "[]"} if config_of(objects).get("nodes") else {}
-        )
+        # The hosts that the values name do not exist, and are not to be looked up.
+        config = config_of(objects)
+        overrides = {"RHIO_NODES": "[]"} if config.get("nodes") else {}
+        for key, local in (("addresses", "127.0.0.1"), ("relays", "https://127.0.0.1")):
+            if (config.get("network") or {}).get(key):
+                overrides[f"RHIO_NETWORK__{key.upper()}"] = json.dumps([f"{local}:{free_port()}"])
+        pod = Pod(name, objects, home, binary, port, existing, overrides)
         with pod.running():
             pass
     asked = "; NATS asks for credentials" if options else ""
