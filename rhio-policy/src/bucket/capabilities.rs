@@ -117,6 +117,11 @@ impl BucketCapabilities {
         self.conditional_put == Some(true) && !self.rejects_conditions
     }
 
+    /// Whether the server may enforce a precondition although no probe has shown that. `If-Match` is never probed.
+    pub fn may_enforce_unproven(&self, requires_absence: bool) -> bool {
+        !self.rejects_conditions && (!requires_absence || self.conditional_put.is_none())
+    }
+
     /// The size of every part but the last, for an object of this size.
     pub fn part_size(&self, size: u64) -> u64 {
         let automatic = size.div_ceil(PORTABLE_PARTS).clamp(PART_SIZE, MAX_BUFFERED_PART);

@@ -169,6 +169,22 @@ async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
     finish(a, b).await;
 }
 
+/// MinIO locks a key while it receives a conditional PUT. The object is too large to buffer and small enough for one PUT, and no
+/// small object has probed `If-None-Match`.
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn a_streamed_object_is_created_and_replaced_on_minio() {
+    let (mut a, mut b, inbox) = into(ObjectServer::minio().await).await;
+    inbox.create().await;
+    let (first, second) = (content(1, 17 << 20), content(2, 17 << 20));
+    put(&a, "out", "object", first.clone()).await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "object", &first).await;
+    put(&a, "out", "object", second.clone()).await;
+    wait_for_object(&b, "inbox", "object", &second).await;
+    finish(a, b).await;
+}
+
 /// What the server calls such an object is no checksum, so each is read back once.
 #[tokio::test]
 #[ignore = "needs MinIO: make test-all"]

@@ -148,16 +148,19 @@ async fn a_streamed_put_spares_an_object_that_appears_where_conditions_are_ignor
     let is_streaming = AtomicBool::new(false);
     proxy.set(move |asked| {
         if asked.is_write() {
-            is_streaming.store(true, Ordering::Relaxed);
+            is_streaming.store(asked.path.ends_with("/k"), Ordering::Relaxed);
             return Fate::without(CONDITIONS);
         }
         if asked.method == "HEAD" && is_streaming.load(Ordering::Relaxed) { Fate::Hold } else { Fate::Pass }
     });
     start(&mut a, &mut b).await;
+    // Until a small object has shown that conditions are ignored, a large one is uploaded in parts.
+    sync(&a, &b, "probe").await;
     put(&a, "out", "k", content(1, 17 * MIB)).await;
     eventually!(SOON, "a HEAD during the PUT", {
         let requests = proxy.requests();
-        requests.iter().skip_while(|asked| !asked.is_write()).any(|asked| asked.method == "HEAD")
+        let is_streamed = |asked: &Asked| asked.is_write() && asked.path.ends_with("/k") && asked.query.is_empty();
+        requests.iter().skip_while(|asked| !is_streamed(asked)).any(|asked| asked.method == "HEAD")
     });
     put(&b, "inbox", "k", "the application's").await;
     proxy.heal();
