@@ -28,7 +28,7 @@ pub const GOOD_FOR: u64 = 180_000;
 pub const MAX_CLAIMS: usize = 4096;
 /// Logs that one node's claims are kept about.
 pub const MAX_OF_HOLDER: usize = 64;
-/// Others' claims about a log that its author hands on to its readers: those of who has most.
+/// Others' claims about a log that its author hands on to each reader within ten seconds: those of who has most.
 pub const MAX_HANDED_ON: usize = 8;
 /// Claims that one node is told at once.
 pub const MAX_TOLD: usize = 16;
@@ -94,19 +94,79 @@ pub struct Claims {
 
 /// Which versions another node has of whose claims about what.
 #[derive(Clone, Debug, Default)]
-pub struct Told(BTreeMap<(LogId, PublicKey), u64>);
+pub struct Told {
+    versions: BTreeMap<(LogId, PublicKey), u64>,
+    /// For each of this node's own logs.
+    windows: BTreeMap<LogId, Window>,
+}
+
+/// Limits the replicas' claims that an author hands on. While a log grows, the replica that advertised last has most, so
+/// without a limit every claim would go to every reader.
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    /// When the claim that opened it was heard.
+    start: u64,
+    sent: usize,
+}
 
 impl Told {
     /// It has this.
     pub fn has(&mut self, signed: &SignedClaim) {
-        let version = self.0.entry((signed.said().log, signed.by())).or_default();
+        let version = self.versions.entry((signed.said().log, signed.by())).or_default();
         *version = signed.said().version.max(*version);
+    }
+
+    /// Whether it has no version of this claim, or one that is at least `apart` older.
+    fn lacks(&self, signed: &SignedClaim, apart: u64) -> bool {
+        let before = self.versions.get(&(signed.said().log, signed.by()));
+        before.is_none_or(|before| signed.said().version >= before.saturating_add(apart))
     }
 
     /// Forgets logs that there are no claims about any more.
     fn keep(&mut self, claims: &Claims) {
-        self.0.retain(|(log, _), _| claims.logs.contains_key(log));
+        self.versions.retain(|(log, _), _| claims.logs.contains_key(log));
+        self.windows.retain(|log, _| claims.logs.contains_key(log));
     }
+
+    /// Appends to `due` the claims of the `replicas` that have most of this node's `log`, as far as the window allows.
+    fn hand_on<'a>(
+        &mut self,
+        (me, log): (&PublicKey, LogId),
+        replicas: impl Iterator<Item = &'a Entry> + Clone,
+        may: &impl Discretion,
+        due: &mut Vec<Arc<SignedClaim>>,
+    ) {
+        let Some(newest) = replicas.clone().map(|entry| entry.heard).max() else { return };
+        // The clock may have been set back.
+        let current = self.windows.get(&log).copied().filter(|window| newest.abs_diff(window.start) < APART);
+        let mut window = current.unwrap_or(Window { start: newest, sent: 0 });
+        let room = (MAX_HANDED_ON - window.sent).min(MAX_TOLD.saturating_sub(due.len()));
+        if room == 0 {
+            return;
+        }
+        let mut best: Vec<_> = replicas.map(|entry| &entry.signed).collect();
+        if best.len() > MAX_HANDED_ON {
+            best.select_nth_unstable_by_key(MAX_HANDED_ON, |signed| rank(signed));
+            best.truncate(MAX_HANDED_ON);
+        }
+        best.sort_by_key(|signed| rank(signed));
+        if current.is_none() {
+            // Otherwise every reader's table would grow to all replicas.
+            self.versions.retain(|(of, by), _| *of != log || by == me || best.iter().any(|signed| signed.by() == *by));
+        }
+        for signed in
+            best.into_iter().filter(|signed| self.lacks(signed, APART) && may.may_know(signed.said())).take(room)
+        {
+            due.push(Arc::clone(signed));
+            window.sent += 1;
+        }
+        self.windows.insert(log, window);
+    }
+}
+
+/// Who has most comes first.
+fn rank(signed: &SignedClaim) -> (Reverse<OpSeq>, PublicKey) {
+    (Reverse(signed.said().head.seq), signed.by())
 }
 
 /// What one node may be told.
@@ -188,7 +248,7 @@ impl Claims {
     /// What is said of a log: who has most comes first.
     pub fn of(&self, log: LogId) -> impl Iterator<Item = &Arc<SignedClaim>> {
         let mut all: Vec<_> = self.logs.get(&log).into_iter().flatten().map(|(_, entry)| &entry.signed).collect();
-        all.sort_by_key(|signed| (Reverse(signed.said().head.seq), signed.by()));
+        all.sort_by_key(|signed| rank(signed));
         all.into_iter()
     }
 
@@ -202,26 +262,29 @@ impl Claims {
     pub fn due(&self, me: &PublicKey, to: &PublicKey, told: &mut Told, may: &impl Discretion) -> Vec<Arc<SignedClaim>> {
         told.keep(self);
         let mut due = Vec::new();
-        for log in self.logs.keys() {
-            let mut others = 0;
-            for signed in self.of(*log).filter(|signed| signed.by() != *to) {
-                let (by, claim) = (&signed.by(), signed.said());
-                let is_handed_on = by != me;
-                if is_handed_on && *me == claim.author {
-                    others += 1;
-                }
-                let before = told.0.get(&(claim.log, *by)).copied();
-                let apart = if is_handed_on { APART } else { 1 };
-                let is_new = before.is_none_or(|before| claim.version >= before.saturating_add(apart));
-                let is_for_it = !is_handed_on
-                    || (*me == claim.author && others <= MAX_HANDED_ON)
-                    || (*by == claim.author && may.is_fed(claim));
-                if is_new && is_for_it && may.may_know(claim) {
+        // This runs for every connection whenever any claim changes, so the cheapest conditions come first.
+        for (log, claims) in &self.logs {
+            let mut is_own = false;
+            for (by, Entry { signed, .. }) in claims.iter().filter(|(by, _)| *by != to) {
+                let claim = signed.said();
+                is_own |= claim.author == *me;
+                let is_due = if by == me {
+                    told.lacks(signed, 1) && may.may_know(claim)
+                } else {
+                    *by == claim.author && told.lacks(signed, APART) && may.may_know(claim) && may.is_fed(claim)
+                };
+                if is_due && due.len() < MAX_TOLD {
                     due.push(Arc::clone(signed));
                 }
-                if due.len() >= MAX_TOLD {
-                    return due;
-                }
+            }
+            if is_own {
+                let is_replica =
+                    |by: &PublicKey, entry: &Entry| by != me && by != to && entry.signed.said().author == *me;
+                let replicas = claims.iter().filter(|(by, entry)| is_replica(by, entry)).map(|(_, entry)| entry);
+                told.hand_on((me, *log), replicas, may, &mut due);
+            }
+            if due.len() >= MAX_TOLD {
+                break;
             }
         }
         due
@@ -368,5 +431,18 @@ mod tests {
             hear(&mut claims, claim(by, 0, 1, 1), 0);
         }
         assert_eq!(told(&claims, 1, 90, &mut Told::default(), &READER).len(), MAX_HANDED_ON);
+    }
+
+    #[test]
+    fn an_author_hands_on_few_claims_of_a_growing_log() {
+        let (mut claims, mut reader) = (Claims::default(), Told::default());
+        let mut sent = 0;
+        // One of 50 replicas advertises every 100 ms, and has more than all before it.
+        for now in (0..6 * APART).step_by(100) {
+            hear(&mut claims, claim(2 + (now / 100 % 50) as u8, 0, now, now), now);
+            sent += told(&claims, 1, 90, &mut reader, &READER).len();
+        }
+        assert_eq!(sent, 6 * MAX_HANDED_ON);
+        assert!(reader.versions.len() <= 2 * MAX_HANDED_ON);
     }
 }

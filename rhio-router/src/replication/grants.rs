@@ -184,8 +184,11 @@ impl Grants {
     /// Whether a grant lets `reader` have this log at `now`, in Unix milliseconds.
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
         let known = self.known.borrow();
-        let mut of_author = self.current(&known).filter(|grant| grant.by() == *author).map(|grant| grant.said());
-        of_author.any(|body| body.admits(reader, now) && body.terms(*author, log).is_some())
+        // Gossip asks this for every log and connection, so it must not scan the grants of all authors.
+        let of_author = known.range((*author, String::new())..).take_while(|((by, _), _)| by == author);
+        let mut bodies = of_author.map(|(_, grant)| grant.said());
+        !self.refusing().contains(author)
+            && bodies.any(|body| body.admits(reader, now) && body.terms(*author, log).is_some())
     }
 
     /// A log's subject filter or bucket, if a grant lists the log.
