@@ -10,7 +10,7 @@
 //! Times are milliseconds of a monotonic clock.
 
 pub use redirects::{Candidate, Content, Coverage, Redirects, Request};
-pub use referral::{DIAL_TIMEOUT, Referral};
+pub use referral::{DIAL_TIMEOUT, Referral, redirect_targets};
 
 mod redirects;
 mod referral;

@@ -1,4 +1,4 @@
-//! The reader's side: how long it waits for the replicas that the author of a bucket has named.
+//! The reader's side: which replicas it tries, and how long it waits for those that the author of a bucket has named.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,14 @@ pub(super) const STALL_TIMEOUT: u64 = 3_000;
 const MIN_BYTES_PER_MS: u64 = 1_000;
 /// How long a backlog is left to replicas, which may be slower than the author writes.
 pub(super) const BACKLOG_TIMEOUT: u64 = 60_000;
+
+/// The replicas that a redirected stream reader tries, of the reachable peers that advertise the author's logs.
+///
+/// The author feeds those that it has `introduced`. Any other may be redirected too and choose this reader in turn, so the
+/// others count only if the author could introduce none.
+pub fn redirect_targets(advertisers: BTreeSet<PublicKey>, introduced: &BTreeSet<PublicKey>) -> BTreeSet<PublicKey> {
+    if advertisers.is_disjoint(introduced) { advertisers } else { &advertisers & introduced }
+}
 
 /// The replicas that the author has named in one session. Only the author has a new object, so the reader lets them fetch
 /// it first.

@@ -15,7 +15,7 @@ use rhio_core::providers::{Gap, Providers, distance};
 use rhio_core::wire::Interest;
 use rhio_net::connection::Connection;
 use rhio_net::stream::{self, StreamError};
-use rhio_policy::sources::DIAL_TIMEOUT;
+use rhio_policy::sources::{DIAL_TIMEOUT, redirect_targets};
 use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -135,8 +135,7 @@ where
         let is_redirected = is_redirected(cx, author, providers);
         if is_redirected {
             // The author can serve too, so only peers that advertise its logs are worth trying.
-            let advertisers = advertisers(cx, author);
-            replicas.retain(|peer| advertisers.contains(peer));
+            replicas = redirect_targets(&replicas & &advertisers(cx, author), &introduced(cx, author));
         }
         let has_none = replicas.is_empty() || (is_redirected && !reaches_any(cx, &replicas).await);
         let author_first = has_none || providers.prefers_author(now_millis());
@@ -189,9 +188,14 @@ async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
 /// Known or introduced peers that are connected or can be dialled.
 pub fn possible_replicas(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     let links = &cx.links;
-    let named = cx.gossip.inviting().map(|inviting| inviting.holders(&author)).unwrap_or_default();
+    let named = introduced(cx, author);
     let others = links.known().into_iter().chain(named).filter(|peer| *peer != author && *peer != cx.me);
     others.filter(|peer| links.get(peer).is_some() || links.can_dial(peer)).collect()
+}
+
+/// Replicas that this author has introduced.
+fn introduced(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
+    cx.gossip.inviting().map(|inviting| inviting.holders(&author)).unwrap_or_default()
 }
 
 /// Peers that advertise a log of this author.
