@@ -15,6 +15,7 @@
 //! | [`config`], [`faults`] | what a run is made of, and what goes wrong in it |
 //! | [`checker`] | the invariants at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |
+//! | [`sites`] | a separate simulation: discovery and fan-out among many sites, without faults |
 //!
 //! A process does nothing between two `await`s but compute, and a fault may strike at any event, so a crash comes between
 //! any two things that can be seen from outside.
@@ -32,4 +33,5 @@ pub mod network;
 pub mod node;
 pub mod rng;
 pub mod run;
+pub mod sites;
 pub mod world;
