@@ -15,8 +15,8 @@ mod store;
 use std::time::{Duration, Instant};
 
 use crate::options::{Options, Part, Side};
-use crate::report::Report;
 use crate::report::blobs::Who;
+use crate::report::{Report, Target};
 use crate::usage::{Meter, Usage, quiet, settle};
 
 use proxy::Proxy;
@@ -110,6 +110,9 @@ async fn compare(
 ) {
     // What A knows before, where it matters.
     let mut runs = vec![(Who::Plain, false), (Who::Tuned, false), (Who::Rhio, false), (Who::Rhio, true)];
+    if servers.b.tls_endpoint().is_some() && source.key != "huge" {
+        runs.insert(2, (Who::Tls, false));
+    }
     if turn % 2 == 1 {
         runs.reverse();
     }
@@ -126,7 +129,7 @@ async fn compare(
                 eprintln!("{what}");
                 by_rhio(options, servers, source, &bucket, ready, turn, report).await
             }
-            (Who::Plain | Who::Tuned, Some(rclone)) => {
+            (Who::Plain | Who::Tuned | Who::Tls, Some(rclone)) => {
                 eprintln!("{what}");
                 by_rclone(servers, source, &bucket, (rclone, who), turn, report).await
             }
@@ -134,6 +137,14 @@ async fn compare(
         };
         crate::keep(failed, &what, result);
         servers.remove(Place::B, &bucket).await;
+    }
+    let name = match source.key {
+        "photos" => "1 MiB objects, loopback",
+        "medium" => "20 MiB objects, loopback",
+        _ => return,
+    };
+    if let Some(ratio) = report.blobs.ratio(source.key, Who::Tls, turn) {
+        report.ratio(name, "rclone over TLS", ratio, Target::AtLeast(0.8));
     }
 }
 

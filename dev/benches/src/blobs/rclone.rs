@@ -11,7 +11,7 @@ use super::store::Store;
 use crate::report::blobs::Who;
 
 /// What is said when it is missing.
-pub const MISSING: &str = "rclone is missing, so buckets are measured beside nothing: apt-get install rclone";
+pub const MISSING: &str = "rclone is missing, so buckets are measured without a baseline: scripts/servers rclone";
 
 /// What helps on a short way to servers like these: more at once, larger parts, and nothing asked that is known.
 const TUNED: [&str; 8] = [
@@ -30,7 +30,7 @@ const TUNED: [&str; 8] = [
 pub struct Rclone(PathBuf);
 
 impl Rclone {
-    /// The one on PATH.
+    /// The one on PATH, where `make bench` adds the one that it installs.
     pub fn find() -> Option<Self> {
         program::find("rclone").map(Self)
     }
@@ -38,6 +38,10 @@ impl Rclone {
     /// Copies all of a bucket of A into one of B.
     pub async fn copy(&self, who: Who, a: (&Store, &str), b: (&Store, &str)) -> anyhow::Result<Took> {
         let mut command = self.command(who, &[("A", a.0), ("B", b.0)]);
+        if let Some(endpoint) = b.0.tls_endpoint().filter(|_| who == Who::Tls) {
+            set_remote(&mut command, "B", &endpoint, b.0.provider());
+            command.arg("--no-check-certificate");
+        }
         command.arg("copy").arg(format!("A:{}", a.1)).arg(format!("B:{}", b.1));
         program::run(command).await
     }
@@ -75,7 +79,7 @@ impl Rclone {
                 command.env_remove(name);
             }
         }
-        if who == Who::Tuned {
+        if matches!(who, Who::Tuned | Who::Tls) {
             command.args(TUNED);
         }
         for (name, server) in remotes {

@@ -13,7 +13,7 @@ pub enum Store {
 impl Store {
     pub async fn start(make: Make) -> anyhow::Result<Self> {
         Ok(match make {
-            Make::Seaweedfs => Self::Seaweed(Box::new(WeedServer::try_start().await?)),
+            Make::Seaweedfs => Self::Seaweed(Box::new(WeedServer::try_start_with_tls().await?)),
             Make::Minio => Self::Minio(Box::new(ObjectServer::minio().await)),
         })
     }
@@ -23,6 +23,14 @@ impl Store {
         match self {
             Self::Seaweed(server) => server.endpoint(),
             Self::Minio(server) => server.endpoint(),
+        }
+    }
+
+    /// A second endpoint with TLS. MinIO serves only one scheme at a time.
+    pub fn tls_endpoint(&self) -> Option<String> {
+        match self {
+            Self::Seaweed(server) => server.tls_endpoint(),
+            Self::Minio(_) => None,
         }
     }
 

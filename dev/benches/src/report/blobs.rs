@@ -13,6 +13,8 @@ pub enum Who {
     Plain,
     /// rclone with what helps here; for hashing alone, `b3sum` with all processors.
     Tuned,
+    /// Tuned rclone that reaches the destination over TLS, as it would across a WAN.
+    Tls,
     /// rhio.
     Rhio,
 }
@@ -23,6 +25,7 @@ impl Who {
         match self {
             Self::Plain => "rclone",
             Self::Tuned => "rclone, tuned",
+            Self::Tls => "rclone, TLS",
             Self::Rhio => "rhio",
         }
     }
@@ -114,27 +117,31 @@ impl BlobReport {
         self.of(key, who).map(|sample| sample.value).collect()
     }
 
-    /// Turn by turn, what rhio made of what another did. Each of both has at most one sample of a key in a turn.
-    fn ratios(&self, key: &str, other: Who) -> Vec<f64> {
-        let twin = |rhio: &Sample| self.of(key, other).find(|sample| sample.turn == rhio.turn);
-        self.of(key, Who::Rhio).filter_map(|rhio| Some(rhio.value / twin(rhio)?.value)).collect()
+    /// rhio's value divided by a baseline's. Each has at most one sample of a key in a turn.
+    pub fn ratio(&self, key: &str, baseline: Who, turn: usize) -> Option<f64> {
+        let value = |who| self.of(key, who).find(|sample| sample.turn == turn).map(|sample| sample.value);
+        Some(value(Who::Rhio)? / value(baseline)?)
+    }
+
+    fn ratios(&self, key: &str, baseline: Who) -> Vec<f64> {
+        self.of(key, Who::Rhio).filter_map(|rhio| self.ratio(key, baseline, rhio.turn)).collect()
     }
 
     /// For the terminal.
     pub fn table(&self) -> String {
         let mut out = String::new();
         let mut line = |text: String| writeln!(out, "{}", text.trim_end()).expect("writing to a string");
-        let head = ["rclone", "rclone, tuned", "rhio", "rhio / rclone", "rhio / tuned"];
-        let cells = |cells: [String; 5]| cells.map(|cell| format!("{cell:<26}")).concat();
+        let head = ["rclone", "rclone, tuned", "rclone, TLS", "rhio", "rhio / rclone", "rhio / tuned", "rhio / TLS"];
+        let cells = |cells: [String; 7]| cells.map(|cell| format!("{cell:<26}")).concat();
         line(format!("{:<59}{:<7}{}", "", "", cells(head.map(str::to_owned))));
         for (ref key, Metric(_, what, unit, digits, ratio)) in metrics() {
-            let values = [Who::Plain, Who::Tuned, Who::Rhio].map(|who| self.values(key, who));
+            let values = [Who::Plain, Who::Tuned, Who::Tls, Who::Rhio].map(|who| self.values(key, who));
             if values.iter().all(Vec::is_empty) {
                 continue;
             }
-            let [plain, tuned, rhio] = values.map(|values| spread(&values, digits));
+            let [plain, tuned, tls, rhio] = values.map(|values| spread(&values, digits));
             let ratio = |other| if ratio { spread(&self.ratios(key, other), 2) } else { String::new() };
-            let row = cells([plain, tuned, rhio, ratio(Who::Plain), ratio(Who::Tuned)]);
+            let row = cells([plain, tuned, tls, rhio, ratio(Who::Plain), ratio(Who::Tuned), ratio(Who::Tls)]);
             line(format!("{what:<59}{unit:<7}{row}"));
         }
         out
@@ -150,11 +157,13 @@ impl BlobReport {
                 "unit": unit,
                 "rclone": of(Who::Plain),
                 "rclone_tuned": of(Who::Tuned),
+                "rclone_tls": of(Who::Tls),
                 "rhio": of(Who::Rhio),
             });
             if ratio {
                 entry["ratio"] = summary(&self.ratios(key, Who::Plain));
                 entry["ratio_tuned"] = summary(&self.ratios(key, Who::Tuned));
+                entry["ratio_tls"] = summary(&self.ratios(key, Who::Tls));
             }
             if self.samples.iter().any(|sample| sample.key == *key) {
                 all.insert(key.to_owned(), entry);

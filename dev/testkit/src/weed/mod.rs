@@ -14,6 +14,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::eventually::Poll;
+use crate::login::Certificates;
 use crate::ports::PortLease;
 use crate::process::{Ended, Process, find, memory, print_tail, tail};
 
@@ -46,6 +47,8 @@ pub struct WeedServer {
     binary: PathBuf,
     folder: TempDir,
     ports: Ports,
+    /// For a second S3 port, with TLS.
+    certificates: Option<Certificates>,
     process: Option<Process>,
 }
 
@@ -57,12 +60,13 @@ struct Ports {
     filer: [PortLease; 2],
     s3: [PortLease; 2],
     admin: [PortLease; 2],
+    https: PortLease,
 }
 
 impl Ports {
     fn take() -> Self {
         let pair = || [PortLease::take(), PortLease::take()];
-        Self { master: pair(), volume: pair(), filer: pair(), s3: pair(), admin: pair() }
+        Self { master: pair(), volume: pair(), filer: pair(), s3: pair(), admin: pair(), https: PortLease::take() }
     }
 
     fn all(&self) -> [(&'static str, &[PortLease; 2]); 5] {
@@ -84,10 +88,20 @@ impl WeedServer {
 
     /// The same, for a caller that handles the failure.
     pub async fn try_start() -> anyhow::Result<Self> {
+        Self::try_start_with(None).await
+    }
+
+    /// Starts a server that also has a [TLS endpoint](Self::tls_endpoint).
+    pub async fn try_start_with_tls() -> anyhow::Result<Self> {
+        Self::try_start_with(Some(Certificates::new())).await
+    }
+
+    async fn try_start_with(certificates: Option<Certificates>) -> anyhow::Result<Self> {
         let mut server = Self {
             binary: find_weed()?,
             folder: TempDir::with_prefix("rhio-weed-").context("cannot create a temporary folder")?,
             ports: Ports::take(),
+            certificates,
             process: None,
         };
         for _ in 1..PORTS_TRIED {
@@ -137,6 +151,13 @@ impl WeedServer {
             "-webdav=false",
             "-admin.ui=false",
         ]);
+        if let Some(certificates) = &self.certificates {
+            command.args([
+                format!("-s3.port.https={}", self.ports.https.port()),
+                format!("-s3.cert.file={}", certificates.file("server.pem").display()),
+                format!("-s3.key.file={}", certificates.file("server-key.pem").display()),
+            ]);
+        }
         let process = Process::spawn(command, &self.log_path(), &self.folder)
             .with_context(|| format!("cannot start {}", self.binary.display()))?;
         self.process = Some(process);
@@ -209,6 +230,11 @@ impl WeedServer {
     /// `http://127.0.0.1:<port>`: what `s3.endpoint` says. Buckets are folders of it (path style).
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports.s3[0].port())
+    }
+
+    /// `https://127.0.0.1:<port>`, if it was started with TLS. Nothing trusts its certificate.
+    pub fn tls_endpoint(&self) -> Option<String> {
+        self.certificates.as_ref().map(|_| format!("https://127.0.0.1:{}", self.ports.https.port()))
     }
 
     /// Half of the only credentials that it accepts.
