@@ -9,8 +9,8 @@ use crate::stats::median;
 
 /// The sample's key and payload, and two lines of heading.
 const COLUMNS: [(&str, &str, [&str; 2]); 6] = [
-    ("catch_up", "Random", ["message backlog", "random"]),
-    ("catch_up", "Json", ["message backlog", "JSON"]),
+    ("catch_up", "Random", ["backlog", "random"]),
+    ("catch_up", "Json", ["backlog", "JSON"]),
     ("live", "Random", ["live messages", "random"]),
     ("live", "Json", ["live messages", "JSON"]),
     ("large", "Random", ["large object", "random"]),
