@@ -117,7 +117,7 @@
   # Every URL under which nodes list this relay. Behind a proxy that terminates TLS, nodes bind their login to it.
 #  urls: ["https://relay.example.org:9443"]
 
-  # Refuse logins that another relay could have obtained from a node. Default: true with "tls", otherwise false.
+  # Refuse logins that another relay could have obtained from a node. Needs "tls" or "urls". Default: false.
 #  require_bound_login: true
 
   # UDP port on which nodes discover their public address for NAT traversal. Nodes always query 7842. Requires "tls";

@@ -295,8 +295,8 @@ relay:
       key: tls.key
   # Every URL under which nodes list the relay. Behind an ingress, nodes bind their login to it.
   urls: []
-  # true or false: refuse logins that another relay could have obtained from a node. Empty: true with a certificate.
-  requireBoundLogin: ""
+  # Refuse logins that another relay could have obtained from a node. Needs a certificate or urls.
+  requireBoundLogin: false
   # Rate limit per node, such as 10Mbit/s. Empty: no limit.
   maxRate: ""
   maxConnections: 1024

@@ -8,7 +8,7 @@
 {{- with $relay.urls }}
 {{- $_ := set $settings "urls" . }}
 {{- end }}
-{{- if kindIs "bool" $relay.requireBoundLogin }}
+{{- if $relay.requireBoundLogin }}
 {{- $_ := set $settings "require_bound_login" $relay.requireBoundLogin }}
 {{- end }}
 {{- with $relay.maxConnections }}

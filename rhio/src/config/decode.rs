@@ -166,7 +166,6 @@ fn relay(table: Table) -> Relay {
     }
     let urls = table.get("urls").map(|item| item.list("a list of relay URLs")).unwrap_or_default();
     relay.urls = urls.iter().filter_map(relay_url).collect();
-    relay.require_bound_login = relay.tls.is_some();
     if let Some(item) = table.get("require_bound_login") {
         set(&mut relay.require_bound_login, switch(&item));
         if relay.require_bound_login && relay.tls.is_none() && urls.is_empty() {

@@ -237,7 +237,7 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
         text("relay.tls.key", "required", "PEM file with the certificate's key."),
         yaml("relay.urls", "none",
             "The URLs under which nodes list this relay, for [bound logins](../guides/discovery-and-relays.md#logins) through a TLS proxy."),
-        text("relay.require_bound_login", "`true` with `relay.tls`, otherwise `false`",
+        text("relay.require_bound_login", "`false`",
             "Refuse logins that another relay could have obtained from a node."),
         text("relay.address_port", "`7842`", "UDP port for address discovery. `0` disables it."),
         text("relay.max_connections", "`1024`", "Concurrent connections."),

@@ -162,7 +162,7 @@ pub struct Relay {
     pub tls: Option<RelayTls>,
     /// The URLs under which nodes reach it. They let a node bind its login to this relay through a TLS proxy.
     pub urls: Vec<String>,
-    /// Whether it refuses logins that another relay could have obtained from a node. Default: only with `tls`.
+    /// Whether it refuses logins that another relay could have obtained from a node.
     pub require_bound_login: bool,
     /// UDP port at which nodes ask for the address that they are seen at. 0: none. Without a certificate there is none
     /// either. Default 7842, which is where nodes ask.

@@ -105,7 +105,7 @@ network:
   {{ gossip: false, discovery: true, mdns: true, addresses: ["rhio.example.org", "192.0.2.7"],
      relays: ["https://r.example"], relay_ca: "r.pem", compression: never, max_rate: 8Mbit/s }}
 relay: {{ bind_port: 443, tls: {{ cert: "c.pem", key: "k.pem" }}, address_port: 0, max_connections: 9, max_rate: 1MB/s,
-  urls: ["https://r.example"], require_bound_login: false }}
+  urls: ["https://r.example"], require_bound_login: true }}
 nats:
   endpoint: "a:1, tls-free.example:2,[::1]:3"
   credentials: {{ token: 0123 }}
@@ -157,7 +157,7 @@ subscribe:
         bind_port: 443,
         tls,
         urls: vec!["https://r.example".to_owned()],
-        require_bound_login: false,
+        require_bound_login: true,
         address_port: 0,
         max_connections: 9,
         max_rate: Some(1_000_000),

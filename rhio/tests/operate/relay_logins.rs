@@ -100,7 +100,7 @@ async fn finish_with_one_login(relay: Relay) {
 async fn a_relay_with_tls_refuses_a_login_that_came_through_another_relay() {
     let (key, files) = (SigningKey::generate(), Certificates::new());
     let ca = files.file("ca.pem");
-    let mut relay = Relay::start(&[&key], tls_setting(&files)).await;
+    let mut relay = Relay::start(&[&key], tls_setting(&files) + ", require_bound_login: true").await;
     relay.rhio.allow_event("relay_login_unbound");
     let dishonest = Proxy::bind("https").await.start(&relay, Some(&files), false);
     let _victim = node_at(&dishonest, &key, Some(&ca)).await;
@@ -138,7 +138,7 @@ async fn a_relay_behind_an_ingress_accepts_only_logins_for_its_urls() {
 async fn where_unbound_logins_are_allowed_they_do_not_displace_a_bound_one() {
     let (key, peer_key, files) = (SigningKey::generate(), SigningKey::generate(), Certificates::new());
     let ca = files.file("ca.pem");
-    let relay = Relay::start(&[&key, &peer_key], tls_setting(&files) + ", require_bound_login: false").await;
+    let relay = Relay::start(&[&key, &peer_key], tls_setting(&files)).await;
     let url = format!("https://localhost:{}", relay.port.port());
     let (_node, mut incoming) = node_at(&url, &key, Some(&ca)).await;
     wait_for_login(&relay, "tls").await;
