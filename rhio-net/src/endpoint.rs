@@ -25,7 +25,7 @@ use super::detour::Detour;
 use super::port_search::PortSearch;
 use super::protocol::{Alpns, Version};
 use super::registry::Registry;
-use super::settings::{NodeEndpoint, Transport};
+use super::settings::{LibraryController, NodeEndpoint, Transport};
 use super::windows::Windows;
 use super::{relay, udp};
 
@@ -219,6 +219,11 @@ impl Network {
         self.windows.set_max_rate(rate);
     }
 
+    /// For the benchmark: later connections use this congestion controller. Only the first call counts.
+    pub fn use_controller(&self, controller: LibraryController) {
+        self.windows.use_controller(controller);
+    }
+
     /// Whether nodes can be reached whose addresses are unknown.
     pub(crate) fn has_relays(&self) -> bool {
         !self.relays.is_empty()
@@ -320,8 +325,9 @@ pub fn claim(port: u16) -> Result<u16, NetworkError> {
 }
 
 fn relay_urls(transport: &Transport) -> Result<Vec<RelayUrl>, NetworkError> {
-    let parse =
-        |text: &String| text.parse().map_err(|e| NetworkError::Library(format!("invalid relay URL {text}: {e}")));
+    let parse = |url: &String| {
+        relay::parse_url(url).map_err(|e| NetworkError::Library(format!("invalid relay URL {url}: {e}")))
+    };
     transport.relays.iter().map(parse).collect()
 }
 

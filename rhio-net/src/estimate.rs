@@ -8,11 +8,17 @@
 //! The rate is measured over a round trip: what has arrived since the acknowledged packet was sent. At first what is under
 //! way doubles with each round, until the rate grows no more; then the queue that this has made is let run off. After that
 //! it is a little more for one round in eight, to find out whether the path carries more, and a little less in the next.
+//!
+//! When other flows build a queue, [`share`] sets the window instead.
 
 #![expect(clippy::indexing_slicing, reason = "looked at when there is more than one, and phases go round")]
 
+mod share;
+
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
+
+use self::share::{MAX_OVERSHOOT, Probe, SHARE};
 
 /// Packets that are sent before anything is known.
 pub(crate) const FIRST: u64 = 200;
@@ -20,6 +26,13 @@ pub(crate) const FIRST: u64 = 200;
 const LEAST: u64 = 2;
 /// Beyond what the path holds, so much is under way, as time: machines are late by some milliseconds.
 const SLACK: Duration = Duration::from_millis(20);
+/// The slack for [`LOSS_ROUNDS`] after a loss. The full slack would fill a shallow queue, and starve a loss-based flow.
+const SLACK_AFTER_LOSS: Duration = Duration::from_millis(2);
+const LOSS_ROUNDS: u64 = 30;
+/// Contention within so many rounds was probably there from the start.
+const EARLY_ROUNDS: u64 = 20;
+/// Pacing rate under contention, in windows per RTT. Below 1, so that the pacer spaces the packets, not bursts of ACKs.
+const PACING_GAIN: f64 = 0.95;
 /// Rounds for which a rate counts.
 const ROUNDS: u64 = 10;
 /// How long a trip counts as the shortest.
@@ -62,10 +75,19 @@ pub(crate) struct Estimate {
     best: (f64, u32),
     /// When the last packet that was acknowledged had been sent, and whether there was nothing more to send.
     last: Option<(Instant, bool)>,
+    smoothed_rtt: Duration,
+    /// The round of the last loss.
+    last_loss: Option<u64>,
+    /// Bytes per second to defend against other flows.
+    target: f64,
+    /// Present while a queue would hold the rate below the target.
+    probe: Option<Probe>,
+    /// An instant, and its time since the Unix epoch.
+    clock: (Instant, Duration),
 }
 
 impl Estimate {
-    pub(crate) fn new(mtu: u16) -> Self {
+    pub(crate) fn new(mtu: u16, clock: (Instant, Duration)) -> Self {
         Self {
             mtu: mtu.into(),
             arrived: 0,
@@ -77,6 +99,11 @@ impl Estimate {
             stage: Stage::Start,
             best: (0.0, 0),
             last: None,
+            smoothed_rtt: Duration::ZERO,
+            last_loss: None,
+            target: 0.0,
+            probe: None,
+            clock,
         }
     }
 
@@ -95,7 +122,18 @@ impl Estimate {
 
     /// Nothing has arrived for long: what was known is of no use any more.
     pub(crate) fn forget(&mut self) {
-        *self = Self { arrived: self.arrived, ..Self::new(u16::try_from(self.mtu).unwrap_or(u16::MAX)) };
+        *self = Self { arrived: self.arrived, ..Self::new(u16::try_from(self.mtu).unwrap_or(u16::MAX), self.clock) };
+    }
+
+    fn wall_clock(&self, now: Instant) -> Duration {
+        self.clock.1 + now.saturating_duration_since(self.clock.0)
+    }
+
+    pub(crate) fn lost(&mut self, bytes: u64) {
+        self.last_loss = Some(self.round);
+        if let Some(probe) = &mut self.probe {
+            probe.on_loss(bytes);
+        }
     }
 
     /// A packet has arrived. `idle` says that there was nothing more to send.
@@ -103,6 +141,11 @@ impl Estimate {
         self.arrived += bytes;
         self.last = Some((sent, idle));
         let trip = now.saturating_duration_since(sent);
+        self.smoothed_rtt = if self.trips.is_empty() { trip } else { (self.smoothed_rtt * 7 + trip) / 8 };
+        let wall_clock = self.wall_clock(now);
+        if let Some(probe) = &mut self.probe {
+            probe.on_ack(wall_clock, bytes, idle);
+        }
         while self.trips.back().is_some_and(|(_, longer)| *longer >= trip) {
             self.trips.pop_back();
         }
@@ -122,11 +165,21 @@ impl Estimate {
         }
         let (at, before) = self.history.front().copied().unwrap_or((sent, 0));
         let time = now.saturating_duration_since(at).max(self.trip()).as_secs_f64().max(1e-6);
-        self.note_rate((self.arrived - before) as f64 / time, idle);
+        let rate = (self.arrived - before) as f64 / time;
+        self.note_rate(rate, idle);
         self.history.push_back((now, self.arrived));
         if self.round_end.is_none_or(|end| sent >= end) {
             self.round_end = Some(now);
             self.end_round(idle);
+            if !idle && self.probe.is_none() {
+                self.check_contention(now, rate);
+            }
+        }
+        if let Some(probe) = self.probe.take_if(|probe| probe.is_over()) {
+            self.target = probe.next_target();
+            let next = Probe::new(self.wall_clock(now), self.target, self.smoothed_rtt);
+            // A standing queue inflates the minimum RTT, and with it what the path seems to hold.
+            self.probe = (probe.owns_queue() || next.base() >= self.held()).then_some(next);
         }
         let trip = self.trip();
         match self.stage {
@@ -138,6 +191,17 @@ impl Estimate {
                 self.stage = Stage::Cruise((phase + 1) % PHASES.len(), now);
             }
             _ => {}
+        }
+    }
+
+    /// Starts to compete if the queue has grown so long that the window does not yield the target rate.
+    fn check_contention(&mut self, now: Instant, latest_rate: f64) {
+        self.target = self.target.max(SHARE * self.rate());
+        if self.stage != Stage::Start && self.target * self.smoothed_rtt.as_secs_f64() > self.held() + self.slack() {
+            // A flow that starts behind a queue has seen only its share of the link.
+            let target = if self.round < EARLY_ROUNDS { self.rate() } else { self.target };
+            let target = target.min(MAX_OVERSHOOT * latest_rate);
+            self.probe = Some(Probe::new(self.wall_clock(now), target, self.smoothed_rtt));
         }
     }
 
@@ -180,13 +244,29 @@ impl Estimate {
         self.rate() * self.trip().as_secs_f64()
     }
 
+    /// Bytes in flight beyond what the path holds.
+    fn slack(&self) -> f64 {
+        let after_loss = self.last_loss.is_some_and(|round| self.round < round + LOSS_ROUNDS);
+        // A short path keeps most of it: there, scheduling delays exceed the RTT.
+        let time = if after_loss { SLACK.saturating_sub(self.trip()).max(SLACK_AFTER_LOSS) } else { SLACK };
+        self.rate() * time.as_secs_f64()
+    }
+
+    /// Bytes per second to pace at under contention. The library's default sends bursts, and a full queue drops most of each.
+    pub(crate) fn pacing_rate(&self) -> Option<u64> {
+        self.probe.as_ref().map(|_| (PACING_GAIN * self.window() as f64 / self.smoothed_rtt.as_secs_f64()) as u64)
+    }
+
     /// Bytes that may be under way.
     pub(crate) fn window(&self) -> u64 {
         let (first, least) = (FIRST * self.mtu, LEAST * self.mtu);
         if self.rates.is_empty() {
             return first;
         }
-        let slack = self.rate() * SLACK.as_secs_f64();
+        if let Some(probe) = &self.probe {
+            return probe.window() as u64 + least;
+        }
+        let slack = self.slack();
         let window = match self.stage {
             Stage::Start if self.round < 3 => (2.0 * self.held() + slack).max(first as f64),
             Stage::Start => 2.0 * self.held() + slack,
@@ -198,69 +278,4 @@ impl Estimate {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PACKET: u64 = 1452;
-
-    /// A link with a queue of 100 ms.
-    struct Link {
-        rate: f64,
-        one_way: Duration,
-        loss: f64,
-    }
-
-    /// Sends as much as may be under way for so long. Returns the share of the link that arrived, and of the packets that
-    /// found the queue full.
-    fn send(link: &Link, seconds: u32) -> (f64, f64) {
-        let (mut estimate, mut random) = (Estimate::new(1452), fastrand::Rng::with_seed(3));
-        let (start, step) = (Instant::now(), Duration::from_micros(250));
-        let (mut free, mut sent, mut full, mut arrived) = (start, 0_u64, 0_u64, 0_u64);
-        // Packets with the time when their acknowledgement or the notice of their loss is there.
-        let mut under_way: VecDeque<(Instant, Instant, bool)> = VecDeque::new();
-        let mut now = start;
-        while now < start + Duration::from_secs(seconds.into()) {
-            let mut heard = false;
-            while under_way.front().is_some_and(|(due, ..)| *due <= now) {
-                let Some((_, at, is_there)) = under_way.pop_front() else { break };
-                if is_there {
-                    arrived += PACKET;
-                    estimate.acknowledged(now, at, PACKET, false);
-                    heard = true;
-                }
-            }
-            if heard {
-                estimate.end(now, under_way.len() as u64 * PACKET);
-            }
-            // The library spreads what it sends over the round trip.
-            let mut burst = 0;
-            while (under_way.len() as u64 + 1) * PACKET <= estimate.window() && burst < 40 {
-                (burst, sent, free) = (burst + 1, sent + 1, free.max(now));
-                let is_full = free - now > Duration::from_millis(100);
-                full += u64::from(is_full);
-                if !is_full {
-                    free += Duration::from_secs_f64(PACKET as f64 / link.rate);
-                }
-                under_way.push_back((free + 2 * link.one_way, now, !is_full && random.f64() >= link.loss));
-            }
-            now += step;
-        }
-        (arrived as f64 / link.rate / f64::from(seconds), full as f64 / sent as f64)
-    }
-
-    #[test]
-    fn a_link_is_filled_whatever_its_length_and_what_it_loses() {
-        for one_way in [1, 25, 50, 100].map(Duration::from_millis) {
-            for loss in [0.0, 0.001, 0.02] {
-                let (used, dropped) = send(&Link { rate: 12.5e6, one_way, loss }, 10);
-                assert!(used > 0.85 && dropped < 0.05, "{one_way:?}, {loss}: {used:.2} used, {dropped:.3} dropped");
-            }
-        }
-    }
-
-    #[test]
-    fn a_thin_link_is_filled_without_a_long_queue() {
-        let (used, dropped) = send(&Link { rate: 32e3, one_way: Duration::from_millis(300), loss: 0.0 }, 60);
-        assert!(used > 0.8 && dropped < 0.4, "{used:.2} used, {dropped:.2} dropped");
-    }
-}
+mod tests;

@@ -12,17 +12,17 @@
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use noq_proto::RttEstimator;
-use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics};
+use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 use rhio_core::wire::packed::Effort;
 use tokio::sync::Notify;
 
 use super::estimate::{Estimate, FIRST};
 use super::pace::Limit;
 use super::priority::{Priority, WriteQueue};
-use super::settings::Compression;
+use super::settings::{Compression, LibraryController};
 
 /// Frames that are smaller are urgent, whatever their stream's priority: questions, answers, single messages.
 pub(crate) const SMALL: usize = 4 * 1024;
@@ -188,14 +188,20 @@ impl Flow {
 
 /// Makes the congestion control of one connection's paths.
 #[derive(Debug)]
-pub(crate) struct Control(pub(crate) Arc<Flow>);
+pub(crate) struct Control {
+    pub(crate) flow: Arc<Flow>,
+    /// Replaces our controller on every path.
+    pub(crate) forced: Option<LibraryController>,
+}
 
 impl ControllerFactory for Control {
-    fn build(self: Arc<Self>, _now: Instant, current_mtu: u16) -> Box<dyn Controller> {
+    fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         static PATHS: AtomicU64 = AtomicU64::new(1);
         let path = PATHS.fetch_add(1, Ordering::Relaxed);
-        let estimate = Estimate::new(current_mtu);
-        Box::new(Observed { near: None, estimate, mtu: current_mtu, flow: Arc::clone(&self.0), path })
+        let estimate = Estimate::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
+        let near = self.forced.map(|controller| library(controller, now, current_mtu));
+        let is_forced = near.is_some();
+        Box::new(Observed { near, is_forced, estimate, mtu: current_mtu, flow: Arc::clone(&self.flow), path })
     }
 }
 
@@ -206,18 +212,20 @@ pub(crate) struct Observed {
     /// There is none elsewhere: with each acknowledgement it goes through all packets that are under way, and on a long path
     /// those are thousands.
     near: Option<Box<dyn Controller>>,
+    /// The library's controller is used at any distance, with its own pacing.
+    is_forced: bool,
     estimate: Estimate,
     mtu: u16,
     flow: Arc<Flow>,
     path: u64,
 }
 
-impl Observed {
-    /// The library's BBR from its beginning, with as much to send at first as we let any path have.
-    fn bbr(&self, now: Instant) -> Box<dyn Controller> {
-        let mut config = Bbr3Config::default();
-        config.initial_window(self.initial_window());
-        Arc::new(config).build(now, self.mtu)
+/// A controller of the library, with our initial window.
+fn library(controller: LibraryController, now: Instant, mtu: u16) -> Box<dyn Controller> {
+    let window = FIRST * u64::from(mtu);
+    match controller {
+        LibraryController::Bbr3 => Arc::new(Bbr3Config::default().initial_window(window).clone()).build(now, mtu),
+        LibraryController::Cubic => Arc::new(CubicConfig::default().initial_window(window).clone()).build(now, mtu),
     }
 }
 
@@ -249,11 +257,11 @@ impl Controller for Observed {
         let _ = self.flow.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
         self.flow.nearest.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.estimate.acknowledged(now, sent, bytes, app_limited);
-        if rtt.min() >= NEAR {
+        if rtt.min() >= NEAR && !self.is_forced {
             self.near = None;
             return;
         }
-        let mut near = self.near.take().unwrap_or_else(|| self.bbr(now));
+        let mut near = self.near.take().unwrap_or_else(|| library(LibraryController::Bbr3, now, self.mtu));
         near.on_ack(now, sent, bytes, packet, app_limited, rtt);
         self.near = Some(near);
     }
@@ -284,6 +292,7 @@ impl Controller for Observed {
     }
 
     fn on_packet_lost(&mut self, bytes: u16, packet: u64, now: Instant) {
+        self.estimate.lost(bytes.into());
         if let Some(near) = &mut self.near {
             near.on_packet_lost(bytes, packet, now);
         }
@@ -313,11 +322,15 @@ impl Controller for Observed {
         self.near.as_ref().map_or_else(|| self.estimate.window(), |near| near.window())
     }
 
-    /// The library spreads a window over the round trip, and a little faster. Were a rate given here, it would keep to that: then
-    /// nothing would show that a path carries more.
+    /// Without a pacing rate the library spreads a window over the round trip, and a little faster, which shows whether a path
+    /// carries more.
     fn metrics(&self) -> ControllerMetrics {
+        if let Some(forced) = self.near.as_ref().filter(|_| self.is_forced) {
+            return forced.metrics();
+        }
         let mut metrics = ControllerMetrics::default();
         metrics.congestion_window = self.window();
+        metrics.pacing_rate = self.estimate.pacing_rate().filter(|_| self.near.is_none());
         metrics.bandwidth_estimate = Some(self.estimate.rate() as u64 * 8);
         metrics
     }
@@ -325,6 +338,7 @@ impl Controller for Observed {
     fn clone_box(&self) -> Box<dyn Controller> {
         Box::new(Self {
             near: self.near.as_ref().map(|near| near.clone_box()),
+            is_forced: self.is_forced,
             estimate: self.estimate.clone(),
             mtu: self.mtu,
             flow: Arc::clone(&self.flow),

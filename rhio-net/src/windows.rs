@@ -11,15 +11,15 @@
 //! [`SEND_TOTAL`]. The one that finds `n` others has at most `SEND_TOTAL / (n + 1)`, so all of them have at most
 //! `SEND_TOTAL × (1 + ln(1024 / 21))`, 2.5 GiB, when 1,024 peers that are admitted all read as slowly as they can.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use iroh::endpoint::{MtuDiscoveryConfig, QuicTransportConfig, VarInt};
 
 use super::flow::{Control, Flow};
 use super::pace::Limit;
-use super::settings::Compression;
+use super::settings::{Compression, LibraryController};
 
 /// Bytes of one stream that may be under way to us.
 const STREAM_WINDOW: u32 = 24 * MIB;
@@ -60,6 +60,7 @@ pub(crate) struct Windows {
     /// What this node may send to all others together.
     limit: Arc<Limit>,
     compression: Compression,
+    controller: Arc<OnceLock<LibraryController>>,
 }
 
 impl Windows {
@@ -70,6 +71,10 @@ impl Windows {
     /// Bytes per second that this node may send in all; `None` for as many as it can.
     pub(crate) fn set_max_rate(&self, rate: Option<u64>) {
         self.limit.set(rate);
+    }
+
+    pub(crate) fn use_controller(&self, controller: LibraryController) {
+        let _ = self.controller.set(controller);
     }
 
     /// There are now so many connections. Returns how many bytes each of them may have under way to us.
@@ -92,7 +97,8 @@ impl Windows {
 
     fn transport(&self, receive_window: u32, send_window: u32) -> (QuicTransportConfig, Arc<Flow>) {
         let flow = Flow::new(Arc::clone(&self.limit), self.compression);
-        (transport(receive_window, send_window, Arc::clone(&flow)), flow)
+        let control = Control { flow: Arc::clone(&flow), forced: self.controller.get().copied() };
+        (transport(receive_window, send_window, control), flow)
     }
 }
 
@@ -101,10 +107,10 @@ fn part(total: u32, links: usize) -> u32 {
 }
 
 /// What dialled and accepted connections have in common.
-fn transport(receive_window: u32, send_window: u32, flow: Arc<Flow>) -> QuicTransportConfig {
+fn transport(receive_window: u32, send_window: u32, control: Control) -> QuicTransportConfig {
     let mut config = QuicTransportConfig::builder()
         // Our own. CUBIC, the library's default, takes each lost packet for a full queue; at 100 ms and 1 % it hardly moves.
-        .congestion_controller_factory(Arc::new(Control(flow)))
+        .congestion_controller_factory(Arc::new(control))
         .keep_alive_interval(KEEP_ALIVE)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(receive_window))

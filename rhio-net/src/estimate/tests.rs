@@ -1,0 +1,176 @@
+//! The controller on a simulated drop-tail link.
+
+use super::*;
+
+const PACKET: u64 = 1452;
+const STEP: Duration = Duration::from_micros(250);
+
+#[derive(Clone, Copy)]
+struct Link {
+    rate: f64,
+    one_way: Duration,
+    loss: f64,
+    queue: Duration,
+}
+
+/// 20 Mbit/s and 25 ms one way.
+fn shared(queue_ms: u64) -> Link {
+    Link { rate: 2.5e6, one_way: Duration::from_millis(25), loss: 0.0, queue: Duration::from_millis(queue_ms) }
+}
+
+enum Sender {
+    Own(Box<Estimate>),
+    /// After RFC 9438. Windows are in packets.
+    Cubic {
+        window: f64,
+        max: f64,
+        reduced: Option<(Instant, f64)>,
+        reno: f64,
+    },
+}
+
+impl Sender {
+    fn window(&self) -> u64 {
+        match self {
+            Self::Own(estimate) => estimate.window(),
+            Self::Cubic { window, .. } => *window as u64 * PACKET,
+        }
+    }
+
+    fn pacing_rate(&self) -> Option<u64> {
+        if let Self::Own(estimate) = self { estimate.pacing_rate() } else { None }
+    }
+
+    fn on_result(&mut self, now: Instant, sent: Instant, arrived: bool, in_flight: u64) {
+        match self {
+            Self::Own(estimate) if arrived => {
+                estimate.acknowledged(now, sent, PACKET, false);
+                estimate.end(now, in_flight);
+            }
+            Self::Own(estimate) => estimate.lost(PACKET),
+            Self::Cubic { reduced: Some((at, _)), .. } if sent <= *at => {}
+            Self::Cubic { window, max, reduced, reno } if !arrived => {
+                *max = if *window < *max { 0.85 * *window } else { *window };
+                *window = (0.7 * *window).max(2.0);
+                (*reduced, *reno) = (Some((now, ((*max - *window) / 0.4).cbrt())), *window);
+            }
+            Self::Cubic { window, reduced: None, .. } => *window += 1.0,
+            Self::Cubic { window, max, reduced: Some((at, k)), reno } => {
+                *reno += 0.53 / *window;
+                let target = reno.max(*max + 0.4 * ((now - *at).as_secs_f64() - *k).powi(3));
+                *window += ((target - *window) / *window).clamp(0.0, 0.5);
+            }
+        }
+    }
+}
+
+struct Flow {
+    sender: Sender,
+    start: Instant,
+    /// When the acknowledgement or the loss is noticed, when the packet was sent, and whether it arrived.
+    in_flight: VecDeque<(Instant, Instant, bool)>,
+    rtt: Duration,
+    next_send: Instant,
+    delivered: u64,
+}
+
+#[derive(Debug)]
+struct Outcome {
+    /// Of the link's rate, for each flow.
+    shares: Vec<f64>,
+    /// Fraction of the packets that found the queue full.
+    dropped: f64,
+    mean_queue: Duration,
+}
+
+/// Runs flows, each ours or CUBIC, from their start in seconds. Shares and the queue are measured in `seconds`.
+fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) -> Outcome {
+    fastrand::seed(3);
+    let epoch = Instant::now();
+    let at = |seconds| epoch + Duration::from_secs(seconds);
+    let flow = |&(is_own, start): &(bool, u64)| {
+        let sender = if is_own {
+            Sender::Own(Box::new(Estimate::new(1452, (epoch, Duration::ZERO))))
+        } else {
+            Sender::Cubic { window: 10.0, max: 0.0, reduced: None, reno: 0.0 }
+        };
+        let (start, rtt) = (at(start), 2 * link.one_way);
+        Flow { sender, start, in_flight: VecDeque::new(), rtt, next_send: start, delivered: 0 }
+    };
+    let mut flows: Vec<_> = flows.iter().map(flow).collect();
+    let (mut now, mut free, mut sent, mut dropped, mut queued) = (epoch, epoch, 0.0, 0.0, Duration::ZERO);
+    while now < at(seconds.end) {
+        let is_measured = now >= at(seconds.start);
+        for flow in flows.iter_mut().filter(|flow| flow.start <= now) {
+            while let Some((_, sent, arrived)) = flow.in_flight.pop_front_if(|(due, ..)| *due <= now) {
+                flow.sender.on_result(now, sent, arrived, flow.in_flight.len() as u64 * PACKET);
+                flow.rtt = (flow.rtt * 7 + (now - sent)) / 8;
+                flow.delivered += PACKET * u64::from(arrived && is_measured);
+            }
+            let window = flow.sender.window();
+            while (flow.in_flight.len() as u64 + 1) * PACKET <= window && flow.next_send <= now {
+                // By default the library paces at 1.25 windows per RTT, in short bursts.
+                let default = 1.25 * window as f64 / flow.rtt.as_secs_f64();
+                let rate = flow.sender.pacing_rate().map_or(default, |rate| rate as f64);
+                let interval = Duration::from_secs_f64(PACKET as f64 / rate);
+                flow.next_send = flow.next_send.max(now - 8 * STEP) + interval;
+                (sent, free) = (sent + 1.0, free.max(now));
+                let is_full = free - now > link.queue;
+                if is_full {
+                    dropped += 1.0;
+                } else {
+                    free += Duration::from_secs_f64(PACKET as f64 / link.rate);
+                }
+                let due = free + 2 * link.one_way + STEP.mul_f64(4.0 * fastrand::f64());
+                flow.in_flight.push_back((due, now, !is_full && fastrand::f64() >= link.loss));
+            }
+        }
+        queued += free.saturating_duration_since(now) * u32::from(is_measured);
+        now += STEP;
+    }
+    let time = (seconds.end - seconds.start) as f64;
+    Outcome {
+        shares: flows.iter().map(|flow| flow.delivered as f64 / link.rate / time).collect(),
+        dropped: dropped / sent,
+        mean_queue: queued.mul_f64(STEP.as_secs_f64() / time),
+    }
+}
+
+#[test]
+fn a_link_is_filled_whatever_its_length_and_what_it_loses() {
+    for one_way in [1, 25, 50, 100].map(Duration::from_millis) {
+        for loss in [0.0, 0.001, 0.02] {
+            let outcome = simulate(Link { rate: 12.5e6, one_way, loss, ..shared(100) }, &[(true, 0)], 0..10);
+            assert!(outcome.shares[0] > 0.85 && outcome.dropped < 0.05, "{one_way:?}, {loss}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn a_thin_link_is_filled_without_a_long_queue() {
+    let outcome =
+        simulate(Link { rate: 32e3, one_way: Duration::from_millis(300), ..shared(100) }, &[(true, 0)], 0..60);
+    assert!(outcome.shares[0] > 0.8 && outcome.dropped < 0.4, "{outcome:?}");
+}
+
+#[test]
+fn beside_cubic_both_keep_a_quarter_of_the_link() {
+    for queue in [20, 200, 1000] {
+        for (own, cubic) in [(0, 6), (6, 0)] {
+            let outcome = simulate(shared(queue), &[(true, own), (false, cubic)], 16..90);
+            println!("{queue} ms, ours from {own} s: {outcome:?}");
+            assert!(outcome.shares.iter().all(|share| *share >= 0.25), "{queue} ms, ours from {own} s: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn our_own_flows_do_not_fill_a_deep_queue() {
+    for (count, max_queue) in [(1, 50), (4, 500)] {
+        let flows: Vec<_> = (0..count).map(|start| (true, start)).collect();
+        let outcome = simulate(shared(1000), &flows, 30..120);
+        println!("{outcome:?}");
+        assert!(outcome.mean_queue < Duration::from_millis(max_queue), "{outcome:?}");
+        assert!(outcome.shares.iter().sum::<f64>() > 0.95, "{outcome:?}");
+    }
+}
