@@ -63,6 +63,8 @@ pub struct Carried {
     pub packets: u64,
     /// Their bytes, IP headers included.
     pub bytes: u64,
+    /// Of these, the bytes of UDP packets.
+    pub udp_bytes: u64,
     /// Packets lost by chance, because the way was cut, or because they were too large.
     pub lost: u64,
     /// Packets that found the queue full.

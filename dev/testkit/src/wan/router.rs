@@ -58,15 +58,18 @@ impl Network {
 
     /// Where a packet from a site goes, and when it is there.
     fn pass(&mut self, from: usize, bytes: &mut [u8], now: Instant, random: &mut Rng) -> Option<(Instant, usize)> {
-        let to = match packet::read_v6(bytes) {
+        let (protocol, to) = match packet::read_v6(bytes) {
             Some((protocol, target)) => {
                 let to = self.sites.iter().position(|site| site.address_v6 == target)?;
-                self.lets(protocol, from, to).then_some(to)?
+                self.lets(protocol, from, to).then_some((protocol, to))?
             }
             None => self.send_out(from, bytes)?,
         };
         let (line, progress) = self.line(from, to);
         let due = progress.pass(line, bytes.len(), now, random)?;
+        if protocol == UDP {
+            progress.carried.udp_bytes += bytes.len() as u64;
+        }
         Some((due, to))
     }
 
@@ -74,8 +77,8 @@ impl Network {
         protocol != UDP || (self.sites[from].has_udp && self.sites[to].has_udp)
     }
 
-    /// Where an IPv4 packet goes; what the site's own router does with it is done.
-    fn send_out(&mut self, from: usize, bytes: &mut [u8]) -> Option<usize> {
+    /// The protocol of an IPv4 packet, and where it goes; what the site's own router does with it is done.
+    fn send_out(&mut self, from: usize, bytes: &mut [u8]) -> Option<(u8, usize)> {
         let addressed = packet::read(bytes)?;
         let to = self.sites.iter().position(|site| site.has(*addressed.to.ip()))?;
         if !self.lets(addressed.protocol, from, to) {
@@ -88,7 +91,7 @@ impl Network {
             None if !is_own => return None,
             None => {}
         }
-        Some(to)
+        Some((addressed.protocol, to))
     }
 
     /// Whether a packet that has arrived is let in.
