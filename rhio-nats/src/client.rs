@@ -110,6 +110,17 @@ pub struct Client {
 }
 
 impl Client {
+    /// Sets how many publications and subscriptions poll their streams through this client.
+    pub fn set_pollers(&self, count: usize) {
+        self.pool.settings().pollers.store(count, Ordering::Relaxed);
+        self.polls.prune();
+    }
+
+    /// The [idle interval](crate::idle::idle_interval) of this client's pollers.
+    pub fn idle_interval(&self) -> Duration {
+        self.pool.settings().idle_interval()
+    }
+
     /// JetStream of the domain that is configured.
     pub(crate) fn jetstream(&self) -> jetstream::Context {
         match &self.pool.settings().domain {

@@ -1,7 +1,6 @@
 //! Shares the requests for a stream's info among its publications, its subscriptions and its health check.
 
 use std::collections::HashMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,7 +8,6 @@ use async_nats::jetstream::stream::{Info, InfoError, Stream};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::client::Client;
 use crate::idle::MAX_IDLE_INTERVAL;
 
 /// The polls of each configured stream, by its name.
@@ -43,6 +41,12 @@ impl Polls {
         self.streams().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
     }
 
+    /// Forgets the streams that have left the configuration.
+    pub fn prune(&self) {
+        let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
+        self.streams().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
+    }
+
     /// A stream's info, from a request that is sent after this call. Cancel-safe.
     pub async fn info(self: &Arc<Self>, stream: &Stream) -> Result<Arc<Info>, InfoError> {
         let (sender, response) = oneshot::channel();
@@ -72,20 +76,5 @@ impl Polls {
             Ok(info) => waiting.into_iter().for_each(|caller| drop(caller.send(Ok(Arc::clone(&info))))),
             Err(error) => drop(waiting.pop().map(|caller| caller.send(Err(error)))),
         }
-    }
-}
-
-impl Client {
-    /// Sets how many publications and subscriptions poll their streams through this client.
-    pub fn set_pollers(&self, count: usize) {
-        self.pool.settings().pollers.store(count, Ordering::Relaxed);
-        // Forgets the streams that have left the configuration.
-        let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
-        self.polls.streams().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
-    }
-
-    /// The [idle interval](crate::idle::idle_interval) of this client's pollers.
-    pub fn idle_interval(&self) -> Duration {
-        self.pool.settings().idle_interval()
     }
 }
