@@ -132,7 +132,7 @@ async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_
     let mut relay = Relay::new(wan.site(2), &[&a, &b]);
     meet_at([&mut a, &mut b], &[&relay], folder.path());
     relay.rhio.start().await;
-    let content: Vec<u8> = (0..3_000_000_u32).map(|n| (n % 251) as u8).collect();
+    let content = common::buckets::content(1, 3_000_000);
     std::fs::write(folder.path().join("a/files/large"), &content).expect("it can be written");
     a.publisher(&["s.x"]).await.publish(2000).await;
     common::start(&mut a, &mut b).await;
