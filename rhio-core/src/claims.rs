@@ -28,7 +28,7 @@ pub const GOOD_FOR: u64 = 180_000;
 pub const MAX_CLAIMS: usize = 4096;
 /// Logs that one node's claims are kept about.
 pub const MAX_OF_HOLDER: usize = 64;
-/// Others' claims about a log that its author hands on to each reader within ten seconds: those of who has most.
+/// Advertisements of a log that its author forwards to each reader within ten seconds: those of the most complete replicas.
 pub const MAX_HANDED_ON: usize = 8;
 /// Claims that one node is told at once.
 pub const MAX_TOLD: usize = 16;
@@ -100,8 +100,8 @@ pub struct Told {
     windows: BTreeMap<LogId, Window>,
 }
 
-/// Limits the replicas' claims that an author hands on. While a log grows, the replica that advertised last has most, so
-/// without a limit every claim would go to every reader.
+/// Limits the advertisements that an author forwards. While a log grows, the replica that advertised last is the most
+/// complete, so without a limit every advertisement would go to every reader.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     /// When the claim that opened it was heard.
