@@ -109,7 +109,7 @@ async fn a_released_node_logs_in_to_a_current_relay_and_with_tls_its_login_is_bo
         for (cluster, login) in [&sites.a, &sites.b].into_iter().zip(logins) {
             let node = cluster.rhio.public_key();
             let event = LogEvent::code("relay_node_connected").field("node", &node).field("login", login);
-            assert!(relay.has_event(event), "{}", relay.log_tail(20));
+            relay.wait_for_event(event, SOON).await;
         }
         common::finish(sites.a, sites.b).await;
         relay.finish().await;

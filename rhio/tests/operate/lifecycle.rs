@@ -126,7 +126,8 @@ async fn a_rhio_that_waits_for_nats_takes_corrected_settings() {
     b.rhio.rewrite_config(|config| config.nats(&b.nats));
     wait_for_records(&b, "S", 1).await;
     assert_eq!(b.rhio.get("/health").await.json()["nats"]["name"], b.nats.address());
-    assert!(b.rhio.has_event("nats_settings_changed") && !b.rhio.has_event("router_restarting"));
+    b.rhio.wait_for_event("nats_settings_changed", SOON).await;
+    assert!(!b.rhio.has_event("router_restarting"));
     finish(a, b).await;
 }
 
@@ -199,7 +200,7 @@ async fn the_subscribers_nats_may_freeze_for_a_while() {
         b.nats.pause();
         // Longer than an acknowledgement may take.
         tokio::time::sleep(Duration::from_secs(16)).await;
-        assert!(b.rhio.has_event(LogEvent::waiting().has("subscription").field("subject", "s.>")), "it is said");
+        b.rhio.wait_for_event(LogEvent::waiting().has("subscription").field("subject", "s.>"), SOON).await;
         b.nats.resume();
     })
     .await;

@@ -108,12 +108,13 @@ async fn an_unknown_name_in_allow_admits_nobody_even_with_open_access() {
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
     waits_with(&b, "not-published-for-us", "allow").await;
-    assert!(a.rhio.has_event(NOT_JOINED) && has_problem(&a, NOT_JOINED).await);
+    a.rhio.wait_for_event(NOT_JOINED, SOON).await;
+    eventually!(SOON, "the unknown name in health", has_problem(&a, NOT_JOINED).await);
     assert_eq!(b.stream_len("S").await, 0);
 
     link(&a, &b).await;
     wait_for_records(&b, "S", 1).await;
-    assert!(!has_problem(&a, NOT_JOINED).await);
+    eventually!(SOON, "the problem to end", !has_problem(&a, NOT_JOINED).await);
     finish(a, b).await;
 }
 
@@ -143,7 +144,7 @@ async fn conflicts_between_the_configuration_and_joined_peers_are_reported() {
     eventually!(SOON, "the conflict", has_problem(&a, "peer-name-conflict").await);
     waits_with(&b, "peer-refuses-us", "nodes").await;
     a.rhio.cli_ok(&["peers", "remove", "hamburg"]).await;
-    assert!(!has_problem(&a, "peer-name-conflict").await);
+    eventually!(SOON, "the conflict to end", !has_problem(&a, "peer-name-conflict").await);
     assert_eq!(column(&a, "peers", "public_key").await, [other]);
     finish(a, b).await;
 }

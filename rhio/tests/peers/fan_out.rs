@@ -174,7 +174,7 @@ async fn a_reader_too_many_skips_nothing_that_its_author_has() {
     c.rhio.set_env("RHIO_SUBSCRIBE__NATS_SUBJECTS", &entry.to_string());
     c.start().await;
     assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 50);
-    assert!(c.rhio.has_event("replica_selected"));
+    c.rhio.wait_for_event("replica_selected", SOON).await;
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
@@ -481,7 +481,8 @@ async fn a_large_object_comes_from_the_author_when_the_replica_has_lost_it_or_is
     std::fs::remove_file(b.folder().join("inbox/large1")).expect("it can be deleted");
     c.start().await;
     wait_for_object(&c, "inbox", "large1", &content(1, LARGE)).await;
-    assert!(a.rhio.has_event("subscriber_fell_back") && !a.rhio.has_event("redirect_timed_out"));
+    a.rhio.wait_for_event("subscriber_fell_back", SOON).await;
+    assert!(!a.rhio.has_event("redirect_timed_out"));
 
     // A restart makes the author forget the fallback. The second reader is down meanwhile, to keep the order.
     c.rhio.kill();

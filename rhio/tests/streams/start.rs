@@ -141,6 +141,6 @@ async fn a_work_queue_loses_no_job_to_start() {
     start(&mut a, &mut b).await;
     holds(&b, 0..20).await;
     eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
-    assert!(b.rhio.has_event("start_ignored"));
+    b.rhio.wait_for_event("start_ignored", SOON).await;
     finish(a, b).await;
 }
