@@ -2,8 +2,10 @@
 
 mod capabilities;
 mod existing;
+mod precondition;
 mod recheck;
 
 pub use capabilities::{BucketCapabilities, Observations, WriteAttempts, WriteStrategy};
 pub use existing::{Check, Evidence, Existing, Origin, PutAction, Verification, is_folder_marker};
+pub use precondition::{Enforcement, Precondition};
 pub use recheck::{Damage, Expected, KeyId, Mutation, RECHECK_WINDOW_MS, Recheck, Rechecks, Suspects};

@@ -38,6 +38,8 @@ pub struct BucketCapabilities {
     pub max_parts: u32,
     /// The largest request body, once it has responded with 413.
     pub max_body: Option<u64>,
+    /// The largest PUT that starts only once its whole content is in memory. `None` for a folder, which has no PUT.
+    pub max_buffered: Option<u64>,
     /// The part size from the configuration.
     pub configured_part: Option<u64>,
     /// It honours `If-None-Match: *`.
@@ -81,6 +83,7 @@ impl Default for BucketCapabilities {
             min_part: 5 * MIB,
             max_parts: 10_000,
             max_body: None,
+            max_buffered: None,
             configured_part: None,
             conditional_put: None,
             rejects_conditions: false,
@@ -115,11 +118,6 @@ impl BucketCapabilities {
     /// Whether the server itself refuses a PUT over an object that has appeared since the last HEAD.
     pub fn enforces_absence(&self) -> bool {
         self.conditional_put == Some(true) && !self.rejects_conditions
-    }
-
-    /// Whether the server may enforce a precondition although no probe has shown that. `If-Match` is never probed.
-    pub fn may_enforce_unproven(&self, requires_absence: bool) -> bool {
-        !self.rejects_conditions && (!requires_absence || self.conditional_put.is_none())
     }
 
     /// The size of every part but the last, for an object of this size.

@@ -12,6 +12,7 @@ pub fn of(bucket: &dyn Bucket) -> BucketCapabilities {
         min_part: limits.min_part,
         max_parts: limits.max_parts,
         max_body: server.max_body,
+        max_buffered: Some(limits.held).filter(|bytes| *bytes > 0),
         configured_part: server.part_size,
         conditional_put: None,
         rejects_conditions: server.rejects_conditions,

@@ -12,7 +12,7 @@ use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, 
 use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::Before;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
-use rhio_policy::bucket::{Check, PutAction, WriteAttempts, is_folder_marker};
+use rhio_policy::bucket::{Check, Enforcement, Precondition, PutAction, WriteAttempts, is_folder_marker};
 use tracing::{debug, info};
 
 use super::error::WriteError;
@@ -266,10 +266,7 @@ impl<'a> ObjectWriter<'a> {
         }
         // One open request outlasts a replacement at the source; later parts of the old version would be gone.
         let is_streamed = self.content.is_volatile && put.size <= subscription.capabilities().max_put;
-        // A multipart upload has its precondition enforced at the completion; see `exceeds_buffer`.
-        let needs_parts = self.exceeds_buffer()
-            && condition != Condition::None
-            && subscription.capabilities().may_enforce_unproven(condition == Condition::Absent);
+        let needs_parts = subscription.capabilities().needs_multipart_for(precondition(&condition), put.size);
         let single = if (needs_parts || subscription.strategy().is_multipart(put.size)) && !is_streamed {
             Err(BucketError::NotAtOnce("the object is too large for a single PUT".to_owned()).into())
         } else {
@@ -293,29 +290,14 @@ impl<'a> ObjectWriter<'a> {
         Ok(etag)
     }
 
-    /// Whether a single PUT to S3 would be open while the content downloads. MinIO locks the key for as long as it receives a
-    /// conditional PUT, so a HEAD or GET of that key, by rhio or an application, would wait for the whole transfer.
-    fn exceeds_buffer(&self) -> bool {
-        let buffer = self.content.destination.bucket().limits().held;
-        // A folder has no buffer and no such lock.
-        buffer > 0 && self.content.put.size > buffer
-    }
-
     /// The first small new object probes `If-None-Match`: it is written twice, and the second write must fail.
     async fn single_put(&self, content: Content, condition: &Condition) -> Result<Written<Etag>, BucketError> {
         let Fetcher { destination, put, .. } = self.content;
         let subscription = &destination.subscription;
-        let capabilities = subscription.capabilities();
-        // Where the server rejects conditions, the client sends a HEAD itself once it holds the content.
-        let is_checked = capabilities.rejects_conditions && put.size <= destination.bucket().limits().held;
-        // `If-Match` is never probed. Without a condition, the key is expected to be free.
-        let expected = match condition {
-            Condition::None => Some(&Condition::Absent),
-            Condition::Absent if capabilities.enforces_absence() => None,
-            _ => Some(condition).filter(|_| !is_checked),
-        };
-        // With a precondition, the PUT would wait for the HEAD and the HEAD for the PUT.
-        let sent = if expected.is_some() && self.exceeds_buffer() { &Condition::None } else { condition };
+        let Enforcement { by_condition, by_head } =
+            subscription.capabilities().enforcement(precondition(condition), put.size);
+        let expected = by_head.then_some(if *condition == Condition::None { &Condition::Absent } else { condition });
+        let sent = if by_condition { condition } else { &Condition::None };
         let send = |content| destination.bucket().put(&put.key, content, &self.labels, sent);
         let send_checked = |content| async move {
             match expected {
@@ -346,6 +328,14 @@ impl<'a> ObjectWriter<'a> {
             Err(_) => {}
         }
         Ok(first)
+    }
+}
+
+fn precondition(condition: &Condition) -> Precondition {
+    match condition {
+        Condition::None => Precondition::AbsentUnchecked,
+        Condition::Absent => Precondition::Absent,
+        Condition::Is(_) => Precondition::Version,
     }
 }
 
