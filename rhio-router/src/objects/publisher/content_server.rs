@@ -164,10 +164,8 @@ async fn answer(
 ) -> Result<(), BlobError> {
     let is_user = priority == Priority::User;
     let mut share = Some(cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?);
-    let admitted: Vec<Arc<BucketPublication>> =
-        cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(&peer)).collect();
-    recovered(cx, &admitted, &request.hash).await;
-    let (publication, location) = find(cx, &peer, &admitted, &request.hash).await?;
+    let (publication, location) = find(cx, &peer, &request.hash).await?;
+    let publication = publication.as_deref();
     // A user does not wait for replicas, and the user's node does not become one.
     let fanned_out = publication.filter(|_| !is_user);
     let _in_flight = fanned_out.map(|of| of.redirects.transfer(peer));
@@ -234,7 +232,7 @@ async fn answer(
 
 /// Waits for the catalogs that may list this content. After a failover, subscribers resume their downloads at once, and a
 /// refusal would make them back off.
-pub(super) async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
+async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
     let timeout = RECOVERY_TIMEOUT.saturating_sub(Duration::from_millis(now_millis().saturating_sub(cx.started)));
     let all = async {
         for publication in publications {
@@ -257,20 +255,22 @@ async fn struck_off(cx: &Context, peer: &PublicKey, location: &Location) {
 }
 
 /// Finds content that a node may have: in a bucket of ours, or among others' objects that are here.
-pub(super) async fn find<'a>(
+pub(super) async fn find(
     cx: &Context,
     peer: &PublicKey,
-    admitted: &'a [Arc<BucketPublication>],
     hash: &BlobHash,
-) -> Result<(Option<&'a BucketPublication>, Location), BlobError> {
-    let places = admitted.iter().filter_map(|p| Some((&**p, p.locate(hash)?)));
+) -> Result<(Option<Arc<BucketPublication>>, Location), BlobError> {
+    let admitted: Vec<Arc<BucketPublication>> =
+        cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(peer)).collect();
+    recovered(cx, &admitted, hash).await;
+    let places = admitted.iter().filter_map(|p| Some((p, p.locate(hash)?)));
     // One bucket may give what another one does not.
     let best = places.min_by_key(|(publication, location)| publication.unserved.has(location.key.as_str()));
     let Some((publication, location)) = best else {
         let location = content::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
         return Ok((None, location));
     };
-    Ok((Some(publication), location))
+    Ok((Some(Arc::clone(publication)), location))
 }
 
 /// Has the bucket looked at when an object is not what its catalog says, and says so when it can't be read. Returns what the

@@ -1,7 +1,5 @@
 //! Sends the hashes of an object's blocks, for a delta transfer. Access and limits are those of its content.
 
-use std::sync::Arc;
-
 use rhio_blobs::blocks;
 use rhio_core::id::PublicKey;
 use rhio_net::links::Incoming;
@@ -10,10 +8,9 @@ use rhio_net::stream::{FrameWriter, StreamError};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::content_server::{BlobError, broke, find, recovered};
+use super::content_server::{BlobError, broke, find};
 use super::{hashing, redirect};
 use crate::objects::context::Context;
-use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
 
 /// Responds to one request. A refusal resets the stream with its reason.
@@ -47,10 +44,8 @@ async fn respond(
     writer: &mut FrameWriter,
 ) -> Result<(), BlobError> {
     let _share = cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?;
-    let admitted: Vec<Arc<BucketPublication>> =
-        cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(&peer)).collect();
-    recovered(cx, &admitted, &hash).await;
-    let (publication, location) = find(cx, &peer, &admitted, &hash).await?;
+    let (publication, location) = find(cx, &peer, &hash).await?;
+    let publication = publication.as_deref();
     if publication.is_some_and(|of| redirect::refuses(cx, of, peer, (hash, location.size))) {
         return Err(BlobError::Crowded);
     }

@@ -46,13 +46,9 @@ pub(super) struct Remote {
 
 /// The download of one range.
 pub(super) struct Delivery {
-    subscription: Arc<BucketSubscription>,
-    /// The catalog entry that needs it.
-    wanted: WantedContent,
+    remote: Remote,
     /// A replica advertised it before any peer was asked.
     was_advertised: bool,
-    put: Put,
-    priority: Priority,
     /// The bytes not received yet.
     left: Range<u64>,
     current: Option<(ContentSource, Fetch)>,
@@ -67,13 +63,9 @@ pub(super) struct Delivery {
 impl Remote {
     /// Returns once a source has accepted the request.
     pub(super) async fn download(&self, range: Range<u64>) -> Result<Delivery, WriteError> {
-        let Self { subscription, wanted, put, priority } = self.clone();
         let mut delivery = Delivery {
-            was_advertised: subscription.sources.is_advertised(wanted),
-            subscription,
-            wanted,
-            put,
-            priority,
+            was_advertised: self.subscription.sources.is_advertised(self.wanted),
+            remote: self.clone(),
             left: range,
             current: None,
             tried: BTreeSet::new(),
@@ -94,7 +86,7 @@ impl Delivery {
             if self.is_slow() {
                 (self.current, self.switches) = (None, self.switches + 1);
                 // The faster source may be the author.
-                self.wanted.spares_author = false;
+                self.remote.wanted.spares_author = false;
             }
             let Some((source, body)) = &mut self.current else {
                 self.ask().await?;
@@ -109,7 +101,7 @@ impl Delivery {
                 }
                 Ok(None) => return Ok(None),
                 Ok(Some(Err(error))) => self.abandon_source(error.into())?,
-                Err(_) if source.connection.is_yielding(self.priority) => idle.came(Instant::now()),
+                Err(_) if source.connection.is_yielding(self.remote.priority) => idle.came(Instant::now()),
                 Err(_) if idle.is_over(&source.connection) => self.abandon_source(WriteError::Stalled)?,
                 Err(_) => {}
             }
@@ -123,22 +115,22 @@ impl Delivery {
         }
         self.checked = Instant::now();
         let Some((source, _)) = &self.current else { return false };
-        self.subscription.sources.has_faster(source, &self.tried, self.wanted)
+        self.remote.subscription.sources.has_faster(source, &self.tried, self.remote.wanted)
     }
 
     /// Requests the rest from the best source that has not failed.
     async fn ask(&mut self) -> Result<(), WriteError> {
         loop {
             let len = self.left.end - self.left.start;
-            let sources = &self.subscription.sources;
-            let Some(mut source) = sources.ask(&self.tried, self.wanted, len) else {
+            let sources = &self.remote.subscription.sources;
+            let Some(mut source) = sources.ask(&self.tried, self.remote.wanted, len) else {
                 if self.was_advertised && self.failure.as_ref().is_some_and(WriteError::is_crowded) {
                     sources.undelivered();
                 }
                 return Err(self.failure.take().unwrap_or(WriteError::Nowhere));
             };
-            source.place = source.connection.place(self.priority).await;
-            match open(&source, &self.put, self.left.clone(), self.priority).await {
+            source.place = source.connection.place(self.remote.priority).await;
+            match open(&source, &self.remote.put, self.left.clone(), self.remote.priority).await {
                 Ok(body) => {
                     self.current = Some((source, body));
                     return Ok(());
@@ -152,14 +144,14 @@ impl Delivery {
     fn abandon_source(&mut self, error: WriteError) -> Result<(), WriteError> {
         let Some((source, _)) = self.current.take() else { return Err(error) };
         self.record_failure(source.peer, error);
-        match self.left.is_empty() && self.put.size > 0 {
+        match self.left.is_empty() && self.remote.put.size > 0 {
             true => Err(self.failure.take().unwrap_or(WriteError::Nowhere)),
             false => Ok(()),
         }
     }
 
     fn record_failure(&mut self, peer: PublicKey, error: WriteError) {
-        let (subscription, key) = (&self.subscription, &self.put.key);
+        let (subscription, key) = (&self.remote.subscription, &self.remote.put.key);
         let is_author = peer == subscription.author;
         if !error.is_crowded() {
             subscription.sources.failed(peer);
@@ -176,7 +168,7 @@ impl Delivery {
             );
         }
         self.tried.insert(peer);
-        self.wanted.is_rare |= !is_author && error.is_unavailable();
+        self.remote.wanted.is_rare |= !is_author && error.is_unavailable();
         let error = match error {
             error if is_author => error,
             // A replica's lost connection does not end the session.
