@@ -49,6 +49,7 @@ async fn what_is_overwritten_while_the_subscriber_is_away_arrives_as_it_was_last
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "k", b"first").await;
     b.rhio.terminate().await;
+    assert_eq!(counted(&a, SEALED).await, 1.0, "the end of the first listing is no object");
     for version in ["second", "third", "fourth"] {
         let before = counted(&a, SEALED).await;
         put(&a, "out", "k", version).await;

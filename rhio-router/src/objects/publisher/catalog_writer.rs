@@ -212,7 +212,7 @@ impl<'a> CatalogWriter<'a> {
         self.cx.validation.report(changes.iter().filter_map(|entry| publication.candidate(self.cx.me, entry)));
         (self.view.total, self.view.head) = (self.log.total(), self.log.head());
         let bytes = operation.body().content.amount().bytes;
-        let messages = if matches!(self.source, Source::Marks) { changes.len() } else { entries.len() } as u64;
+        let messages = changes.iter().filter(|entry| entry.key().is_some()).count() as u64;
         publication.status.progress(Count { messages, bytes });
         publication.status.sealed_operation();
         while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.taken) {
