@@ -30,6 +30,9 @@ def helm():
     if found:
         return found
     binary, stamp = HOME / "bin" / "helm", HOME / f"helm-{HELM}"
+    # A download saves minutes of compiling.
+    if shutil.which("micromamba") and subprocess.run([ROOT / "scripts" / "servers", "helm"]).returncode == 0:
+        return str(binary)
     if not (stamp.exists() and binary.exists()):
         check(shutil.which("go"), "neither helm nor go is on PATH; put one there, or name a helm in RHIO_TEST_HELM")
         say(f"building helm {HELM} from its Go module into .servers; this takes a few minutes")
