@@ -5,7 +5,6 @@
 //! the sink; the next one looks at what the stream really holds before it writes.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, Stream};
@@ -58,9 +57,6 @@ pub use presence::Renamed;
 use proof::Proof;
 pub use remover::Remover;
 use rights::Rights;
-
-/// Any error, in its own words.
-pub type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Bytes of the header with a condition, at most.
 const MAX_CONDITION: usize = 60;
@@ -340,10 +336,16 @@ impl Sink {
     }
 
     /// Looks at the stream. The sink can be used meanwhile.
-    pub fn look(&self) -> impl Future<Output = Result<Look, BoxedError>> + Send + 'static {
-        let (stream, polls) = (self.stream.clone(), Arc::clone(&self.client.polls));
+    pub fn look(&self) -> impl Future<Output = Result<Look, SinkError>> + Send + 'static {
+        let (stream, client) = (self.stream.clone(), self.client.clone());
         async move {
-            let now = polls.info(&stream).await?;
+            let now = client.polls.info(&stream).await.map_err(|error| {
+                let (stream, source) = (stream.cached_info().config.name.clone(), client.explained(error));
+                match ServerFault::of(&source) {
+                    ServerFault::Missing => SinkError::Missing(stream),
+                    _ => SinkError::Nats { stream, source },
+                }
+            })?;
             let alike = stream.cached_info().config == now.config && stream.cached_info().created == now.created;
             let newest = (now.config.max_messages_per_subject > 0).then_some(now.state.messages);
             let (first, last) = (LocalSeq(now.state.first_sequence), LocalSeq(now.state.last_sequence));

@@ -71,6 +71,12 @@ async fn idle_streams_back_off_and_share_polls_without_missing_anything() {
     }
     a.check("recreated", "recreated", &b, "recreated").await.until_clean(SOON).await.assert_clean();
     eventually!(SOON, "the health check to fail", b.rhio.get("/health").await.body.contains("stream-missing"));
+    // Nothing is written to it, so only a poll can notice.
+    eventually!(SOON, "the subscription to wait", {
+        let status = b.rhio.get("/api/v1/status").await.json();
+        let mut entries = status["subscriptions"].as_array().unwrap().iter();
+        entries.any(|it| it["stream"] == "deleted" && it["state"] == "waiting" && it["code"] == "stream-missing")
+    });
     b.create_stream("deleted", &["deleted"]).await;
     wait_for_records(&b, "deleted", 1).await;
     finish(a, b).await;

@@ -14,7 +14,7 @@ use rhio_core::providers::Gap;
 use rhio_core::record::Position;
 use rhio_core::seal::Tail;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Slot};
-use rhio_nats::sink::Renamed;
+use rhio_nats::sink::{Renamed, SinkError};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::sync::watch;
@@ -37,10 +37,12 @@ use crate::status::{AbsenceRule, Count};
 
 mod commit;
 mod open;
+mod poll_failures;
 mod tracker;
 mod watchdog;
 
 pub use open::{Assignment, claim, connect, run};
+use poll_failures::PollFailures;
 use tracker::Tracker;
 pub use tracker::has_losses;
 use watchdog::Watchdog;
@@ -99,7 +101,8 @@ struct Session<'a> {
 /// The provider's list of the author's logs.
 pub type LogList = watch::Receiver<Vec<LogState>>;
 
-type Upkeep = Option<Pin<Box<dyn Future<Output = Result<(), ApplyError>> + Send>>>;
+/// Returns the error of a poll that failed, which need not end the session.
+type Upkeep = Pin<Box<dyn Future<Output = Result<Option<SinkError>, ApplyError>> + Send>>;
 
 type Committing = Option<Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>>>;
 
@@ -170,7 +173,7 @@ impl Session<'_> {
         halt: &CancellationToken,
         committing: &mut Committing,
     ) -> Result<(), ApplyError> {
-        let mut upkeep: Upkeep = None;
+        let (mut upkeep, mut failures) = (None::<Upkeep>, PollFailures::default());
         let mut watchdog = Watchdog::new(self.cx, self.applier.durable().next());
         let mut lacking: Option<Gap> = None;
         let mut ack = DelayedAck::default();
@@ -187,6 +190,7 @@ impl Session<'_> {
                 biased;
                 advanced = self.advance(committing) => {
                     if let Some(head) = advanced? {
+                        failures.clear();
                         // A queue releases its messages on the acknowledgement.
                         let may_delay = self.writer.is_metered() && known.borrow().iter().all(|state| !state.consumed);
                         if ack.committed(head, self.applier.durable().total.bytes, may_delay) {
@@ -200,7 +204,16 @@ impl Session<'_> {
                 head = ack.due() => client::acknowledge::<ApplyError>(&mut self.writer, head).await?,
                 Some(result) = OptionFuture::from(upkeep.as_mut()) => {
                     upkeep = None;
-                    result?;
+                    // The writer reports what happens to writes in flight.
+                    match result?.filter(|_| self.applier.is_idle()) {
+                        Some(error) => {
+                            if matches!(error, SinkError::Missing(_)) {
+                                watchdog.touch();
+                            }
+                            failures.record(error, Instant::now())?;
+                        }
+                        None => failures.clear(),
+                    }
                 }
                 () = watchdog.tick() => {
                     if upkeep.is_none() && let Some(prune) = watchdog.looks(self.state_seq > 0) {
@@ -290,7 +303,7 @@ impl Session<'_> {
     }
 
     /// Checks the destination, and prunes the log replica when that is due.
-    fn upkeep(&mut self, prune: bool) -> Pin<Box<dyn Future<Output = Result<(), ApplyError>> + Send>> {
+    fn upkeep(&mut self, prune: bool) -> Upkeep {
         let (state, subject, last) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
         let (looking, Cursor { total, local, .. }) = (self.local.sink.look(), self.applier.durable());
         let journal = Arc::clone(&self.subscription.journal);
@@ -301,14 +314,19 @@ impl Session<'_> {
             {
                 return Err(ApplyError::Overwritten(local));
             }
-            // The stream may have no leader now. The writer reports a lasting failure.
-            let Ok(look) = looking.await else { return Ok(()) };
+            let look = match looking.await {
+                Ok(look) => look,
+                Err(error) => return Ok(Some(error)),
+            };
             journal.polled(&look);
             // Some NATS versions keep the Created time when an older backup is restored.
             if !look.alike || look.last < local {
                 return Err(ApplyError::Changed);
             }
-            if prune { checkpoint::prune(&state, look, &subject, (last, total.items)).await } else { Ok(()) }
+            if prune {
+                checkpoint::prune(&state, look, &subject, (last, total.items)).await?;
+            }
+            Ok(None)
         })
     }
 

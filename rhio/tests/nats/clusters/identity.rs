@@ -16,6 +16,8 @@ async fn replicated_streams_that_are_restored_and_edited_deliver_each_message_on
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
+    // A restore with three replicas can take seconds.
+    b.rhio.allow_event("stream-missing");
     start(&mut a, &mut b).await;
     send(&a, 0..100).await;
     let older = backup(&a, "S").await;

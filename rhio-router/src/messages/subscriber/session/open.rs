@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::{LogList, Session, Tracker, end_of, is_short};
+use super::{LogList, Session, Tracker, end_of, is_short, poll_failures};
 use crate::messages::context::Context;
 use crate::messages::subscriber::checkpoint::{self, Recovery};
 use crate::messages::subscriber::error::{ApplyError, Recheck, STALL_TIMEOUT};
@@ -173,7 +173,10 @@ pub async fn run(
     if let Some(conceded) = conceded(cx, subscription, provider, descriptor) {
         applier = applier.fed_by_holder(conceded);
         let is_short = || is_short(cx, provider, subscription.author, log, cursor.total);
-        wait_for_more(provider, &mut logs, (log, cursor.next()), is_short, &halt).await?;
+        tokio::select! {
+            more = wait_for_more(provider, &mut logs, (log, cursor.next()), is_short, &halt) => more?,
+            Err(error) = poll_failures::watch(&cx.client, &sink, &subscription.journal) => return Err(error),
+        }
     }
     let (writer, reader) = client::pull::<ApplyError>(&provider.connection, applier.pull(), cursor.head).await?;
     debug!(parent: subscription.status.span(), log = %log.short(), from = cursor.next().0, "pulling log");

@@ -20,7 +20,7 @@ use crate::status::Lag;
 /// How often the watchdog runs.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the local stream is looked at.
-const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the copy of the log is pruned.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a lag is logged.
