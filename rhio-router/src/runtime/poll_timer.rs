@@ -14,12 +14,40 @@ const MAINTENANCE_INTERVALS: u32 = 10;
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
+/// How long an idle worker puts off its checks: as long as it has been idle, up to the client's
+/// [idle interval](Client::idle_interval).
+pub struct IdleBackoff {
+    client: Client,
+    active_at: Instant,
+}
+
+impl IdleBackoff {
+    pub fn new(client: &Client) -> Self {
+        Self { client: client.clone(), active_at: Instant::now() }
+    }
+
+    /// Records activity.
+    pub fn touch(&mut self) {
+        self.active_at = Instant::now();
+    }
+
+    /// Zero on a node with few streams.
+    pub fn current(&self) -> Duration {
+        self.active_at.elapsed().min(self.client.idle_interval())
+    }
+
+    /// The interval of work that mostly follows from activity, such as pruning. It is `usual` until that has run once after
+    /// the last activity.
+    pub fn maintenance_interval(&self, usual: Duration) -> Duration {
+        self.active_at.elapsed().min(self.client.idle_interval() * MAINTENANCE_INTERVALS).max(usual)
+    }
+}
+
 /// Ticks immediately, then every `period` while there is activity. Otherwise the interval doubles, up to the client's
 /// [idle interval](Client::idle_interval).
 pub struct PollTimer {
-    client: Client,
+    idle: IdleBackoff,
     period: Duration,
-    active_at: Instant,
     ticked_at: Instant,
     is_backed_off: bool,
     sleep: Pin<Box<Sleep>>,
@@ -29,7 +57,7 @@ impl PollTimer {
     pub fn new(client: &Client, period: Duration) -> Self {
         let now = Instant::now();
         let sleep = Box::pin(sleep_until(now));
-        Self { client: client.clone(), period, active_at: now, ticked_at: now, is_backed_off: false, sleep }
+        Self { idle: IdleBackoff::new(client), period, ticked_at: now, is_backed_off: false, sleep }
     }
 
     /// Waits for the next tick. Cancel-safe.
@@ -41,7 +69,7 @@ impl PollTimer {
 
     /// Records activity, which ends the backoff.
     pub fn touch(&mut self) {
-        self.active_at = Instant::now();
+        self.idle.touch();
         self.cancel_backoff();
     }
 
@@ -63,19 +91,18 @@ impl PollTimer {
 
     /// The current backoff; zero on a node with few streams.
     pub fn backoff(&self) -> Duration {
-        self.active_at.elapsed().min(self.client.idle_interval())
+        self.idle.current()
     }
 
-    /// The interval of work that mostly follows from activity, such as pruning. It is `usual` until that has run once after
-    /// the last activity.
+    /// See [`IdleBackoff::maintenance_interval`].
     pub fn maintenance_interval(&self, usual: Duration) -> Duration {
-        self.active_at.elapsed().min(self.client.idle_interval() * MAINTENANCE_INTERVALS).max(usual)
+        self.idle.maintenance_interval(usual)
     }
 
     fn schedule(&mut self, interval: Duration) {
         self.is_backed_off = interval > self.period;
         let mut deadline = self.ticked_at + interval;
-        if !self.client.idle_interval().is_zero() {
+        if !self.idle.client.idle_interval().is_zero() {
             let step = if interval >= ALIGNMENT { ALIGNMENT } else { self.period };
             deadline = *EPOCH + round(deadline.saturating_duration_since(*EPOCH), step);
         }

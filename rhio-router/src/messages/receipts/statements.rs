@@ -22,6 +22,7 @@ use crate::messages::subscription::Subscription;
 use crate::replication::audit_queue::{Requesters, respond};
 use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};
 use crate::replication::replica::LogReplica;
+use crate::runtime::poll_timer::IdleBackoff;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the destination is polled while no session does it.
@@ -48,7 +49,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Out
             requesters,
             next_post: now,
             next_audit: now,
-            active_at: now,
+            backoff: IdleBackoff::new(&cx.client),
         };
         subscription.stop.run_until_cancelled(task.run()).await;
     }
@@ -79,15 +80,14 @@ struct Task<'a> {
     requesters: Requesters,
     next_post: Instant,
     next_audit: Instant,
-    /// When something last changed.
-    active_at: Instant,
+    backoff: IdleBackoff,
 }
 
 impl Task<'_> {
     async fn run(&mut self) {
         let (journal, started) = (&self.subscription.journal, Instant::now());
         loop {
-            let _ = timeout(TICK_INTERVAL.max(self.backoff()), journal.changed.notified()).await;
+            let _ = timeout(TICK_INTERVAL.max(self.backoff.current()), journal.changed.notified()).await;
             sleep(DEBOUNCE).await;
             sleep_until(self.next_post).await;
             let replicas = self.subscription.held.all();
@@ -111,11 +111,6 @@ impl Task<'_> {
         }
     }
 
-    /// How much longer an idle task waits, on a node with many streams.
-    fn backoff(&self) -> Duration {
-        self.active_at.elapsed().min(self.cx.client.idle_interval())
-    }
-
     async fn update(&mut self, replicas: Vec<Arc<LogReplica>>) -> Result<()> {
         let mut has_changed = self.follow(replicas).await? || !self.requesters.is_empty();
         // A session reports a commit before it advances the replica, so these are not ahead of the deltas.
@@ -136,11 +131,11 @@ impl Task<'_> {
         }
         has_changed |= !reports.deltas.is_empty();
         if has_changed || self.logs.iter().any(|log| log.coverage.audit().is_some()) {
-            self.active_at = Instant::now();
+            self.backoff.touch();
         }
         if self.logs.is_empty() {
             self.post();
-        } else if has_changed || self.polled.is_none_or(|at| at.elapsed() >= POLL_INTERVAL + self.backoff()) {
+        } else if has_changed || self.polled.is_none_or(|at| at.elapsed() >= POLL_INTERVAL + self.backoff.current()) {
             self.check(ends, reports.deltas).await?;
         }
         if self.logs.iter().all(|log| log.coverage.audit().is_none()) {
