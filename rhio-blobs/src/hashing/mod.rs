@@ -8,6 +8,7 @@ use std::num::NonZero;
 
 use rhio_core::id::BlobHash;
 
+pub(crate) mod md5;
 pub mod named;
 pub(crate) mod tree;
 

@@ -1,6 +1,6 @@
 //! The MD5 by which most servers name a version of an object: it tells whether what they give is what they have.
 
-use md5::{Digest as _, Md5};
+use super::md5::Md5;
 
 /// Content that is compared with the name of its version.
 #[derive(Clone, Debug)]
@@ -12,7 +12,7 @@ pub struct Named {
 impl Named {
     /// Begins, where the name looks like a sum: an ETag of 32 hex digits. That of an object of parts does not.
     pub fn new(etag: &str) -> Option<Self> {
-        Some(Self { expected: sum_in(etag)?, sum: Md5::new() })
+        Some(Self { expected: sum_in(etag)?, sum: Md5::default() })
     }
 
     /// Takes the next bytes.
@@ -22,7 +22,7 @@ impl Named {
 
     /// Whether the name is the content's sum.
     pub fn holds(self) -> bool {
-        self.sum.finalize()[..] == self.expected
+        self.sum.finalize() == self.expected
     }
 }
 

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest as Crc};
 use data_encoding::{BASE64, HEXLOWER};
 use futures_util::{StreamExt as _, stream};
-use md5::{Digest as _, Md5};
 
 use crate::bucket::{BucketError, Content, Etag, Part, Written};
+use crate::hashing::md5::Md5;
 use crate::hashing::named::sum_in;
 
 /// Bytes of an MD5.
@@ -48,7 +48,7 @@ impl Sum {
     fn now(&self) -> [u8; LEN] {
         match self {
             Self::Known(sum) => *sum,
-            Self::Passing(sum) => sum.lock().unwrap_or_else(PoisonError::into_inner).clone().finalize().into(),
+            Self::Passing(sum) => sum.lock().unwrap_or_else(PoisonError::into_inner).clone().finalize(),
         }
     }
 
@@ -98,9 +98,9 @@ impl Held {
 
     /// Its sum.
     pub(super) fn sum(&self) -> Sum {
-        let mut sum = Md5::new();
+        let mut sum = Md5::default();
         self.0.iter().for_each(|chunk| sum.update(chunk));
-        Sum::Known(sum.finalize().into())
+        Sum::Known(sum.finalize())
     }
 
     /// Its CRC-64/NVME, as `x-amz-checksum-crc64nvme` has it.
@@ -120,9 +120,9 @@ impl Held {
 /// What servers call an object of these parts: the sum of the parts' sums, and how many there are. `None` when what
 /// they call a part is no sum.
 pub(super) fn composite(parts: &[Part]) -> Option<Etag> {
-    let mut sum = Md5::new();
+    let mut sum = Md5::default();
     for part in parts {
-        sum.update(decoded(&part.etag)?);
+        sum.update(&decoded(&part.etag)?);
     }
     Some(Etag(format!("{}-{}", HEXLOWER.encode(&sum.finalize()), parts.len())))
 }
@@ -182,10 +182,10 @@ mod tests {
         let part = |number, text: &str| Part { number, size: 1, etag: etag(text) };
         let parts = [part(1, "5d41402abc4b2a76b9719d911017c592"), part(2, "7d793037a0760186574b0282f2f435e7")];
         // As `printf 'hello' | md5sum` and `printf 'world' | md5sum`, put together.
-        let mut both = Md5::new();
-        both.update([0x5d, 0x41, 0x40, 0x2a, 0xbc, 0x4b, 0x2a, 0x76, 0xb9, 0x71, 0x9d, 0x91, 0x10, 0x17, 0xc5, 0x92]);
-        both.update([0x7d, 0x79, 0x30, 0x37, 0xa0, 0x76, 0x01, 0x86, 0x57, 0x4b, 0x02, 0x82, 0xf2, 0xf4, 0x35, 0xe7]);
-        assert_eq!(composite(&parts), Some(etag(&format!("{:x}-2", both.finalize()))));
+        let mut both = Md5::default();
+        both.update(&[0x5d, 0x41, 0x40, 0x2a, 0xbc, 0x4b, 0x2a, 0x76, 0xb9, 0x71, 0x9d, 0x91, 0x10, 0x17, 0xc5, 0x92]);
+        both.update(&[0x7d, 0x79, 0x30, 0x37, 0xa0, 0x76, 0x01, 0x86, 0x57, 0x4b, 0x02, 0x82, 0xf2, 0xf4, 0x35, 0xe7]);
+        assert_eq!(composite(&parts), Some(etag(&format!("{}-2", hex::encode(both.finalize())))));
         assert_eq!(composite(&[part(1, "opaque")]), None);
     }
 }
