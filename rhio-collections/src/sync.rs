@@ -13,7 +13,9 @@ mod ports;
 mod search;
 mod server;
 mod state;
-mod wire;
+// Public only for its fuzz target.
+#[doc(hidden)]
+pub mod wire;
 
 pub use ports::{Local, PeerError, Peers, Phase, Progress, Replication, Source};
 pub use server::serve;

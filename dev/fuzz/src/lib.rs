@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod anti_entropy;
 mod applier;
 mod blob_request;
 mod block_hashes;
@@ -45,7 +46,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 34] = [
+pub const TARGETS: [Target; 35] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
@@ -69,6 +70,7 @@ pub const TARGETS: [Target; 34] = [
     Target { name: "delta", run: collections::delta, seeds: collections::deltas },
     Target { name: "entity_state", run: collections::entity_state, seeds: collections::entity_states },
     Target { name: "seen", run: collections::seen, seeds: collections::seen_sets },
+    Target { name: "anti_entropy", run: anti_entropy::run, seeds: anti_entropy::seeds },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
     Target { name: "content_chunks", run: chunks::run, seeds: chunks::seeds },
     Target { name: "block_hashes", run: block_hashes::run, seeds: block_hashes::seeds },
