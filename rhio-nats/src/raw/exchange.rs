@@ -409,6 +409,12 @@ impl Drop for Lent {
         let mut idle = self.pool.idle();
         if exchange.is_good() && idle.len() < MAX_IDLE {
             idle.push(exchange);
+        } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            // Closing at once would lose what is not written yet, such as the deletion of a reader's consumer.
+            runtime.spawn(async move {
+                let discard = async { while exchange.reader.next().await.is_ok() {} };
+                tokio::select! { _ = exchange.writer.round_trip() => {}, () = discard => {} }
+            });
         }
     }
 }
