@@ -31,6 +31,8 @@ const INACTIVE: Duration = Duration::from_secs(60);
 const INACTIVE_OF_FEW: Duration = Duration::from_secs(5);
 /// How long a look at a consumer may take. Nobody answers for one whose server is away.
 const LOOK: Duration = Duration::from_secs(1);
+/// Timeout for confirming that a consumer exists.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Attempts in a row to begin anew without a message in between.
 const ATTEMPTS: usize = 5;
 
@@ -220,6 +222,16 @@ impl StreamReader {
         Self::begin(client, stream, filter, start, Purpose::Following { name: Some(name) }).await
     }
 
+    /// Follows the stream with a consumer that the server names.
+    pub(crate) async fn follow_unnamed(
+        client: &Client,
+        stream: &Stream,
+        filter: &str,
+        start: Start,
+    ) -> Result<Self, ReadError> {
+        Self::begin(client, stream, filter, start, Purpose::Following { name: None }).await
+    }
+
     async fn begin(
         client: &Client,
         stream: &Stream,
@@ -232,6 +244,16 @@ impl StreamReader {
         let (client, stream, filter) = (client.clone(), stream.clone(), filter.to_owned());
         let interruption = String::new();
         Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, next: start, left, interruption })
+    }
+
+    pub(crate) fn filter(&self) -> &str {
+        &self.filter
+    }
+
+    /// Whether the server confirms that its consumer exists. A restore of the stream removes it.
+    pub(crate) fn has_consumer(&self) -> impl Future<Output = bool> + Send + use<> {
+        let (stream, name) = (self.stream.clone(), self.puller.consumer());
+        async move { matches!(tokio::time::timeout(CONFIRMATION_TIMEOUT, stream.consumer_info(name)).await, Ok(Ok(_))) }
     }
 
     /// How many messages are left, by the server's last word.

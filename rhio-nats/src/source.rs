@@ -28,8 +28,10 @@ mod extent;
 mod lineage;
 mod lossy_subject;
 mod queue;
+mod shared;
 
 use queue::{Fetch, QueueReader};
+pub use shared::SharedReaders;
 
 /// Reads of single messages that are under way at once.
 pub(crate) const CONCURRENT_READS: usize = 64;
@@ -203,6 +205,11 @@ impl SourceStream {
         })
     }
 
+    /// The first sequence that the last poll of this stream found, whoever made it. Sends no request.
+    pub fn polled_first(&self) -> Option<SourceSeq> {
+        self.client.polls.first(&self.name).map(SourceSeq)
+    }
+
     /// The message with this sequence number, if it is there and did not come through rhio.
     ///
     /// # Errors
@@ -315,6 +322,7 @@ impl SourceStream {
 
 enum Kind {
     Ordered(Box<StreamReader>),
+    Shared(Box<shared::Member>),
     Queue(Box<QueueReader<SourceError>>),
 }
 
@@ -332,7 +340,7 @@ pub struct QueueConsumer {
 pub struct Follower {
     kind: Kind,
     gaps: GapCounter,
-    /// Messages that waited when following began.
+    /// Messages that wait, as of the start or the last [`Follower::next_update`].
     pub pending: u64,
     consumer: Option<QueueConsumer>,
 }
@@ -353,7 +361,9 @@ impl Follower {
     pub fn gone_before(&mut self, first: SourceSeq) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         match self.kind {
-            Kind::Ordered(_) => self.gaps.gone_at_head(first.0, u64::try_from(now).unwrap_or(u64::MAX)),
+            Kind::Ordered(_) | Kind::Shared(_) => {
+                self.gaps.gone_at_head(first.0, u64::try_from(now).unwrap_or(u64::MAX))
+            }
             Kind::Queue(_) => 0,
         }
     }
@@ -362,7 +372,7 @@ impl Follower {
     /// periodically with its [count](QueueConsumer::counts). `is_idle`: the caller has been waiting for messages.
     pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
         match &mut self.kind {
-            Kind::Ordered(..) => false,
+            Kind::Ordered(_) | Kind::Shared(_) => false,
             Kind::Queue(reader) => reader.sequencer.poll_missed(deliveries, is_idle),
         }
     }
@@ -380,6 +390,7 @@ impl Follower {
                 let gone = self.gaps.gone_before(scanned.position());
                 Ok(Delivered { gone, ..delivered(&scanned, reader.left(), None) })
             }
+            Kind::Shared(member) => member.next().await,
             Kind::Queue(reader) => {
                 let (scanned, ack) = reader.next().await?;
                 let gone = self.gaps.gone_before(scanned.position());

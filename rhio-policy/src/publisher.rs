@@ -21,6 +21,7 @@ pub mod admission;
 pub mod gaps;
 pub mod losses;
 pub mod recovery;
+pub mod sharing;
 
 /// How long a poll proves that gaps are losses. The stream's subjects can be edited at any time.
 const ATTRIBUTION_TTL_MS: u64 = 100;

@@ -143,6 +143,11 @@ impl Puller {
         self
     }
 
+    /// The consumer's name.
+    pub fn consumer(&self) -> String {
+        String::from_utf8_lossy(&self.consumer).into_owned()
+    }
+
     /// The next message, waiting for it if need be. Cancel-safe.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use rhio_core::apply::Outgoing;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
+use rhio_nats::source::SharedReaders;
 use rhio_nats::state::{StateError, StateStore};
 
 use super::registry::Registry;
@@ -34,6 +35,7 @@ pub struct Context {
     pub replication: Arc<replication::context::Context>,
     pub registry: Arc<Registry>,
     pub budgets: Budgets,
+    pub readers: SharedReaders,
     /// Access to destination streams, by name: shared, except while a subscription writes copied history.
     pub writers: Barrier<String>,
     pub blob_requests: Arc<dyn BlobQueue>,

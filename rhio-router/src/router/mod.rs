@@ -179,6 +179,7 @@ impl Router {
             lease: objects.lease.clone(),
             registry: Arc::clone(&logs.messages),
             budgets: Default::default(),
+            readers: Default::default(),
             writers: Default::default(),
             blob_requests: Arc::clone(&objects.blob_requests) as Arc<dyn BlobQueue>,
             metrics,
@@ -244,9 +245,14 @@ impl Router {
         self.reconciler.nodes.subscribe()
     }
 
+    /// The part of [`status`](Self::status) that is cheap enough to sample: the counters and lag of every entry.
+    pub fn progress(&self) -> Status {
+        self.reconciler.with_view(|view| snapshot::take(&self.layers, view, snapshot::Detail::Progress))
+    }
+
     /// The state of every entry and peer. It does no IO.
     pub fn status(&self) -> Status {
-        let mut status = self.reconciler.with_view(|view| snapshot::take(&self.layers, view));
+        let mut status = self.reconciler.with_view(|view| snapshot::take(&self.layers, view, snapshot::Detail::Full));
         let invite = |(name, expires): (&str, u64)| (name.to_owned(), UNIX_EPOCH + Duration::from_millis(expires));
         status.invites = self.reconciler.with_roster(|roster| roster.open_invites(now_millis()).map(invite).collect());
         status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));

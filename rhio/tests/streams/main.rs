@@ -19,6 +19,7 @@ mod local_subject;
 mod recovery;
 mod removal;
 mod replication;
+mod sharing;
 mod signed;
 mod sizes;
 mod source;

@@ -12,6 +12,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::record::SourceRecord;
 use rhio_core::seal::{Sealed, Tail};
 use rhio_core::subject::Filter;
+use rhio_core::wire::batch::TARGET_BATCH_LEN;
 use rhio_core::wire::encode_batch;
 use rhio_nats::source::SourceStream;
 use tokio::sync::{Notify, watch};
@@ -91,13 +92,26 @@ impl Ring {
         self.memory.hold(self.bytes);
     }
 
+    /// Whether a batch of this size would push out the operation `next`, or a later one.
+    fn would_drop(&self, next: OpSeq, added: usize) -> bool {
+        let excess = (self.bytes + added).saturating_sub(self.limit());
+        let mut dropped = 0;
+        for batch in &self.batches {
+            if dropped >= excess || batch.operation.seq() >= next {
+                return dropped < excess;
+            }
+            dropped += batch.bytes;
+        }
+        false
+    }
+
     fn start(&self) -> Option<OpSeq> {
         self.batches.front().map(|recent| recent.operation.seq())
     }
 }
 
-/// How long a session that stands still holds the sealer up.
-const STANDSTILL: Duration = Duration::from_millis(250);
+/// How long a session that stands still holds the sealer up. The sessions of many publications take turns on one connection.
+const STANDSTILL: Duration = Duration::from_secs(1);
 /// How long after it began a session may hold the sealer up.
 const HEAD_START: Duration = Duration::from_secs(60);
 
@@ -180,6 +194,12 @@ impl LiveLog {
     pub fn release(&self, sealed: Sealed, is_signing: bool) {
         let recent = Arc::new(Recent::new(sealed));
         let tail = Tail::after(&recent.operation);
+        let mut pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
+        // A session that had nothing to send did not stand still.
+        if let Some(pace) = pace.as_mut().filter(|pace| pace.next == recent.operation.seq()) {
+            pace.moved = recent.sealed;
+        }
+        drop(pace);
         self.ring().push(recent);
         self.progress.send_modify(|progress| (progress.tail, progress.is_signing) = (tail, is_signing));
     }
@@ -209,23 +229,19 @@ impl LiveLog {
         self.paced.notify_one();
     }
 
-    /// Whether sealing more would drop a batch from the ring that the fastest session is about to take.
-    pub fn is_ahead(&self) -> bool {
-        let oldest = {
-            let ring = self.ring();
-            ring.start().filter(|_| ring.bytes >= ring.limit() * 3 / 4)
-        };
-        let pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Whether sealing records that take `held` bytes would drop a batch from the ring that the fastest session has yet to send.
+    pub fn is_ahead(&self, held: usize) -> bool {
         let moving = |pace: &&Pace| pace.moved.elapsed() < STANDSTILL && pace.begun.elapsed() < HEAD_START;
-        match (oldest, pace.as_ref().filter(moving)) {
-            (Some(oldest), Some(pace)) => pace.next <= oldest,
-            _ => false,
-        }
+        let next =
+            self.pace.lock().unwrap_or_else(PoisonError::into_inner).as_ref().filter(moving).map(|pace| pace.next);
+        // A batch takes more in the ring than its records did in the sealer, and a single large record exceeds the target.
+        let added = BATCH_COST + 2 * held.min(TARGET_BATCH_LEN);
+        held > 0 && next.is_some_and(|next| self.ring().would_drop(next, added))
     }
 
-    /// Waits until the fastest session has moved, or has stood still for too long.
+    /// Waits until the fastest session has moved, or it is time to check whether it stands still.
     pub async fn wait_for_pace(&self) {
-        let _ = tokio::time::timeout(STANDSTILL, self.paced.notified()).await;
+        let _ = tokio::time::timeout(STANDSTILL / 4, self.paced.notified()).await;
     }
 
     /// Sets how many messages wait in the source stream, and whether others are being signed.

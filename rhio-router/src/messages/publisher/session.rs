@@ -68,7 +68,7 @@ impl Session {
         let mut committed = self.live.committed();
         let (mut tick, mut last_poll) = (PollTimer::new(&self.cx.client, POLL_INTERVAL), None);
         loop {
-            let is_ahead = self.live.is_ahead();
+            let is_ahead = self.live.is_ahead(self.ingest.sealer.held());
             if self.append.is_none() && !is_ahead {
                 self.sign();
             }
@@ -114,7 +114,7 @@ impl Session {
                     self.check_server()?;
                     poll = Some(self.poll(follower.consumer().cloned(), redeliver, &tick));
                 }
-                delivered = follower.next(), if self.ingest.sealer.has_room_within(self.memory.limit()) => {
+                delivered = follower.next_update(), if self.ingest.sealer.has_room_within(self.memory.limit()) => {
                     let delivered = delivered?;
                     tick.touch();
                     // A restarted server may deliver other messages under sequences that are already signed.

@@ -19,20 +19,22 @@ use crate::status::Absence;
 const MAX_BURST: usize = 512;
 
 impl Session {
-    /// Takes a message, and those that are buffered behind it.
-    pub(super) async fn take_burst(&mut self, first: Delivered, follower: &mut Follower) -> Result<(), PublishError> {
+    /// Takes what the follower has returned, and the messages that are buffered behind it.
+    pub(super) async fn take_burst(
+        &mut self,
+        first: Option<Delivered>,
+        follower: &mut Follower,
+    ) -> Result<(), PublishError> {
         let (signatures, limit, now) = (self.publication.signatures(), self.memory.limit(), self.now());
-        let mut pending = first.pending;
-        self.take(first, signatures, now).await?;
-        for _ in 0..MAX_BURST {
-            if !self.ingest.sealer.has_room_within(limit) {
-                break;
-            }
-            let Some(delivered) = follower.next().now_or_never().transpose()? else { break };
-            pending = delivered.pending;
+        let (mut next, mut taken) = (first, 0);
+        while let Some(delivered) = next.take() {
             self.take(delivered, signatures, now).await?;
+            taken += 1;
+            if taken <= MAX_BURST && self.ingest.sealer.has_room_within(limit) {
+                next = follower.next_update().now_or_never().transpose()?.flatten();
+            }
         }
-        self.live.set_pending(pending, !self.ingest.sealer.is_idle());
+        self.live.set_pending(follower.pending, !self.ingest.sealer.is_idle());
         Ok(())
     }
 

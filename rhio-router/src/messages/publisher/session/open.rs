@@ -48,6 +48,8 @@ impl Session {
         }
         let former = if stream.is_queue() { former_filters(cx, publication).await? } else { Vec::new() };
         let follower = stream.follow(cx.me, after.seq.next(), &former).await?;
+        let publications = cx.registry.publications().iter().filter(|other| other.stream == publication.stream).count();
+        let follower = follower.share(&cx.readers, &stream, publications);
         if cx.server_id() != server {
             return Err(Recovery::ServerRestarted.into());
         }

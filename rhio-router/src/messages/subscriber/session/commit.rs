@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use rhio_core::id::OpSeq;
 use rhio_core::log::commit::Commit;
@@ -42,6 +43,10 @@ impl Session<'_> {
             next_ack = self.local.next_ack() => {
                 next_ack?;
                 self.settle_written();
+                // Where each message is acknowledged, many acks arrive together.
+                while self.local.waiting() > 0 && self.local.next_ack().now_or_never().transpose()?.is_some() {
+                    self.settle_written();
+                }
                 Ok(None)
             }
             Some(()) = OptionFuture::from(lingers.map(tokio::time::sleep_until)) => Ok(None),

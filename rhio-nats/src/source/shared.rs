@@ -1,0 +1,187 @@
+//! One consumer for the publications of a stream, instead of one each.
+//!
+//! The consumer has one filter that covers them all. With a list of filters, NATS searches every subject of a block for each
+//! message that it delivers from a backlog.
+//!
+//! Every publication starts with its own reader and offers it to the stream's [`Group`]. It gets a reader back when it is too far
+//! from the others, or when it and the group would delay each other, and offers that one again later.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rhio_core::budget::Budget;
+use rhio_policy::publisher::sharing::MIN_PUBLICATIONS;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::{Delivered, Follower, Kind, SourceError, SourceStream, delivered};
+use crate::reader::StreamReader;
+
+mod group;
+mod mailbox;
+mod routes;
+
+use group::{Group, Offer, Request};
+use mailbox::{Backpressure, Mail, Mailbox};
+
+/// Bytes that the groups of all streams collect for one round. As many again may wait in mailboxes.
+const ROUND_BYTES: usize = 8 << 20;
+/// How long a publication reads alone before it offers its reader again.
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// The shared consumers of a node, by stream name.
+#[derive(Debug)]
+pub struct SharedReaders {
+    groups: Mutex<HashMap<String, GroupHandle>>,
+    memory: Arc<Budget>,
+}
+
+/// The group's task ends with the last handle.
+#[derive(Clone, Debug)]
+struct GroupHandle {
+    /// A member has at most one offer and its departure in here.
+    requests: mpsc::UnboundedSender<Request>,
+    backpressure: Arc<Backpressure>,
+}
+
+impl Default for SharedReaders {
+    fn default() -> Self {
+        Self { groups: Mutex::default(), memory: Budget::new(ROUND_BYTES) }
+    }
+}
+
+impl SharedReaders {
+    fn group(&self, stream: &str) -> GroupHandle {
+        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let spawn = || {
+            let ((requests, received), backpressure) = (mpsc::unbounded_channel(), Arc::default());
+            tokio::spawn(Group::new(Arc::clone(&self.memory), Arc::clone(&backpressure)).run(received));
+            GroupHandle { requests, backpressure }
+        };
+        groups.entry(stream.to_owned()).or_insert_with(spawn).clone()
+    }
+}
+
+impl Follower {
+    /// Reads through the consumer that the stream's `publications` share, if they are enough. A queue's consumers hold its
+    /// acknowledgements, and a publication of the whole stream counts its losses by its own reader's gaps, so those stay apart.
+    pub fn share(self, readers: &SharedReaders, source: &SourceStream, publications: usize) -> Self {
+        // A handover needs a spare consumer.
+        let has_spare = source.stream.cached_info().config.max_consumers <= 0;
+        let is_shared = publications >= MIN_PUBLICATIONS && has_spare && !self.counts_losses();
+        let kind = match self.kind {
+            Kind::Ordered(own) if is_shared => {
+                Kind::Shared(Box::new(Member::new(readers, source.clone(), publications, own)))
+            }
+            kind => kind,
+        };
+        Self { kind, ..self }
+    }
+
+    /// Like [`Self::next`], but keeps [`Self::pending`] current, and returns `None` when only that has changed. Cancel-safe.
+    ///
+    /// # Errors
+    /// When the consumer is interrupted.
+    pub async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
+        let Kind::Shared(member) = &mut self.kind else {
+            let delivered = self.next().await?;
+            self.pending = delivered.pending;
+            return Ok(Some(delivered));
+        };
+        let delivered = member.next_update().await?;
+        self.pending = member.pending;
+        Ok(delivered.map(|delivered| Delivered { gone: self.gaps.gone_before(delivered.position), ..delivered }))
+    }
+}
+
+/// A publication's end of a shared consumer.
+pub(super) struct Member {
+    source: SourceStream,
+    publications: usize,
+    group: GroupHandle,
+    mailbox: Arc<Mailbox>,
+    /// `None` while the group reads for it.
+    own: Option<Box<StreamReader>>,
+    retry: Pin<Box<Sleep>>,
+    backoff: Duration,
+    /// Messages that wait, as last reported.
+    pending: u64,
+}
+
+impl Member {
+    fn new(readers: &SharedReaders, source: SourceStream, publications: usize, own: Box<StreamReader>) -> Self {
+        let group = readers.group(&source.name);
+        let mailbox = Arc::new(Mailbox::new(Arc::clone(&group.backpressure)));
+        let (pending, retry) = (own.left(), Box::pin(sleep(MIN_BACKOFF)));
+        let mut member =
+            Self { source, publications, group, mailbox, own: Some(own), retry, backoff: MIN_BACKOFF, pending };
+        member.offer();
+        member
+    }
+
+    /// The next message. Cancel-safe.
+    pub async fn next(&mut self) -> Result<Delivered, SourceError> {
+        loop {
+            if let Some(delivered) = self.next_update().await? {
+                return Ok(delivered);
+            }
+        }
+    }
+
+    /// The next message; `None` when only the pending count has changed. Cancel-safe.
+    async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
+        loop {
+            if let Some(own) = &mut self.own {
+                tokio::select! {
+                    biased;
+                    () = &mut self.retry => self.offer(),
+                    read = own.next_unbroken() => {
+                        let message = read?.ok_or_else(|| SourceError::Interrupted(own.interruption().to_owned()))?;
+                        self.pending = own.left();
+                        return Ok(Some(delivered(&message, self.pending, None)));
+                    }
+                }
+            }
+            match self.mailbox.take() {
+                Mail::Message(delivered) => {
+                    self.pending = delivered.pending;
+                    return Ok(Some(delivered));
+                }
+                Mail::Reader(own) => {
+                    self.retry.as_mut().reset(Instant::now() + self.backoff);
+                    self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+                    (self.pending, self.own) = (own.left(), Some(own));
+                    return Ok(None);
+                }
+                Mail::Interrupted(reason) => return Err(SourceError::Interrupted(reason)),
+                Mail::Empty { pending } if pending == self.pending => self.mailbox.changed().await,
+                Mail::Empty { pending } => {
+                    self.pending = pending;
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    fn offer(&mut self) {
+        let Some(reader) = self.own.take() else { return };
+        // Nobody reads for it until the group has decided, so it must not count as caught up.
+        self.mailbox.push(&mut Vec::new(), reader.left().max(1), Instant::now());
+        let (source, mailbox) = (self.source.clone(), Arc::clone(&self.mailbox));
+        let offer = Box::new(Offer { source, mailbox, reader, publications: self.publications });
+        if self.group.requests.send(Request::Join(offer)).is_err() {
+            self.mailbox.interrupt("the shared consumer has stopped");
+        }
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.mailbox.close();
+        // A group that has stopped needs no notice.
+        let _ = self.group.requests.send(Request::Leave);
+    }
+}

@@ -1,0 +1,414 @@
+//! The task that reads one stream for many publications, and hands out the messages in rounds.
+//!
+//! A consumer that breaks is the sign of a restarted or restored stream. So a handover opens the new consumer first, and takes
+//! effect only if the one that it replaces still exists afterwards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{OptionFuture, join_all};
+use futures_util::{FutureExt, StreamExt, stream};
+use rhio_core::budget::{Allotment, Budget};
+use rhio_policy::publisher::sharing::{Waste, join_range, linger, pending_share};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+use tracing::debug;
+
+use super::mailbox::{Backpressure, Mailbox, size};
+use super::routes::{Routes, covering};
+use crate::raw::js::GetRequest;
+use crate::reader::single::get_all;
+use crate::reader::{ReadError, Scanned, Start, StreamReader};
+use crate::source::{Delivered, SourceError, SourceStream, delivered};
+
+/// While publications are missing, an offer waits this long for the next one, and at most `MAX_GATHER`.
+const GATHER: Duration = Duration::from_millis(250);
+const MAX_GATHER: Duration = Duration::from_secs(2);
+/// How long the consumer keeps the filter of a publication that has left.
+const DEPARTURE_DELAY: Duration = Duration::from_secs(1);
+/// A group that has been behind the stream for this long counts as a backlog of every member. Shorter than the interval at
+/// which publishers check for losses.
+const LAG: Duration = Duration::from_millis(400);
+/// How long a stalled member may block the group, and a lagging group may delay a quiet member.
+const MAX_DELAY: Duration = Duration::from_secs(2);
+/// How often that is checked while the group is behind.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long publications read alone after the server has refused the shared consumer, or it has been wasteful.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
+/// Most buffered messages that are read before the event loop runs again.
+const MAX_BURST: usize = 512;
+/// Requests in flight during a handover. A response may hold a whole message.
+const CONCURRENCY: usize = 8;
+
+pub(super) enum Request {
+    Join(Box<Offer>),
+    /// A mailbox was closed.
+    Leave,
+}
+
+/// A publication's own reader, which the group replaces or returns.
+pub(super) struct Offer {
+    pub source: SourceStream,
+    pub mailbox: Arc<Mailbox>,
+    pub reader: Box<StreamReader>,
+    /// How many publications the stream has.
+    pub publications: usize,
+}
+
+impl Offer {
+    fn decline(self) {
+        self.mailbox.hand_over(self.reader);
+    }
+}
+
+/// A publication that the group reads for.
+struct Seat {
+    source: SourceStream,
+    mailbox: Arc<Mailbox>,
+    /// It has all its messages before this sequence.
+    next: u64,
+    /// Its messages of the current round.
+    round: Vec<Delivered>,
+    /// What remains of the backlog that its own reader had counted.
+    backlog: u64,
+    /// The pending count in its mailbox.
+    pending: u64,
+    served_at: Instant,
+}
+
+/// What was read since the last release.
+#[derive(Default)]
+struct Round {
+    messages: usize,
+    bytes: usize,
+    /// One of the messages was the last in the stream.
+    has_caught_up: bool,
+}
+
+pub(super) struct Group {
+    budget: Arc<Budget>,
+    backpressure: Arc<Backpressure>,
+    /// The consumer and its memory, while there are seats.
+    shared: Option<(StreamReader, Allotment)>,
+    seats: Vec<Seat>,
+    routes: Routes,
+    round: Round,
+    waste: Waste,
+    release_at: Instant,
+    behind_since: Option<Instant>,
+    is_lagging: bool,
+    check_at: Instant,
+    offers: Vec<Offer>,
+    first_offer_at: Instant,
+    regroup_at: Option<Instant>,
+    refused_until: Instant,
+}
+
+impl Group {
+    pub fn new(budget: Arc<Budget>, backpressure: Arc<Backpressure>) -> Self {
+        let now = Instant::now();
+        Self {
+            budget,
+            backpressure,
+            shared: None,
+            seats: Vec::new(),
+            routes: Routes::default(),
+            round: Round::default(),
+            waste: Waste::default(),
+            release_at: now,
+            behind_since: None,
+            is_lagging: false,
+            check_at: now,
+            offers: Vec::new(),
+            first_offer_at: now,
+            regroup_at: None,
+            refused_until: now,
+        }
+    }
+
+    pub async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
+        loop {
+            let is_blocked = self.is_blocked();
+            self.note_lag(is_blocked);
+            let release_at = (self.round.messages > 0).then_some(self.release_at);
+            let check_at = self.behind_since.map(|_| self.check_at);
+            let deadline = [release_at, check_at, self.regroup_at].into_iter().flatten().min();
+            let reading = self.shared.as_mut().filter(|_| !is_blocked).map(|(reader, _)| reader.next_unbroken());
+            tokio::select! {
+                biased;
+                request = requests.recv() => match request {
+                    // One sender is the registry's.
+                    Some(Request::Join(offer)) => self.gather(*offer, requests.sender_strong_count().saturating_sub(1)),
+                    Some(Request::Leave) => self.unseat_closed(),
+                    None => return,
+                },
+                Some(read) = OptionFuture::from(reading) => self.read_burst(read),
+                () = self.backpressure.drained.notified(), if is_blocked => {}
+                Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
+            }
+            let now = Instant::now();
+            if self.round.messages > 0 && (now >= self.release_at || self.round.bytes >= self.round_limit()) {
+                self.release(self.is_lagging);
+            }
+            if self.waste.take_excess() {
+                self.refused_until = now + REFUSAL_BACKOFF;
+                Box::pin(self.evict(|_| true)).await;
+            }
+            if self.behind_since.is_some() && now >= self.check_at {
+                self.check_at = now + CHECK_INTERVAL;
+                Box::pin(self.evict_delayed(now)).await;
+            }
+            if requests.is_empty() && self.regroup_at.take_if(|at| now >= *at).is_some() {
+                Box::pin(self.regroup()).await;
+            }
+        }
+    }
+
+    fn round_limit(&self) -> usize {
+        self.shared.as_ref().map_or(usize::MAX, |(_, memory)| memory.part())
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.backpressure.bytes() >= self.round_limit()
+    }
+
+    fn note_lag(&mut self, is_blocked: bool) {
+        let has_caught_up = std::mem::take(&mut self.round.has_caught_up);
+        let is_behind = is_blocked || self.shared.as_ref().is_some_and(|(reader, _)| reader.left() > 0);
+        let since = self.behind_since.filter(|_| !has_caught_up);
+        self.behind_since = is_behind.then(|| since.unwrap_or_else(Instant::now));
+        let is_lagging = self.behind_since.is_some_and(|since| since.elapsed() >= LAG);
+        if std::mem::replace(&mut self.is_lagging, is_lagging) != is_lagging {
+            self.release(is_lagging);
+        }
+    }
+
+    fn read_burst(&mut self, mut read: Result<Option<Scanned>, ReadError>) {
+        let (limit, is_lingering) = (self.round_limit(), Instant::now() < self.release_at);
+        for count in 1.. {
+            let Some((reader, _)) = &mut self.shared else { return };
+            let message = match read {
+                Ok(Some(message)) => message,
+                Ok(None) => {
+                    let reason = reader.interruption().to_owned();
+                    return self.interrupt(&reason);
+                }
+                Err(error) => {
+                    // The publications' own readers report it with its cause.
+                    self.refused_until = Instant::now() + REFUSAL_BACKOFF;
+                    return self.interrupt(&error.to_string());
+                }
+            };
+            self.round.messages += 1;
+            self.round.has_caught_up |= reader.left() == 0;
+            let mut is_wanted = false;
+            for index in self.routes.matching(&message.subject) {
+                is_wanted = true;
+                if let Some(seat) = self.seats.get_mut(index).filter(|seat| message.seq >= seat.next) {
+                    let delivered = detached(&message);
+                    self.round.bytes += size(&delivered);
+                    seat.round.push(delivered);
+                    if is_lingering && seat.pending == 0 {
+                        seat.pending = 1;
+                        seat.mailbox.announce();
+                    }
+                }
+            }
+            self.waste.record(message.headers.len() + message.payload.len(), is_wanted);
+            if count == MAX_BURST || self.round.bytes >= limit {
+                return;
+            }
+            let Some(next) = reader.next_unbroken().now_or_never() else { return };
+            read = next;
+        }
+    }
+
+    /// Ends the round. `is_lagging`: no member counts as caught up.
+    fn release(&mut self, is_lagging: bool) {
+        let (now, left) = (Instant::now(), self.shared.as_ref().map_or(0, |(reader, _)| reader.left()));
+        let (all, mut messages, mut served) = (std::mem::take(&mut self.round.messages), 0, 0);
+        self.round.bytes = 0;
+        for seat in &mut self.seats {
+            let own = seat.round.len();
+            seat.backlog = seat.backlog.saturating_sub(own as u64).min(left);
+            let pending = pending_share(left, own, all).max(seat.backlog).max(is_lagging.into());
+            if own > 0 {
+                (seat.served_at, messages, served) = (now, messages + own, served + 1);
+            }
+            if std::mem::replace(&mut seat.pending, pending) != pending || own > 0 {
+                seat.mailbox.push(&mut seat.round, pending, now);
+            }
+        }
+        self.release_at = now + linger(messages, served);
+    }
+
+    fn interrupt(&mut self, reason: &str) {
+        self.unseat(|_| true).iter().for_each(|seat| seat.mailbox.interrupt(reason));
+        self.shared = None;
+    }
+
+    /// Removes seats. The consumer keeps its filter until the next regrouping.
+    fn unseat(&mut self, is_leaving: impl Fn(&Seat) -> bool) -> Vec<Seat> {
+        let left: Vec<_> = self.seats.extract_if(.., |seat| is_leaving(seat)).collect();
+        if !left.is_empty() {
+            self.routes = Routes::new(self.seats.iter().map(|seat| &seat.source.filter));
+            self.regroup_at.get_or_insert_with(|| Instant::now() + DEPARTURE_DELAY);
+        }
+        left
+    }
+
+    fn unseat_closed(&mut self) {
+        self.offers.retain(|offer| !offer.mailbox.is_closed());
+        self.unseat(|seat| seat.mailbox.is_closed());
+        if self.seats.is_empty() {
+            self.shared = None;
+        }
+    }
+
+    /// Ends the round before a handover, during which nothing is read.
+    fn pause(&mut self) {
+        self.release(true);
+        let next = self.shared.as_ref().map_or(0, |(reader, _)| next_seq(reader));
+        self.seats.iter_mut().for_each(|seat| seat.next = seat.next.max(next));
+    }
+
+    /// Gives their own reader to the members that block the group, and to quiet ones whose next message would wait for the
+    /// others' backlog.
+    async fn evict_delayed(&mut self, now: Instant) {
+        let (is_blocked, is_old) = (self.is_blocked(), |since: Instant| now.duration_since(since) >= MAX_DELAY);
+        let is_far_behind = !is_blocked && self.behind_since.is_some_and(is_old);
+        let is_delayed = |seat: &Seat| {
+            let is_quiet = seat.backlog == 0 && seat.round.is_empty() && is_old(seat.served_at);
+            is_blocked && seat.mailbox.oldest().is_some_and(is_old) || is_far_behind && is_quiet
+        };
+        if self.seats.iter().any(is_delayed) {
+            self.evict(is_delayed).await;
+        }
+    }
+
+    async fn evict(&mut self, is_leaving: impl Fn(&Seat) -> bool) {
+        self.pause();
+        let evicted = self.unseat(is_leaving);
+        if let Some((shared, _)) = &self.shared {
+            stream::iter(evicted).for_each_concurrent(CONCURRENCY, |seat| reopen(seat, shared)).await;
+        }
+        self.unseat_closed();
+        // The others get time to catch up.
+        let now = Instant::now();
+        self.seats.iter_mut().for_each(|seat| seat.served_at = now);
+        self.release(self.is_lagging);
+    }
+
+    /// Takes an offer. `members`: how many publications of the stream have started.
+    fn gather(&mut self, offer: Offer, members: usize) {
+        let now = Instant::now();
+        if now < self.refused_until || self.is_lagging && offer.reader.left() == 0 {
+            return offer.decline();
+        }
+        if self.offers.is_empty() {
+            self.first_offer_at = now;
+        }
+        let is_complete = members >= offer.publications;
+        self.regroup_at = Some(if is_complete { now } else { (now + GATHER).min(self.first_offer_at + MAX_GATHER) });
+        self.offers.push(offer);
+    }
+
+    /// Replaces the consumer with one for the current seats and the offers that fit.
+    async fn regroup(&mut self) {
+        self.unseat_closed();
+        self.regroup_at = None;
+        let mut offers = std::mem::take(&mut self.offers);
+        let newest = offers.last().map(|offer| &offer.source).or(self.seats.last().map(|seat| &seat.source));
+        let Some(source) = newest.cloned() else { return };
+        self.pause();
+        if let Err(error) = self.replace_consumer(&source, &mut offers).await {
+            debug!(stream = source.name, %error, "failed to open a shared consumer");
+        }
+        offers.into_iter().for_each(Offer::decline);
+        self.release(self.is_lagging);
+    }
+
+    /// Takes the accepted offers out of `offers`.
+    async fn replace_consumer(&mut self, source: &SourceStream, offers: &mut Vec<Offer>) -> Result<(), SourceError> {
+        let state = source.stream.get_info().await.map_err(|error| source.failed(error))?.state;
+        let end = state.last_sequence.saturating_add(1);
+        let readers = offers.iter().map(|offer| &*offer.reader).chain(self.shared.iter().map(|(reader, _)| reader));
+        let mut offered =
+            locate(source, readers.map(|reader| (reader.filter(), next_seq(reader))).collect(), end).await?;
+        let shared = self.shared.as_ref().and_then(|_| offered.pop());
+        let range = join_range(shared, &offered, state.bytes / state.messages.max(1));
+        let starts: Vec<_> = offered.into_iter().map(|next| range.contains(&next).then_some(next)).collect();
+        let Some(start) = shared.iter().chain(starts.iter().flatten()).min().copied() else { return Ok(()) };
+        let joining = offers.iter().zip(&starts).filter(|(_, start)| start.is_some()).map(|(offer, _)| &offer.source);
+        let sources = self.seats.iter().map(|seat| &seat.source).chain(joining);
+        let filter = covering(&sources.map(|source| &source.filter).collect::<Vec<_>>());
+        let is_unchanged = self.shared.as_ref().is_some_and(|(reader, _)| reader.filter() == filter);
+        if is_unchanged && starts.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        let opened = StreamReader::follow_unnamed(&source.client, &source.stream, &filter, Start::At(start)).await;
+        let reader = opened.inspect_err(|_| self.refused_until = Instant::now() + REFUSAL_BACKOFF)?;
+        if let Some((previous, _)) = &self.shared
+            && !previous.has_consumer().await
+        {
+            return Err(SourceError::Interrupted("the shared consumer is gone".to_owned()));
+        }
+        let is_continuous = join_all(offers.iter().map(|offer| offer.reader.has_consumer())).await;
+        self.seats.iter_mut().for_each(|seat| seat.next = seat.next.max(shared.unwrap_or(0)));
+        let (now, decided) = (Instant::now(), std::mem::take(offers).into_iter().zip(starts));
+        for ((offer, start), is_continuous) in decided.zip(is_continuous) {
+            let Some(next) = start.filter(|_| is_continuous) else {
+                offers.push(offer);
+                continue;
+            };
+            let (backlog, Offer { source, mailbox, .. }) = (offer.reader.left(), offer);
+            let (round, pending) = (Vec::new(), u64::MAX);
+            self.seats.push(Seat { source, mailbox, next, round, backlog, pending, served_at: now });
+        }
+        self.routes = Routes::new(self.seats.iter().map(|seat| &seat.source.filter));
+        self.shared = (!self.seats.is_empty()).then(|| (reader, self.budget.join()));
+        Ok(())
+    }
+}
+
+/// Gives a member its own reader, from the first message that it has not taken.
+async fn reopen(seat: Seat, shared: &StreamReader) {
+    let (source, start) = (&seat.source, Start::At(seat.mailbox.clear().unwrap_or(seat.next)));
+    debug!(stream = source.name, subject = %source.filter, "publication leaves the shared consumer");
+    match StreamReader::follow_unnamed(&source.client, &source.stream, source.filter.as_str(), start).await {
+        Ok(own) if shared.has_consumer().await => seat.mailbox.hand_over(Box::new(own)),
+        Ok(_) => seat.mailbox.interrupt("the shared consumer is gone"),
+        Err(error) => seat.mailbox.interrupt(&error.to_string()),
+    }
+}
+
+/// For each filter, the sequence of its first message from a position on. Without one, `end`, which was read before.
+async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) -> Result<Vec<u64>, ReadError> {
+    let mut located = Vec::with_capacity(positions.len());
+    for chunk in positions.chunks(CONCURRENCY) {
+        let requests: Vec<_> =
+            chunk.iter().map(|(filter, seq)| GetRequest { seq: *seq, filter: Some(filter) }).collect();
+        let found = get_all(&source.client, &source.name, &requests).await?;
+        located.extend(chunk.iter().zip(found).map(|((_, seq), found)| found.map_or(end, |found| found.seq).max(*seq)));
+    }
+    Ok(located)
+}
+
+fn next_seq(reader: &StreamReader) -> u64 {
+    match reader.place() {
+        Start::At(seq) => seq.max(1),
+        Start::Behind(_) => 1,
+    }
+}
+
+/// A delivery that holds none of the connection's buffers.
+fn detached(message: &Scanned) -> Delivered {
+    let mut delivered = delivered(message, 0, None);
+    if let Some(stamped) = &mut delivered.stamped {
+        for part in [&mut stamped.subject, &mut stamped.headers, &mut stamped.payload] {
+            *part = Bytes::copy_from_slice(part);
+        }
+    }
+    delivered
+}
