@@ -3,12 +3,13 @@
 //! Each section is a zstd frame of its own. Between frames a stream holds only its history: a streaming context would take
 //! hundreds of kilobytes. Decoding writes into a buffer of the checked length, so no window is allocated.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, Bytes};
 use rhio_core::codec::{DecodeError, Decoder, put_varint};
 use rhio_core::wire::packed::Effort;
-use zstd::zstd_safe::{self, CCtx, CParameter, DCtx};
+use zstd::zstd_safe::{self, CCtx, DCtx};
 
 use super::MAX_PLAIN_LEN;
 
@@ -22,6 +23,14 @@ const MIN_COMPRESSED_LEN: usize = 32;
 const MIN_THOROUGH_LEN: usize = 4096;
 /// Starts every zstd frame, and is left out.
 const MAGIC: [u8; 4] = zstd_safe::MAGICNUMBER.to_le_bytes();
+/// zstd parses a dictionary that starts with this, instead of taking it as a prefix.
+const DICTIONARY_MAGIC: [u8; 4] = zstd_safe::MAGIC_DICTIONARY.to_le_bytes();
+
+thread_local! {
+    // A context that outlives the history cannot borrow it as a prefix, so each call passes it as a dictionary.
+    static COMPRESSOR: Cell<Option<CCtx<'static>>> = const { Cell::new(None) };
+    static DECOMPRESSOR: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+}
 
 static HISTORIES: AtomicUsize = AtomicUsize::new(0);
 
@@ -85,12 +94,12 @@ pub(super) fn put(out: &mut Vec<u8>, plain: &[u8], prefix: &[u8], effort: Effort
 
 fn compress(plain: &[u8], prefix: &[u8], effort: Effort) -> Option<Vec<u8>> {
     let level = if effort == Effort::Much && plain.len() >= MIN_THOROUGH_LEN { 6 } else { 1 };
-    let mut context = CCtx::try_create()?;
-    context.set_parameter(CParameter::CompressionLevel(level)).ok()?;
-    context.set_parameter(CParameter::ContentSizeFlag(false)).ok()?;
-    context.ref_prefix(prefix).ok()?;
+    // Matches count from the prefix's end, so the receiver may have more of it.
+    let prefix = if prefix.starts_with(&DICTIONARY_MAGIC) { prefix.get(1..)? } else { prefix };
+    let mut context = COMPRESSOR.take().or_else(CCtx::try_create)?;
     let mut frame = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
-    context.compress2(&mut frame, plain).ok()?;
+    context.compress_using_dict(&mut frame, plain, prefix, level).ok()?;
+    COMPRESSOR.set(Some(context));
     Some(frame)
 }
 
@@ -114,8 +123,45 @@ fn read_len(reader: &mut Decoder) -> Result<usize, DecodeError> {
 }
 
 fn decompress(frame: &[u8], prefix: &[u8], len: usize) -> Option<Vec<u8>> {
-    let mut context = DCtx::try_create()?;
-    context.ref_prefix(prefix).ok()?;
     let mut plain = Vec::with_capacity(len);
-    (context.decompress(&mut plain, frame).ok()? == len).then_some(plain)
+    if prefix.starts_with(&DICTIONARY_MAGIC) {
+        let mut context = DCtx::try_create()?;
+        context.ref_prefix(prefix).ok()?;
+        context.decompress(&mut plain, frame).ok()?;
+    } else {
+        let mut context = DECOMPRESSOR.take().or_else(DCtx::try_create)?;
+        context.decompress_using_dict(&mut plain, frame, prefix).ok()?;
+        DECOMPRESSOR.set(Some(context));
+    }
+    (plain.len() == len).then_some(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use zstd::zstd_safe::CParameter;
+
+    use super::*;
+
+    /// The format is defined by fresh contexts with a raw prefix.
+    #[test]
+    fn reused_contexts_agree_with_fresh_ones_for_any_prefix() {
+        let text: Vec<u8> = (0..40u8).flat_map(|number| *blake3::hash(&[number]).as_bytes()).collect();
+        let like_a_dictionary = [&DICTIONARY_MAGIC[..], &text].concat();
+        for prefix in [&text[..], &like_a_dictionary, &[], &text[..5], &text[..100]] {
+            let plain = [&prefix[..prefix.len().min(200)], &[7; 40]].concat();
+            let frame = compress(&plain, prefix, Effort::Much).unwrap();
+            assert!(frame.len() < 40, "{} bytes", frame.len());
+            let (mut decompressor, mut decoded) = (DCtx::create(), Vec::with_capacity(plain.len()));
+            decompressor.ref_prefix(prefix).unwrap();
+            decompressor.decompress(&mut decoded, &frame).unwrap();
+            assert_eq!(decoded, plain);
+
+            let (mut compressor, mut frame) = (CCtx::create(), Vec::with_capacity(1024));
+            compressor.set_parameter(CParameter::ContentSizeFlag(false)).unwrap();
+            compressor.ref_prefix(prefix).unwrap();
+            compressor.compress2(&mut frame, &plain).unwrap();
+            assert_eq!(decompress(&frame, prefix, plain.len() - 1), None);
+            assert_eq!(decompress(&frame, prefix, plain.len()), Some(plain));
+        }
+    }
 }
