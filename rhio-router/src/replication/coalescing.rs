@@ -7,8 +7,10 @@ use rhio_core::log::operation::Head;
 use rhio_core::wire::LogState;
 use tokio::time::{Instant, sleep_until};
 
+/// The first commit after this long is acknowledged at once, so that QUIC's acknowledgement of the batch shares the packet.
+const ACK_INTERVAL: Duration = Duration::from_secs(3);
 /// The longest delay of an acknowledgement. A failing provider waits 5 s for one.
-const ACK_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_ACK_DELAY: Duration = Duration::from_secs(4);
 /// Unacknowledged operations and record bytes that end the delay. Both stay far below the provider's window.
 const MAX_UNACKED: (u64, u64) = (256, 128 * 1024);
 /// The longest delay of a list of logs.
@@ -42,7 +44,7 @@ impl DelayedAck {
     /// Waits until a delayed acknowledgement is due. Cancel-safe.
     pub async fn due(&mut self) -> Head {
         let Some(((at, ..), (head, bytes))) = self.sent.zip(self.delayed) else { return pending().await };
-        sleep_until(at + ACK_INTERVAL).await;
+        sleep_until(at + MAX_ACK_DELAY).await;
         self.committed(head, bytes, false);
         head
     }

@@ -23,7 +23,7 @@ use crate::runtime::timeouts::FRAME_TIMEOUT;
 /// How often the routes are checked for a changed provider.
 const ROUTE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between receipts to their author on a metered link, unless it waits for them.
-const METERED_INTERVAL: Duration = Duration::from_secs(5);
+const METERED_INTERVAL: Duration = Duration::from_secs(10);
 /// How long after an audit its wait is assumed to last.
 const EXPEDITE_FOR: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
