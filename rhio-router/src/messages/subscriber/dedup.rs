@@ -153,6 +153,11 @@ impl Guard {
         Ok(self.recheck.exclusive || time < began(&self.descriptor).max(self.horizon.unwrap_or_default()))
     }
 
+    /// Whether the other subscriptions of the destination wait for this one.
+    pub fn is_exclusive(&self) -> bool {
+        self.recheck.exclusive
+    }
+
     /// Ends exclusive access once the log is committed up to `next` and has nothing more.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use tracing::info;
 
 use super::{ADVERTISEMENT_TTL, Session, is_short};
 use crate::messages::context::Context;
+use crate::messages::subscriber::dedup::Guard;
 use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, STALL_TIMEOUT};
 use crate::replication::source_selection::Provider;
 use crate::runtime::poll_timer::PollTimer;
@@ -159,8 +160,8 @@ impl Session<'_> {
         }
         if behind || !self.applier.is_idle() {
             watchdog.timer.touch();
-        } else if self.provider.is_replica() || self.guard.is_some() {
-            // Advertisements and rival subscriptions do not wake the session.
+        } else if self.provider.is_replica() || self.guard.as_ref().is_some_and(Guard::is_exclusive) {
+            // Advertisements do not wake the session, and rival subscriptions wait for its next check.
             watchdog.timer.cancel_backoff();
         }
         self.check_holder(watchdog, behind)?;
