@@ -88,7 +88,8 @@ impl Claiming {
         let mut said: BTreeMap<LogId, (OpSeq, Instant)> = BTreeMap::new();
         while !stop.is_cancelled() {
             let held = self.shelf.holds();
-            said.retain(|log, _| held.iter().any(|held| held.log == *log));
+            let logs: BTreeSet<_> = held.iter().map(|held| held.log).collect();
+            said.retain(|log, _| logs.contains(log));
             for held in held {
                 let is_due = said
                     .get(&held.log)

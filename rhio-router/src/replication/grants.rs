@@ -1,8 +1,8 @@
 //! The newest forwarding grant of each publication: this node's own, and those of the authors that it reads. They are
 //! persisted, so that a restarted replica can forward while the author is unreachable.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use rhio_core::charter::{Offer, SignedCharter, governing};
@@ -31,6 +31,8 @@ pub struct Grants {
     me: PublicKey,
     state: Arc<StateStore>,
     known: watch::Sender<KnownGrants>,
+    /// The known grant that lists each log. A log's id is a hash, which is too slow to compute for every grant in a lookup.
+    by_log: Mutex<HashMap<LogId, Arc<SignedCharter>>>,
     loaded: watch::Sender<bool>,
     /// Own grants that a narrower one has replaced, oldest first. Replicas may still apply them.
     former: Mutex<VecDeque<Arc<SignedCharter>>>,
@@ -40,8 +42,8 @@ pub struct Grants {
 
 impl Grants {
     pub fn new(me: PublicKey, state: Arc<StateStore>) -> Self {
-        let (known, former, refusing) = Default::default();
-        Self { me, state, known, loaded: watch::Sender::new(false), former, refusing }
+        let (known, by_log, former, refusing) = Default::default();
+        Self { me, state, known, by_log, loaded: watch::Sender::new(false), former, refusing }
     }
 
     /// Loads the stored grants and stores new ones, until stopped.
@@ -118,13 +120,26 @@ impl Grants {
             let is_new = known.get(&name).map_or_else(has_capacity, |before| before.said().version < version);
             if is_new {
                 self.refusing().remove(&name.0);
-                known.insert(name, Arc::new(grant));
+                let (grant, mut by_log) = (Arc::new(grant), self.by_log());
+                if let Some(before) = known.insert(name, Arc::clone(&grant)) {
+                    logs_of(&before).for_each(|log| drop(by_log.remove(&log)));
+                }
+                by_log.extend(logs_of(&grant).map(|log| (log, Arc::clone(&grant))));
             }
             is_new
         });
     }
 
-    fn refusing(&self) -> std::sync::MutexGuard<'_, BTreeSet<PublicKey>> {
+    fn by_log(&self) -> MutexGuard<'_, HashMap<LogId, Arc<SignedCharter>>> {
+        self.by_log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The author's grant that lists a log.
+    fn listing(&self, author: &PublicKey, log: LogId) -> Option<Arc<SignedCharter>> {
+        self.by_log().get(&log).filter(|grant| grant.by() == *author).cloned()
+    }
+
+    fn refusing(&self) -> MutexGuard<'_, BTreeSet<PublicKey>> {
         self.refusing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -166,12 +181,14 @@ impl Grants {
         let had = |offer: &Offer| {
             former.iter().any(|grant| grant.said().offer == *offer && grant.said().admission.admits(reader))
         };
-        let mut own = self.of(self.me);
-        own.retain(|grant| {
+        let revokes = |grant: &&Arc<SignedCharter>| {
             let body = grant.said();
-            body.offer.meets(interest) && if body.admission.admits(reader) { body.until == 0 } else { had(&body.offer) }
-        });
-        own
+            // Nearly all grants fail the first test, which is the cheapest.
+            (body.until == 0 || had(&body.offer))
+                && body.offer.meets(interest)
+                && if body.admission.admits(reader) { body.until == 0 } else { had(&body.offer) }
+        };
+        self.known.borrow().values().filter(|grant| grant.by() == self.me).filter(revokes).cloned().collect()
     }
 
     /// When forwarding of this interest expires, in Unix milliseconds; `None` if it is not allowed.
@@ -183,19 +200,13 @@ impl Grants {
 
     /// Whether a grant lets `reader` have this log at `now`, in Unix milliseconds.
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
-        let known = self.known.borrow();
-        // Gossip asks this for every log and connection, so it must not scan the grants of all authors.
-        let of_author = known.range((*author, String::new())..).take_while(|((by, _), _)| by == author);
-        let mut bodies = of_author.map(|(_, grant)| grant.said());
-        !self.refusing().contains(author)
-            && bodies.any(|body| body.admits(reader, now) && body.terms(*author, log).is_some())
+        let is_admitted = self.listing(author, log).is_some_and(|grant| grant.said().admits(reader, now));
+        is_admitted && !self.refusing().contains(author)
     }
 
     /// A log's subject filter or bucket, if a grant lists the log.
     pub fn name_of(&self, author: &PublicKey, log: LogId) -> Option<String> {
-        let known = self.known.borrow();
-        let mut of_author = known.values().filter(|grant| grant.by() == *author).map(|grant| grant.said());
-        of_author.find(|body| body.terms(*author, log).is_some()).map(|body| match &body.offer {
+        self.listing(author, log).map(|grant| match &grant.said().offer {
             Offer::Messages { filter, .. } => filter.to_string(),
             Offer::Bucket(bucket) => bucket.clone(),
         })
@@ -216,6 +227,11 @@ impl Grants {
             false => self.current(&known).filter(is_found).cloned().collect(),
         }
     }
+}
+
+/// The logs that a grant lists. Their ids cover the author and the offer, so no other known grant lists them.
+fn logs_of(grant: &SignedCharter) -> impl Iterator<Item = LogId> {
+    grant.said().logs.iter().map(|terms| grant.said().descriptor(grant.by(), terms).id())
 }
 
 /// Admits the readers of other authors' data that this node forwards. The directory decides about its own readers.

@@ -158,10 +158,22 @@ pub struct PeerStatus {
     pub logs: Vec<(Claim, Option<String>)>,
 }
 
-pub fn take(layers: &Layers, view: &View) -> Status {
+/// How much a snapshot contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    Full,
+    /// No peers, and no grant expiry for subscriptions, each of which would search all grants.
+    Progress,
+}
+
+pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
     let Layers { replication: cx, messages, objects } = layers;
+    let until = |author, interest| match detail {
+        Detail::Full => cx.grants.until(author, &interest).unwrap_or(0),
+        Detail::Progress => 0,
+    };
     let mut status = Status {
-        peers: peers(cx, view),
+        peers: if detail == Detail::Full { peers(cx, view) } else { Vec::new() },
         conditions: view.conditions.clone(),
         transfers: objects.store.transfers.list(),
         forks: cx.forks.list(),
@@ -177,7 +189,8 @@ pub fn take(layers: &Layers, view: &View) -> Status {
     }
     for entry in messages.registry.subscriptions() {
         degrade(entry.status.name(), entry.status.conditions());
-        status.subscriptions.push(stream_subscription(cx, &entry));
+        let until = until(entry.author, Interest::Messages(entry.filter.clone()));
+        status.subscriptions.push(stream_subscription(cx, &entry, until));
     }
     for entry in objects.registry.publications() {
         degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
@@ -186,7 +199,8 @@ pub fn take(layers: &Layers, view: &View) -> Status {
     for entry in objects.registry.subscriptions() {
         degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
         degrade(entry.status.name(), entry.handover.status().conditions());
-        status.subscriptions.push(bucket_subscription(cx, &entry));
+        let until = until(entry.author, Interest::Bucket(entry.remote.clone()));
+        status.subscriptions.push(bucket_subscription(cx, &entry, until));
     }
     degrade("blobs referenced by messages", objects.blob_requests.conditions());
     status.subscriptions.extend(view.placeholders.iter().map(blocked_subscription));
@@ -298,8 +312,7 @@ fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> Subscrip
     }
 }
 
-fn stream_subscription(cx: &Context, subscription: &Subscription) -> SubscriptionStatus {
-    let interest = Interest::Messages(subscription.filter.clone());
+fn stream_subscription(cx: &Context, subscription: &Subscription, forwardable_until: u64) -> SubscriptionStatus {
     SubscriptionStatus {
         id: subscription.status.id().to_owned(),
         label: subscription.status.label(),
@@ -320,14 +333,13 @@ fn stream_subscription(cx: &Context, subscription: &Subscription) -> Subscriptio
         handover: None,
         held_back: None,
         readers: subscription.readership.list(),
-        forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
+        forwardable_until,
         failure_count: 0,
         failures: Vec::new(),
     }
 }
 
-fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> SubscriptionStatus {
-    let interest = Interest::Bucket(subscription.remote.clone());
+fn bucket_subscription(cx: &Context, subscription: &BucketSubscription, forwardable_until: u64) -> SubscriptionStatus {
     SubscriptionStatus {
         id: subscription.status.id().to_owned(),
         label: subscription.status.label(),
@@ -350,7 +362,7 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription) -> Subsc
             .has_bucket()
             .then(|| format!("{}; {}", subscription.strategy(), subscription.capabilities())),
         readers: subscription.readership.list(),
-        forwardable_until: cx.grants.until(subscription.author, &interest).unwrap_or(0),
+        forwardable_until,
         failure_count: subscription.failures.count(),
         failures: subscription.failures.list(None, MAX_FAILURES),
     }

@@ -203,12 +203,12 @@ impl Overview {
 
     /// The subscriptions.
     pub fn subscriptions(&self) -> Vec<model::Subscription> {
-        self.progress().into_iter().map(|(entry, _)| entry).collect()
+        self.progress(self.snapshot()).into_iter().map(|(entry, _)| entry).collect()
     }
 
     /// The subscriptions, each with its backlog while it is active.
-    fn progress(&self) -> Vec<(model::Subscription, Option<u64>)> {
-        let Status { peers, subscriptions, transfers, .. } = self.snapshot();
+    fn progress(&self, status: Status) -> Vec<(model::Subscription, Option<u64>)> {
+        let Status { peers, subscriptions, transfers, .. } = status;
         let (names, configured, now) = (Names::new(&peers), self.configured(), SystemTime::now());
         let transfers: Vec<_> = transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect();
         let described = subscriptions.into_iter().map(|entry| {
@@ -407,9 +407,14 @@ pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
             lag_seconds: lag.seconds,
             backlog,
         };
-        let publications = overview.publications().into_iter().map(|p| (p.id, sample(p.sealed, p.lag, None)));
+        let running = overview.running().filter(|_| overview.is_active());
+        let (mut status, names) =
+            (running.map(|running| running.router.progress()).unwrap_or_default(), Names::new(&[]));
+        let publications = std::mem::take(&mut status.publications).into_iter();
+        let publications =
+            publications.map(|p| describe::publication(p, &names)).map(|p| (p.id, sample(p.sealed, p.lag, None)));
         let subscriptions =
-            overview.progress().into_iter().map(|(s, backlog)| (s.id, sample(s.applied, s.lag, backlog)));
+            overview.progress(status).into_iter().map(|(s, backlog)| (s.id, sample(s.applied, s.lag, backlog)));
         overview.recorder.record(SystemTime::now(), publications.chain(subscriptions));
     }
 }
