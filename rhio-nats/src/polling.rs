@@ -20,6 +20,8 @@ struct StreamPolls {
     waiting: Vec<oneshot::Sender<Result<Arc<Info>, InfoError>>>,
     /// When the last request succeeded, unless it failed.
     found_at: Option<Instant>,
+    /// The stream's first sequence in the last response.
+    first: Option<u64>,
 }
 
 impl Polls {
@@ -39,6 +41,11 @@ impl Polls {
     /// Whether the last request for a stream's info succeeded, at most `max_age` ago.
     pub fn was_found(&self, name: &str, max_age: Duration) -> bool {
         self.streams().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
+    }
+
+    /// The stream's first sequence when it was last polled, unless that failed.
+    pub fn first(&self, name: &str) -> Option<u64> {
+        self.streams().get(name)?.first
     }
 
     /// Forgets the streams that have left the configuration.
@@ -72,6 +79,7 @@ impl Polls {
         let mut waiting = self.with(name, |polls| std::mem::take(&mut polls.waiting));
         let response = stream.get_info().await.map(Arc::new);
         self.record(name, response.is_ok());
+        self.with(name, |polls| polls.first = response.as_ref().ok().map(|info| info.state.first_sequence));
         match response {
             Ok(info) => waiting.into_iter().for_each(|caller| drop(caller.send(Ok(Arc::clone(&info))))),
             Err(error) => drop(waiting.pop().map(|caller| caller.send(Err(error)))),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter};
 use rhio_core::log::start::next_epoch;
 use rhio_core::policy::Readers;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::context::Context;
@@ -56,6 +56,18 @@ impl GrantIssuer {
     /// How often to call [`issue`](Self::issue) when nothing signals a change.
     pub fn poll_interval(&self) -> Duration {
         POLL_INTERVAL.min(self.renew)
+    }
+
+    /// Waits until [`issue`](Self::issue) is to be called again: for the poll interval, and then up to `max` while
+    /// `observe` returns what it did at first.
+    pub async fn wait_for_change<T: PartialEq>(&self, max: Duration, observe: impl Fn() -> T) {
+        let (started, before, interval) = (Instant::now(), observe(), self.poll_interval());
+        loop {
+            sleep(interval).await;
+            if observe() != before || started.elapsed() + interval > max.min(self.renew / 2) {
+                return;
+            }
+        }
     }
 
     /// Signs a grant with these terms, if one is due.

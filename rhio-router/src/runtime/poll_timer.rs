@@ -14,6 +14,11 @@ const MAINTENANCE_INTERVALS: u32 = 10;
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
+/// How long an idle worker may put off maintenance; zero on a node with few streams.
+pub fn max_maintenance_delay(client: &Client) -> Duration {
+    client.idle_interval() * MAINTENANCE_INTERVALS
+}
+
 /// How long an idle worker puts off its checks: as long as it has been idle, up to the client's
 /// [idle interval](Client::idle_interval).
 pub struct IdleBackoff {
@@ -39,7 +44,7 @@ impl IdleBackoff {
     /// The interval of work that mostly follows from activity, such as pruning. It is `usual` until that has run once after
     /// the last activity.
     pub fn maintenance_interval(&self, usual: Duration) -> Duration {
-        self.active_at.elapsed().min(self.client.idle_interval() * MAINTENANCE_INTERVALS).max(usual)
+        self.active_at.elapsed().min(max_maintenance_delay(&self.client)).max(usual)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rhio_core::charter::{LogTerms, Offer, Trimmed};
 use rhio_core::id::{LogId, SourceSeq};
@@ -19,6 +20,7 @@ use crate::messages::context::Context;
 use crate::messages::publication::live_log::LiveLog;
 use crate::messages::publication::{Logs, Publication};
 use crate::replication::grant_issuer::{GrantIssuer, Terms};
+use crate::runtime::poll_timer::max_maintenance_delay;
 use crate::runtime::supervisor::Job;
 
 /// Where closed logs end in what the stream has kept. That does not change any more.
@@ -58,6 +60,7 @@ async fn keep(cx: &Context, publication: &Publication) {
             }
             None => None,
         };
+        let is_read = terms.is_some();
         let charter = match terms {
             Some(terms) => issuer.issue(&cx.replication, terms),
             // Who was taken off must get nothing from others either, also while NATS is away.
@@ -66,13 +69,16 @@ async fn keep(cx: &Context, publication: &Publication) {
         if let Some(charter) = charter {
             publication.set_charter(charter);
         }
+        // The session's polls show when the stream drops messages.
+        let first = || logs.live.as_ref().and_then(|live| live.source.polled_first());
+        let max_delay = if is_read { max_maintenance_delay(&cx.client) } else { Duration::ZERO };
         tokio::select! {
             changed = changes.changed() => {
                 if changed.is_err() {
                     return;
                 }
             }
-            () = tokio::time::sleep(issuer.poll_interval()) => {}
+            () = issuer.wait_for_change(max_delay, first) => {}
         }
     }
 }
