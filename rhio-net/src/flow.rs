@@ -42,7 +42,7 @@ const PIECE: (Duration, u64) = (Duration::from_millis(250), 16 * 1024);
 /// A wait looks again after this long, whatever it was told.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// Paths with a shorter way there and back are not worth any work on what is sent.
+/// Paths with a shorter way there and back are not worth any work on what is sent, unless a rate limit slows them.
 const NEAR: Duration = Duration::from_millis(1);
 /// Nor are those that carry more than this, in bytes per second.
 const FAST: u64 = 60_000_000;
@@ -62,6 +62,10 @@ pub(crate) struct Flow {
     nearest: AtomicU64,
     /// The path that sent last: a connection may have several, and those that rest know nothing.
     active: AtomicU64,
+    /// Packets that were acknowledged, and that were lost. The library's statistics include ACK-only packets, and on a
+    /// busy receiver count up to half of those as lost although they arrived.
+    acked: AtomicU64,
+    lost: AtomicU64,
     room: Notify,
     /// Where writers of a bulk wait for room, one after the other: whoever has had a turn goes to its end.
     queue: WriteQueue,
@@ -80,6 +84,8 @@ impl Flow {
             rate: AtomicU64::new(0),
             nearest: AtomicU64::new(0),
             active: AtomicU64::new(0),
+            acked: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
             room: Notify::new(),
             queue: WriteQueue::default(),
             burst: AtomicU64::new(MAX_BURST),
@@ -98,6 +104,22 @@ impl Flow {
         Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
     }
 
+    /// The lower of this connection's and the node's rate limit, in bytes per second.
+    pub(crate) fn max_rate(&self) -> Option<u64> {
+        self.limits.iter().filter_map(|limit| limit.rate()).min()
+    }
+
+    /// Bytes per second that the path and the rate limits allow.
+    pub(crate) fn usable_rate(&self) -> Option<u64> {
+        self.rate().into_iter().chain(self.max_rate()).min()
+    }
+
+    /// The fraction of packets that were lost; `None` before any was acknowledged.
+    pub(crate) fn loss(&self) -> Option<f64> {
+        let [acked, lost] = [&self.acked, &self.lost].map(|count| count.load(Ordering::Relaxed));
+        (acked > 0).then(|| lost as f64 / (acked + lost) as f64)
+    }
+
     /// The shortest time there and back; zero while unknown.
     pub(crate) fn nearest(&self) -> Duration {
         Duration::from_micros(self.nearest.load(Ordering::Relaxed))
@@ -105,12 +127,13 @@ impl Flow {
 
     /// How much work is to be put into making a batch smaller; `None` for none.
     pub(crate) fn effort(&self) -> Option<Effort> {
-        let rate = self.rate().unwrap_or(FAST);
+        let rate = self.usable_rate().unwrap_or(FAST);
+        let is_capped = self.max_rate().is_some_and(|max| max < FAST);
         let effort = if rate < SLOW { Effort::Much } else { Effort::Little };
         match self.compression {
             Compression::Never => None,
             Compression::Always => Some(effort),
-            Compression::Auto => (self.nearest() >= NEAR && rate < FAST).then_some(effort),
+            Compression::Auto => (is_capped || (self.nearest() >= NEAR && rate < FAST)).then_some(effort),
         }
     }
 
@@ -201,7 +224,7 @@ impl ControllerFactory for Control {
         let estimate = Estimate::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
         let near = self.forced.map(|controller| library(controller, now, current_mtu));
         let is_forced = near.is_some();
-        Box::new(Observed { near, is_forced, estimate, mtu: current_mtu, flow: Arc::clone(&self.flow), path })
+        Box::new(Observed { near, is_forced, estimate, mtu: current_mtu, flow: Arc::clone(&self.flow), path, lost: 0 })
     }
 }
 
@@ -218,6 +241,8 @@ pub(crate) struct Observed {
     mtu: u16,
     flow: Arc<Flow>,
     path: u64,
+    /// Packets lost since the last acknowledgement. They count with the next one, so those of an abandoned path never do.
+    lost: u64,
 }
 
 /// A controller of the library, with our initial window.
@@ -250,6 +275,7 @@ impl Controller for Observed {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, packet: u64, app_limited: bool, rtt: &RttEstimator) {
+        self.flow.acked.fetch_add(1, Ordering::Relaxed);
         let arrived = bytes * COUNTED / 16;
         let less = |ahead: u64| Some(ahead.saturating_sub(arrived));
         let _ = self.flow.ahead.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
@@ -272,6 +298,7 @@ impl Controller for Observed {
         }
         self.estimate.end(now, in_flight);
         let flow = &self.flow;
+        flow.lost.fetch_add(std::mem::take(&mut self.lost), Ordering::Relaxed);
         if flow.active.load(Ordering::Relaxed) == self.path {
             flow.window.store(self.window(), Ordering::Relaxed);
             flow.rate.store(self.estimate.rate() as u64, Ordering::Relaxed);
@@ -292,7 +319,11 @@ impl Controller for Observed {
     }
 
     fn on_packet_lost(&mut self, bytes: u16, packet: u64, now: Instant) {
-        self.estimate.lost(bytes.into());
+        // An ACK-only packet has no size here.
+        if bytes > 0 {
+            self.lost += 1;
+            self.estimate.lost(bytes.into());
+        }
         if let Some(near) = &mut self.near {
             near.on_packet_lost(bytes, packet, now);
         }
@@ -343,6 +374,7 @@ impl Controller for Observed {
             mtu: self.mtu,
             flow: Arc::clone(&self.flow),
             path: self.path,
+            lost: self.lost,
         })
     }
 
@@ -458,5 +490,46 @@ mod tests {
         }
         assert_eq!(self::flow(Compression::Never).effort(), None);
         assert!(self::flow(Compression::Always).effort().is_some());
+    }
+
+    #[test]
+    fn a_rate_limit_makes_a_fast_path_worth_compressing() {
+        for (micros, rate) in [(0, 0), (200, 500_000_000), (100_000, 125_000_000)] {
+            let node = Arc::<Limit>::default();
+            let flow = Flow::new(Arc::clone(&node), Compression::Auto);
+            flow.nearest.store(micros, Ordering::Relaxed);
+            flow.rate.store(rate, Ordering::Relaxed);
+            for (of_peer, of_node, effort) in [
+                (Some(10_000_000), None, Some(Effort::Little)),
+                (None, Some(10_000_000), Some(Effort::Little)),
+                (Some(FAST), Some(100_000), Some(Effort::Much)),
+                (Some(FAST), None, None),
+                (None, None, None),
+            ] {
+                flow.set_max_rate(of_peer);
+                node.set(of_node);
+                assert_eq!(flow.effort(), effort, "{micros} µs, {rate} bytes a second, {of_peer:?}, {of_node:?}");
+            }
+        }
+        let never = flow(Compression::Never);
+        never.set_max_rate(Some(100_000));
+        assert_eq!(never.effort(), None);
+    }
+
+    #[test]
+    fn loss_excludes_ack_only_packets_and_abandoned_paths() {
+        let (flow, now) = (flow(Compression::Auto), Instant::now());
+        let control = Arc::new(Control { flow: Arc::clone(&flow), forced: None });
+        let [mut used, mut abandoned] = [(); 2].map(|()| Arc::clone(&control).build(now, 1200));
+        assert_eq!(flow.loss(), None);
+        flow.acked.store(3, Ordering::Relaxed);
+        abandoned.on_packet_lost(1200, 1, now);
+        used.on_packet_lost(0, 1, now);
+        used.on_end_acks(now, 0, true, None);
+        assert_eq!(flow.loss(), Some(0.0));
+        used.on_packet_lost(1200, 2, now);
+        used.on_end_acks(now, 0, true, None);
+        used.on_end_acks(now, 0, true, None);
+        assert_eq!(flow.loss(), Some(0.25));
     }
 }

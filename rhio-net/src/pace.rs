@@ -33,6 +33,11 @@ impl Limit {
         self.pace().set(rate);
     }
 
+    /// Bytes per second; `None` for no limit.
+    pub(crate) fn rate(&self) -> Option<u64> {
+        self.pace().rate
+    }
+
     /// Bytes to write at once.
     pub(crate) fn piece(&self) -> usize {
         self.pace().piece()

@@ -92,7 +92,7 @@ pub struct Live {
     pub is_relayed: bool,
     /// Round-trip time.
     pub round_trip: Option<Duration>,
-    /// Share of the packets sent there that were lost; `None` before any was sent.
+    /// Share of the packets sent there that were lost, without ACK-only packets and MTU probes; `None` before any arrived.
     pub loss: Option<f64>,
     /// Bytes per second that the path there is thought to carry.
     pub rate: Option<u64>,
@@ -112,18 +112,13 @@ impl Live {
             iroh::TransportAddr::Relay(url) => url.to_string(),
             other => format!("{other:?}"),
         });
-        let stats = connection.quic().stats();
-        let sent = stats.udp_tx.datagrams;
-        // A probe is lost where the path takes no packets of its size, which is what it is for.
-        let probes = paths.iter().map(|path| path.stats().lost_plpmtud_probes).sum();
-        let lost = stats.lost_packets.saturating_sub(probes);
         Self {
             dialled,
             since,
             remote,
             is_relayed: path.as_ref().is_some_and(|path| path.is_relay()),
             round_trip: path.map(|path| path.rtt()),
-            loss: (sent > 0).then(|| (lost as f64 / sent as f64).min(1.0)),
+            loss: connection.flow().loss(),
             rate: connection.flow().rate(),
             version: connection.version(),
             capabilities: connection.capabilities().cloned(),

@@ -326,9 +326,9 @@ impl FrameWriter {
     pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
         let flow = connection.flow();
         // On such a path only `compression: always` asks for any effort.
-        let is_near = flow.nearest() < Duration::from_millis(1);
+        let is_near = flow.nearest() < Duration::from_millis(1) && flow.max_rate().is_none();
         let effort = flow.effort().filter(|_| {
-            let is_cheap = frame.len() <= SMALL || flow.rate() < Some(MAX_COMPACT_RATE) || is_near;
+            let is_cheap = frame.len() <= SMALL || flow.usable_rate() < Some(MAX_COMPACT_RATE) || is_near;
             is_cheap && connection.capabilities().is_some_and(|peer| peer.contains(compact::CAPABILITY))
         });
         let compact = effort.and_then(|effort| self.compact.get_or_insert_default().encode(&frame, effort));

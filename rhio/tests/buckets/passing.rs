@@ -148,7 +148,7 @@ async fn objects_of_one_author_do_not_wait_for_those_of_a_slow_one() {
     testkit::link(&mut slow, &mut b);
     b.create_bucket("copy").await;
     b.subscribe_bucket("out", "copy", &slow);
-    slow.rhio.rewrite_config(|config| config.extra = "network: { max_rate: \"1Mbit/s\" }".to_owned());
+    slow.rhio.rewrite_config(|config| config.extra = "network: { max_rate: 1Mbit/s, compression: never }".to_owned());
     for number in 0..4 {
         // Each comes in four parts at once, and takes no room on the disk.
         let file = File::create(slow.folder().join("out").join(format!("large-{number}"))).expect("a file");
