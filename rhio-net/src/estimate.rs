@@ -18,7 +18,7 @@ mod share;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use self::share::{MAX_OVERSHOOT, Probe, SHARE};
+use self::share::{MAX_OVERSHOOT, Probe};
 
 /// Packets that are sent before anything is known.
 pub(crate) const FIRST: u64 = 200;
@@ -29,6 +29,17 @@ const SLACK: Duration = Duration::from_millis(20);
 /// The slack for [`LOSS_ROUNDS`] after a loss. The full slack would fill a shallow queue, and starve a loss-based flow.
 const SLACK_AFTER_LOSS: Duration = Duration::from_millis(2);
 const LOSS_ROUNDS: u64 = 30;
+/// A loss behind a queue of at least this length, at an RTT below [`LONG_RTT`], means that a shallow queue overflowed.
+const OVERFLOW_QUEUE: Duration = Duration::from_millis(8);
+/// The amplitude of the [`PHASES`] for [`LOSS_ROUNDS`] after an overflow. At full amplitude each probe takes what a loss-based
+/// flow has just released, and that flow keeps only a fifth of the link.
+const OVERFLOW_AMPLITUDE: f64 = 0.5;
+/// Above this RTT, a cycle of the [`PHASES`] takes seconds: too long to win a share of the link.
+const LONG_RTT: Duration = Duration::from_millis(250);
+/// A queue that holds the rate below this fraction of its peak is contention.
+const CONTENDED: f64 = 0.45;
+/// The same just after startup on a path with a [`LONG_RTT`], whose minimum may include another flow's queue.
+const CONTENDED_EARLY: f64 = 0.75;
 /// Contention within so many rounds was probably there from the start.
 const EARLY_ROUNDS: u64 = 20;
 /// Pacing rate under contention, in windows per RTT. Below 1, so that the pacer spaces the packets, not bursts of ACKs.
@@ -78,6 +89,8 @@ pub(crate) struct Estimate {
     smoothed_rtt: Duration,
     /// The round of the last loss.
     last_loss: Option<u64>,
+    /// The round in which a shallow queue last overflowed.
+    last_overflow: Option<u64>,
     /// Bytes per second to defend against other flows.
     target: f64,
     /// Present while a queue would hold the rate below the target.
@@ -101,6 +114,7 @@ impl Estimate {
             last: None,
             smoothed_rtt: Duration::ZERO,
             last_loss: None,
+            last_overflow: None,
             target: 0.0,
             probe: None,
             clock,
@@ -131,6 +145,9 @@ impl Estimate {
 
     pub(crate) fn lost(&mut self, bytes: u64) {
         self.last_loss = Some(self.round);
+        if (self.trip() + OVERFLOW_QUEUE..LONG_RTT).contains(&self.smoothed_rtt) {
+            self.last_overflow = Some(self.round);
+        }
         if let Some(probe) = &mut self.probe {
             probe.on_loss(bytes);
         }
@@ -196,13 +213,23 @@ impl Estimate {
 
     /// Starts to compete if the queue has grown so long that the window does not yield the target rate.
     fn check_contention(&mut self, now: Instant, latest_rate: f64) {
-        self.target = self.target.max(SHARE * self.rate());
-        if self.stage != Stage::Start && self.target * self.smoothed_rtt.as_secs_f64() > self.held() + self.slack() {
+        self.target = self.target.max(CONTENDED * self.rate());
+        let is_starved = self.target * self.smoothed_rtt.as_secs_f64() > self.held() + self.slack();
+        if (self.stage != Stage::Start && is_starved) || self.started_behind_queue(latest_rate) {
             // A flow that starts behind a queue has seen only its share of the link.
             let target = if self.round < EARLY_ROUNDS { self.rate() } else { self.target };
             let target = target.min(MAX_OVERSHOOT * latest_rate);
             self.probe = Some(Probe::new(self.wall_clock(now), target, self.smoothed_rtt));
         }
+    }
+
+    /// Whether the drain after startup lowered the rate and left the queue. A queue of our own would have gone at the full rate.
+    fn started_behind_queue(&self, latest_rate: f64) -> bool {
+        matches!(self.stage, Stage::Cruise(..))
+            && self.round < EARLY_ROUNDS
+            && self.trip() > LONG_RTT
+            && self.smoothed_rtt.mul_f64(CONTENDED_EARLY) > self.trip()
+            && latest_rate < CONTENDED_EARLY * self.rate()
     }
 
     fn note_rate(&mut self, rate: f64, idle: bool) {
@@ -244,9 +271,19 @@ impl Estimate {
         self.rate() * self.trip().as_secs_f64()
     }
 
+    fn is_recent(&self, loss: Option<u64>) -> bool {
+        loss.is_some_and(|round| self.round < round + LOSS_ROUNDS)
+    }
+
+    /// The window of a phase, in bandwidth-delay products.
+    fn gain(&self, phase: usize) -> f64 {
+        let amplitude = if self.is_recent(self.last_overflow) { OVERFLOW_AMPLITUDE } else { 1.0 };
+        1.0 + amplitude * (PHASES[phase] - 1.0)
+    }
+
     /// Bytes in flight beyond what the path holds.
     fn slack(&self) -> f64 {
-        let after_loss = self.last_loss.is_some_and(|round| self.round < round + LOSS_ROUNDS);
+        let after_loss = self.is_recent(self.last_loss);
         // A short path keeps most of it: there, scheduling delays exceed the RTT.
         let time = if after_loss { SLACK.saturating_sub(self.trip()).max(SLACK_AFTER_LOSS) } else { SLACK };
         self.rate() * time.as_secs_f64()
@@ -271,7 +308,7 @@ impl Estimate {
             Stage::Start if self.round < 3 => (2.0 * self.held() + slack).max(first as f64),
             Stage::Start => 2.0 * self.held() + slack,
             Stage::Drain => self.held(),
-            Stage::Cruise(phase, _) => PHASES[phase] * self.held() + slack,
+            Stage::Cruise(phase, _) => self.gain(phase) * self.held() + slack,
         };
         window as u64 + least
     }

@@ -13,20 +13,20 @@
 use std::time::Duration;
 
 /// The share of a contended link to aim for.
-pub(super) const SHARE: f64 = 0.45;
+const SHARE: f64 = 0.5;
 /// The same for a short queue that overflows constantly, as it does beside TCP BBR. That flow takes what the low phase
 /// releases and keeps it in the high phase, so the measured share is too high.
 const OVERFLOW_SHARE: f64 = 0.62;
 const OVERFLOW_LOSS: f64 = 0.04;
 /// Above this measured share, the queue is mostly ours.
-const OWN_QUEUE_SHARE: f64 = 0.6;
+const OWN_QUEUE_SHARE: f64 = 0.65;
 /// Window gains of the probe's two phases.
 const HIGH: f64 = 1.2;
 const LOW: f64 = 0.8;
 /// How strongly one cycle corrects the target.
 const CORRECTION: f64 = 0.7;
 /// The target is at most this multiple of the delivery rate.
-pub(super) const MAX_OVERSHOOT: f64 = 1.5;
+pub(super) const MAX_OVERSHOOT: f64 = 1.8;
 /// With a larger fraction of a cycle's packets lost, the target is multiplied by [`BACKOFF`].
 const MAX_LOSS: f64 = 0.33;
 const BACKOFF: f64 = 0.7;

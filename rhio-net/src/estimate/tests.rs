@@ -11,11 +11,14 @@ struct Link {
     one_way: Duration,
     loss: f64,
     queue: Duration,
+    /// The window at which CUBIC leaves slow start without a loss, as it does with HyStart.
+    ssthresh: f64,
 }
 
 /// 20 Mbit/s and 25 ms one way.
 fn shared(queue_ms: u64) -> Link {
-    Link { rate: 2.5e6, one_way: Duration::from_millis(25), loss: 0.0, queue: Duration::from_millis(queue_ms) }
+    let (one_way, queue) = (Duration::from_millis(25), Duration::from_millis(queue_ms));
+    Link { rate: 2.5e6, one_way, loss: 0.0, queue, ssthresh: f64::INFINITY }
 }
 
 enum Sender {
@@ -26,6 +29,7 @@ enum Sender {
         max: f64,
         reduced: Option<(Instant, f64)>,
         reno: f64,
+        ssthresh: f64,
     },
 }
 
@@ -49,13 +53,16 @@ impl Sender {
             }
             Self::Own(estimate) => estimate.lost(PACKET),
             Self::Cubic { reduced: Some((at, _)), .. } if sent <= *at => {}
-            Self::Cubic { window, max, reduced, reno } if !arrived => {
+            Self::Cubic { window, max, reduced, reno, .. } if !arrived => {
                 *max = if *window < *max { 0.85 * *window } else { *window };
                 *window = (0.7 * *window).max(2.0);
                 (*reduced, *reno) = (Some((now, ((*max - *window) / 0.4).cbrt())), *window);
             }
-            Self::Cubic { window, reduced: None, .. } => *window += 1.0,
-            Self::Cubic { window, max, reduced: Some((at, k)), reno } => {
+            Self::Cubic { window, reduced: None, ssthresh, .. } if *window < *ssthresh => *window += 1.0,
+            Self::Cubic { window, max, reduced: reduced @ None, reno, .. } => {
+                (*reduced, *max, *reno) = (Some((now, 0.0)), *window, *window);
+            }
+            Self::Cubic { window, max, reduced: Some((at, k)), reno, .. } => {
                 *reno += 0.53 / *window;
                 let target = reno.max(*max + 0.4 * ((now - *at).as_secs_f64() - *k).powi(3));
                 *window += ((target - *window) / *window).clamp(0.0, 0.5);
@@ -92,7 +99,7 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
         let sender = if is_own {
             Sender::Own(Box::new(Estimate::new(1452, (epoch, Duration::ZERO))))
         } else {
-            Sender::Cubic { window: 10.0, max: 0.0, reduced: None, reno: 0.0 }
+            Sender::Cubic { window: 10.0, max: 0.0, reduced: None, reno: 0.0, ssthresh: link.ssthresh }
         };
         let (start, rtt) = (at(start), 2 * link.one_way);
         Flow { sender, start, in_flight: VecDeque::new(), rtt, next_send: start, delivered: 0 }
@@ -162,6 +169,21 @@ fn beside_cubic_both_keep_a_quarter_of_the_link() {
             assert!(outcome.shares.iter().all(|share| *share >= 0.25), "{queue} ms, ours from {own} s: {outcome:?}");
         }
     }
+}
+
+#[test]
+fn a_flow_that_starts_behind_a_standing_queue_soon_has_a_quarter() {
+    for ssthresh in [550.0, 750.0] {
+        let outcome = simulate(Link { ssthresh, ..shared(1000) }, &[(true, 6), (false, 0)], 16..46);
+        println!("{ssthresh}: {outcome:?}");
+        assert!(outcome.shares.iter().all(|share| *share >= 0.25), "{ssthresh}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_long_path_without_other_flows_is_filled() {
+    let outcome = simulate(Link { one_way: Duration::from_millis(300), ..shared(1000) }, &[(true, 0)], 10..40);
+    assert!(outcome.shares[0] > 0.95, "{outcome:?}");
 }
 
 #[test]
