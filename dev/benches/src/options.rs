@@ -90,7 +90,13 @@ pub struct Options {
     /// Senders of `--only congestion`, separated by commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     sender: Vec<Sender>,
-    /// Seconds for which a sender and TCP share a link [default: 40, quick: 8]
+    /// TCP congestion controls to compete with, separated by commas
+    #[arg(long, value_delimiter = ',', default_value = "cubic,bbr", value_parser = ["cubic", "bbr"])]
+    pub tcp: Vec<String>,
+    /// Queues of the link that is shared with TCP, separated by commas
+    #[arg(long, value_name = "MILLISECONDS", value_delimiter = ',', default_value = "20,200,1000")]
+    pub queue: Vec<u64>,
+    /// Seconds for which a sender and TCP share a link; 0 skips that part [default: 40, quick: 8]
     #[arg(long, value_name = "SECONDS")]
     shared_for: Option<u64>,
 }
@@ -139,6 +145,10 @@ pub enum Part {
     CatchUp,
     /// Messages published while the link runs
     Live,
+    /// The same through 100 publications of one stream
+    Publications,
+    /// The same with messages of 1 MB
+    LargeMessages,
     /// Time from publishing to arrival at 1,000 messages a second
     Latency,
     /// Bytes and time to reconnect with everything in common
@@ -204,7 +214,7 @@ impl Part {
             Self::CatchUp | Self::Live | Self::Latency | Self::Reconnect | Self::Footprint | Self::Signing => {
                 Some(Self::Messages)
             }
-            Self::IdleStreams => Some(Self::Messages),
+            Self::IdleStreams | Self::Publications | Self::LargeMessages => Some(Self::Messages),
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
             Self::WireBytes
             | Self::LinkMessages
@@ -305,7 +315,7 @@ impl Options {
     /// How long a sender runs alone on a link, and beside TCP.
     pub fn congestion_times(&self) -> (Duration, Duration) {
         let (alone, shared) = if self.quick { (3, 8) } else { (10, 40) };
-        (Duration::from_secs(alone), Duration::from_secs(self.shared_for.unwrap_or(shared).max(1)))
+        (Duration::from_secs(alone), Duration::from_secs(self.shared_for.unwrap_or(shared)))
     }
 
     /// The numbers of simulated sites.

@@ -15,10 +15,9 @@ use crate::report::congestion::{Alone, Shared};
 use crate::report::links::Point;
 use crate::report::{Report, Target};
 
-/// The shared link: milliseconds one way, bits per second, and its queues in milliseconds.
+/// The shared link: milliseconds one way, and bits per second.
 const DELAY: u64 = 25;
 const RATE: u64 = 20_000_000;
-const QUEUES: [u64; 3] = [20, 200, 1000];
 /// How long the first flow has the link to itself.
 const HEAD_START: Duration = Duration::from_secs(6);
 /// The default points of the loss grid: milliseconds one way, and percent.
@@ -43,9 +42,9 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
             crate::keep(failed, "congestion control", result.map(|row| report.congestion.alone.push(row)));
         }
     }
-    for sender in senders {
+    for sender in senders.into_iter().filter(|_| !shared_for.is_zero()) {
         eprintln!("{} against TCP", sender.name());
-        let result = against_tcp(sender, shared_for, report).await;
+        let result = against_tcp(options, sender, shared_for, report).await;
         crate::keep(failed, sender.name(), result);
     }
     if let Some(ratio) = report.congestion.against_library() {
@@ -66,7 +65,7 @@ async fn alone(sender: Sender, point: Point, time: Duration) -> anyhow::Result<A
 }
 
 /// All cases at once, each on its own link.
-async fn against_tcp(sender: Sender, time: Duration, report: &mut Report) -> anyhow::Result<()> {
+async fn against_tcp(options: &Options, sender: Sender, time: Duration, report: &mut Report) -> anyhow::Result<()> {
     // It outlasts the measurement. The daemons share it by hard links.
     let object = tempfile::NamedTempFile::with_prefix("rhio-bench-")?;
     if sender == Sender::Daemon {
@@ -75,13 +74,13 @@ async fn against_tcp(sender: Sender, time: Duration, report: &mut Report) -> any
         std::fs::write(object.path(), content)?;
     }
     let mut cases = Vec::new();
-    for tcp in ["cubic", "bbr"] {
-        for queue in QUEUES {
+    for tcp in &options.tcp {
+        for &queue in &options.queue {
             for tcp_first in [true, false] {
                 let wan = Wan::try_new(2)?;
                 wan.set_all(Line { queue: Duration::from_millis(queue), ..Line::new(DELAY, RATE) });
                 let daemons = if sender == Sender::Daemon { Some(daemons(&wan, object.path()).await?) } else { None };
-                let row = Shared { sender, tcp, queue, tcp_first, shares: [0.0; 2], latency: None };
+                let row = Shared { sender, tcp: tcp.clone(), queue, tcp_first, shares: [0.0; 2], latency: None };
                 cases.push(shared(wan, daemons, row, time));
             }
         }
@@ -112,7 +111,7 @@ async fn shared(wan: Wan, mut daemons: Option<[Place; 2]>, mut row: Shared, time
     let (mut tcp, mut bulk) = (None, None);
     for (is_tcp, wait) in [(row.tcp_first, HEAD_START), (!row.tcp_first, time / 4)] {
         match &mut daemons {
-            _ if is_tcp => tcp = Some(Tcp::start(&wan, row.tcp).await?),
+            _ if is_tcp => tcp = Some(Tcp::start(&wan, &row.tcp).await?),
             Some([_, reader]) => reader.cluster.rhio.try_start().await?,
             None => bulk = Some(Bulk::start(&wan, row.sender).await?),
         }

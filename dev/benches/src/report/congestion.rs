@@ -24,7 +24,7 @@ pub struct Alone {
 #[derive(Clone, Debug)]
 pub struct Shared {
     pub sender: Sender,
-    pub tcp: &'static str,
+    pub tcp: String,
     /// Milliseconds.
     pub queue: u64,
     pub tcp_first: bool,
