@@ -50,6 +50,8 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     nodes.start().await?;
     nodes.arrived(1, TIMEOUT).await?;
     wan.set_all(Line::new(25, 100_000_000));
+    // The connection has measured the fast link, and its congestion control would keep the window for that.
+    nodes.of_b.restart().await;
 
     change(&path, size)?;
     let carried = || (wan.carried(0, 1).bytes + wan.carried(1, 0).bytes) as f64;
@@ -64,7 +66,10 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     ensure!(servers.hash_of(Place::B, &destination, KEY).await? == hash, "rhio stored other content");
     servers.remove(Place::B, &destination).await;
     let name = format!("1 % of {} MiB changed", size >> 20);
-    report.note(format!("{name}: rhio took {}; the subscriber's peak memory was {peak} MiB", rhio.describe()));
+    let outcome = format!("{name}: rhio took {}; the subscriber's peak memory was {peak} MiB", rhio.describe());
+    // Without a baseline there is no ratio, and so no report.
+    eprintln!("{outcome}");
+    report.note(outcome);
 
     let Some(rclone) = Rclone::find().filter(|_| options.wants_side(Side::Source)) else {
         if options.wants_side(Side::Source) {
