@@ -74,8 +74,10 @@ async fn measure(side: Side, quick: bool) -> anyhow::Result<(Samples, Pair, Wan)
         request.await.context("cannot delete the unused source")?;
     }
 
-    let seconds = if quick { 10 } else { 30 };
-    for (rate, bytes_key, packets_key) in [(100, "wire_100", "wire_100_packets"), (2, "wire_2", "wire_2_packets")] {
+    // Advertisements and path probes recur every minute. A shorter phase with few messages would count them twice or not at all.
+    let (short, long) = if quick { (10, 20) } else { (20, 60) };
+    let phases = [(100, short, "wire_100", "wire_100_packets"), (2, long, "wire_2", "wire_2_packets")];
+    for (rate, seconds, bytes_key, packets_key) in phases {
         sleep(SETTLE).await;
         let (counter, before, count) = (Counter::start(&wan), meters.sent, rate * seconds);
         let mut ticks = interval(Duration::from_millis(1000 / rate));
@@ -92,7 +94,7 @@ async fn measure(side: Side, quick: bool) -> anyhow::Result<(Samples, Pair, Wan)
     }
 
     sleep(SETTLE).await;
-    let (counter, idle) = (Counter::start(&wan), Duration::from_secs(2 * seconds));
+    let (counter, idle) = (Counter::start(&wan), Duration::from_secs(long));
     sleep(idle).await;
     samples.push(("wire_idle", counter.read().0 / idle.as_secs_f64() * SECONDS_PER_MONTH / 1e6));
     Ok((samples, pair, wan))
