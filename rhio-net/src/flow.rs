@@ -62,8 +62,8 @@ pub(crate) struct Flow {
     nearest: AtomicU64,
     /// The path that sent last: a connection may have several, and those that rest know nothing.
     active: AtomicU64,
-    /// Packets that were acknowledged, and that were lost. The library's statistics include ACK-only packets, and on a
-    /// busy receiver count up to half of those as lost although they arrived.
+    /// Packets that were acknowledged, and that were lost. The library's statistics include ACK-only packets, of which
+    /// iroh drops up to half on a busy receiver: it discards a transmit whenever polling the socket is pending.
     acked: AtomicU64,
     lost: AtomicU64,
     room: Notify,
