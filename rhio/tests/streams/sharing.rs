@@ -50,6 +50,7 @@ async fn publications_share_a_consumer_through_a_reload_a_crash_and_a_restore() 
     late.publish(20).await;
     all.publish(90).await;
     start(&mut a, &mut b).await;
+    eventually!(SOON, "the backlog", b.stream_len("S").await == 90);
     eventually!(SOON, "one consumer", consumers(&a).await == 1);
     // No further message ends its round.
     a.publisher(&["s.3.x"]).await.publish(1).await;
@@ -66,8 +67,9 @@ async fn publications_share_a_consumer_through_a_reload_a_crash_and_a_restore() 
     let running = a.publisher(&SUBJECTS[..8]).await.run(400);
     eventually!(SOON, "live messages", b.stream_len("S").await >= 150);
     a.rhio.kill();
+    b.rhio.kill();
     let count = 111 + running.stop().await.sent();
-    a.start().await;
+    start(&mut a, &mut b).await;
     eventually!(2 * SOON, "the messages of the crash", b.stream_len("S").await >= count);
 
     restore(&a, &backup(&a, "S").await).await;
@@ -134,9 +136,9 @@ async fn a_blocked_publication_and_unpublished_traffic_end_the_sharing_without_a
 
     sent.clear();
     send(&cluster, &["s.unpublished"; 36], 1_000_000, &mut sent).await;
+    eventually!(SOON, "a consumer for each", consumers(&cluster).await == 8);
     send(&cluster, &SUBJECTS, 10, &mut sent).await;
     for follower in &mut followers {
         receives(follower, &sent).await;
     }
-    eventually!(SOON, "a consumer for each", consumers(&cluster).await == 8);
 }

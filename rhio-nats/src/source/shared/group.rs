@@ -274,13 +274,18 @@ impl Group {
     }
 
     /// Gives their own reader to the members that block the group, and to quiet ones whose next message would wait for the
-    /// others' backlog.
+    /// others' backlog. Where most members block it, they stay and the others leave.
     async fn evict_delayed(&mut self, now: Instant) {
         let (is_blocked, is_old) = (self.is_blocked(), |since: Instant| now.duration_since(since) >= MAX_DELAY);
-        let is_far_behind = !is_blocked && self.behind_since.is_some_and(is_old);
+        let is_far_behind = self.behind_since.is_some_and(is_old);
+        let is_busy = 2 * self.seats.iter().filter(|seat| seat.mailbox.oldest().is_some()).count() > self.seats.len();
         let is_delayed = |seat: &Seat| {
-            let is_quiet = seat.backlog == 0 && seat.round.is_empty() && is_old(seat.served_at);
-            is_blocked && seat.mailbox.oldest().is_some_and(is_old) || is_far_behind && is_quiet
+            let is_unserved = is_far_behind && seat.round.is_empty() && is_old(seat.served_at);
+            match (is_blocked, is_busy) {
+                (true, true) => is_unserved && seat.mailbox.oldest().is_none(),
+                (true, false) => seat.mailbox.oldest().is_some_and(is_old),
+                (false, _) => is_unserved && seat.backlog == 0,
+            }
         };
         if self.seats.iter().any(is_delayed) {
             self.evict(is_delayed).await;
