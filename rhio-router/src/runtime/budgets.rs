@@ -7,7 +7,7 @@ use rhio_core::budget::Budget;
 /// Bytes of records that wait to be signed.
 const UNSEALED: usize = 8 << 20;
 /// Bytes of the rings of recent batches.
-const RINGS: usize = 24 << 20;
+const RINGS: usize = 12 << 20;
 /// Bytes of records in flight to destination streams.
 const STAGED: usize = 8 << 20;
 

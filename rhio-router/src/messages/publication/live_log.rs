@@ -77,6 +77,12 @@ impl Ring {
         self.memory.limit().min(RING_BYTES)
     }
 
+    /// The standstill timeout. It grows with the number of rings, because their sessions take turns on one connection.
+    fn standstill(&self) -> Duration {
+        let turns = u32::try_from(RING_BYTES / self.memory.part()).unwrap_or(u32::MAX);
+        STANDSTILL.saturating_mul(turns).clamp(STANDSTILL, MAX_STANDSTILL)
+    }
+
     fn push(&mut self, recent: Arc<Recent>) {
         self.bytes += recent.bytes;
         let limit = self.limit();
@@ -110,8 +116,9 @@ impl Ring {
     }
 }
 
-/// How long a session that stands still holds the sealer up. The sessions of many publications take turns on one connection.
-const STANDSTILL: Duration = Duration::from_secs(1);
+/// How long a session that stands still holds the sealer up: see [`Ring::standstill`].
+const STANDSTILL: Duration = Duration::from_millis(250);
+const MAX_STANDSTILL: Duration = Duration::from_secs(3);
 /// How long after it began a session may hold the sealer up.
 const HEAD_START: Duration = Duration::from_secs(60);
 
@@ -214,10 +221,10 @@ impl LiveLog {
 
     /// A session has sent everything before `next`, or begins there.
     pub fn note_sent(&self, next: OpSeq) {
-        let now = Instant::now();
+        let (now, standstill) = (Instant::now(), self.ring().standstill());
         {
             let mut pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
-            match pace.as_mut().filter(|pace| pace.moved.elapsed() < STANDSTILL) {
+            match pace.as_mut().filter(|pace| pace.moved.elapsed() < standstill) {
                 Some(pace) if next > pace.next => (pace.next, pace.moved) = (next, now),
                 Some(_) => return,
                 None => {
@@ -231,7 +238,8 @@ impl LiveLog {
 
     /// Whether sealing records that take `held` bytes would drop a batch from the ring that the fastest session has yet to send.
     pub fn is_ahead(&self, held: usize) -> bool {
-        let moving = |pace: &&Pace| pace.moved.elapsed() < STANDSTILL && pace.begun.elapsed() < HEAD_START;
+        let standstill = self.ring().standstill();
+        let moving = |pace: &&Pace| pace.moved.elapsed() < standstill && pace.begun.elapsed() < HEAD_START;
         let next =
             self.pace.lock().unwrap_or_else(PoisonError::into_inner).as_ref().filter(moving).map(|pace| pace.next);
         // A batch takes more in the ring than its records did in the sealer, and a single large record exceeds the target.
@@ -241,7 +249,7 @@ impl LiveLog {
 
     /// Waits until the fastest session has moved, or it is time to check whether it stands still.
     pub async fn wait_for_pace(&self) {
-        let _ = tokio::time::timeout(STANDSTILL / 4, self.paced.notified()).await;
+        let _ = tokio::time::timeout(STANDSTILL, self.paced.notified()).await;
     }
 
     /// Sets how many messages wait in the source stream, and whether others are being signed.
