@@ -116,6 +116,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
             }
         }
     }
+    throughput::targets(options, report, &mut failed).await;
     if rhio && options.wants(Part::Footprint) {
         eprintln!("memory and state");
         keep(&mut failed, "footprint", footprint::run(options, report).await);

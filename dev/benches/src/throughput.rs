@@ -2,23 +2,67 @@
 
 use std::time::{Duration, Instant};
 
-use crate::load::{Arrival, Load, stream_size, time_for, wait_for, wait_until_quiet};
+use crate::load::{Arrival, Load, Shape, stream_size, time_for, wait_for, wait_until_quiet};
 use crate::options::{Options, Part, Side};
 use crate::pair::{Pair, STATE, STREAM};
-use crate::report::Report;
+use crate::report::{Report, Target};
 use crate::usage::{Meter, Usage, settle};
 
 const MIB: f64 = 1024.0 * 1024.0;
 
+/// What one turn publishes, and in which phases.
+#[derive(Clone, Copy)]
+struct Work {
+    shape: Shape,
+    count: u64,
+    catch_up: bool,
+    live: bool,
+}
+
 /// One turn of one side: messages that wait for the link, then messages while it runs.
 pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::Result<()> {
-    let shape = options.shape();
+    let (catch_up, live) = (options.wants(Part::CatchUp), options.wants(Part::Live));
+    turn(Work { shape: options.shape(), count: options.messages(), catch_up, live }, side, report).await
+}
+
+/// Adds the ratio of the live messages that were measured, and measures the other shapes that have a target.
+pub async fn targets(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
+    let baseline = Side::Source.name();
+    for ratio in report.ratios("live") {
+        report.ratio("live messages", baseline, ratio, Target::AtLeast(1.1));
+    }
+    let (usual, count) = (Shape::default(), options.messages());
+    for (part, name, shape, count) in [
+        (Part::Publications, "100 publications", Shape { publications: 100, ..usual }, count),
+        (Part::LargeMessages, "1 MB messages", Shape { size: 1_000_000, ..usual }, count.div_ceil(1_000)),
+    ] {
+        if !options.wants(part) {
+            continue;
+        }
+        let (work, mut details) = (Work { shape, count, catch_up: false, live: true }, Report::default());
+        for number in 0..options.repetitions() {
+            details.turn = number;
+            for side in options.sides(number) {
+                let who = format!("{name}, turn {} of {}, {}", number + 1, options.repetitions(), side.name());
+                eprintln!("{who}");
+                crate::keep(failed, &who, turn(work, side, &mut details).await);
+            }
+        }
+        println!("\n{name}\n{}", details.table());
+        for ratio in details.ratios("live") {
+            report.ratio(name, baseline, ratio, Target::AtLeast(0.8));
+        }
+    }
+}
+
+async fn turn(work: Work, side: Side, report: &mut Report) -> anyhow::Result<()> {
+    let Work { shape, count, .. } = work;
     let mut pair = Pair::at(side, None, shape.publications).await?;
     let load = Load::new(pair.client_a.clone(), shape);
     let mut held = 0;
-    if options.wants(Part::CatchUp) {
-        load.publish(options.messages()).await?;
-        held = options.messages();
+    if work.catch_up {
+        load.publish(count).await?;
+        held = count;
         settle().await;
         let meter = Meter::start(&pair.servers());
         let begun = Instant::now();
@@ -30,9 +74,13 @@ pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::
     } else {
         pair.link().await?;
     }
-    if options.wants(Part::Live) {
-        live(options, side, &pair, &load, held, report).await?;
-        held += options.messages() + 1;
+    if work.live {
+        // One message through each publication shows that the link runs.
+        let ahead = shape.publications as u64;
+        load.publish(ahead).await?;
+        wait_for(&pair.client_b, STREAM, held, ahead).await?;
+        live(count, side, &pair, &load, held + ahead, report).await?;
+        held += ahead + count;
     }
     if let Some([a, b]) = &pair.rhios {
         report.add("peak_a", side, a.rss_peak_bytes() as f64 / MIB);
@@ -72,28 +120,17 @@ pub async fn link(pair: &mut Pair, held: u64) -> anyhow::Result<Arrival> {
     Ok(arrival)
 }
 
-async fn live(
-    options: &Options,
-    side: Side,
-    pair: &Pair,
-    load: &Load,
-    held: u64,
-    report: &mut Report,
-) -> anyhow::Result<()> {
-    // One message ahead shows that the link runs.
-    load.publish(1).await?;
-    wait_for(&pair.client_b, STREAM, held, 1).await?;
+async fn live(count: u64, side: Side, pair: &Pair, load: &Load, held: u64, report: &mut Report) -> anyhow::Result<()> {
     settle().await;
-    let count = options.messages();
     let meter = Meter::start(&pair.processes());
     let begun = Instant::now();
     let publish = async {
         load.publish(count).await?;
         let published = Instant::now();
         let arrived = stream_size(&pair.client_b, STREAM).await?.0;
-        anyhow::Ok((published, (held + 1 + count).saturating_sub(arrived)))
+        anyhow::Ok((published, (held + count).saturating_sub(arrived)))
     };
-    let ((published, behind), arrival) = tokio::try_join!(publish, wait_for(&pair.client_b, STREAM, held + 1, count))?;
+    let ((published, behind), arrival) = tokio::try_join!(publish, wait_for(&pair.client_b, STREAM, held, count))?;
     report.add("live", side, per_second(count, begun, arrival.last));
     report.add("live_published", side, per_second(count, begun, published));
     report.add("live_behind", side, behind as f64);

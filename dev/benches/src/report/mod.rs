@@ -199,7 +199,7 @@ impl Report {
     }
 
     /// Turn by turn, what rhio made of what NATS did.
-    fn ratios(&self, key: &str) -> Vec<f64> {
+    pub fn ratios(&self, key: &str) -> Vec<f64> {
         let twin = |rhio: &Sample| self.of(key, Side::Source).find(|source| source.turn == rhio.turn);
         self.of(key, Side::Rhio).filter_map(|rhio| Some(rhio.value / twin(rhio)?.value)).collect()
     }
