@@ -100,6 +100,8 @@ impl Ring {
 
     /// Whether a batch of this size would push out the operation `next`, or a later one.
     fn would_drop(&self, next: OpSeq, added: usize) -> bool {
+        // A single large record exceeds the batch target, so the last batch counts as an estimate too.
+        let added = added.max(self.batches.back().map_or(0, |batch| batch.bytes));
         let excess = (self.bytes + added).saturating_sub(self.limit());
         let mut dropped = 0;
         for batch in &self.batches {
@@ -242,7 +244,7 @@ impl LiveLog {
         let moving = |pace: &&Pace| pace.moved.elapsed() < standstill && pace.begun.elapsed() < HEAD_START;
         let next =
             self.pace.lock().unwrap_or_else(PoisonError::into_inner).as_ref().filter(moving).map(|pace| pace.next);
-        // A batch takes more in the ring than its records did in the sealer, and a single large record exceeds the target.
+        // A batch takes more in the ring than its records did in the sealer.
         let added = BATCH_COST + 2 * held.min(TARGET_BATCH_LEN);
         held > 0 && next.is_some_and(|next| self.ring().would_drop(next, added))
     }
