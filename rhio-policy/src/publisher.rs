@@ -218,6 +218,11 @@ impl<A> Ingest<A> {
         bounds.gaps_are_losses && !self.is_mixed() && self.sealer.is_idle()
     }
 
+    /// Whether the loss checkpoint must be stored without waiting for the periodic one.
+    pub fn is_checkpoint_stale(&self) -> bool {
+        self.possible.is_checkpoint_stale()
+    }
+
     /// The loss checkpoint for the next process, if it has changed.
     pub fn take_checkpoint(&mut self) -> Option<SeenCheckpoint> {
         self.possible.take_checkpoint()

@@ -61,6 +61,9 @@ pub(super) struct PossibleLosses {
     /// The checkpoint that the next process needs, and the last one that was stored.
     dirty: Option<SeenCheckpoint>,
     stored: Option<SeenCheckpoint>,
+    /// After a restart, the stored checkpoint would hide a possible loss or soon report a false one.
+    is_stale: bool,
+    last_read: SourceSeq,
 }
 
 impl PossibleLosses {
@@ -77,6 +80,8 @@ impl PossibleLosses {
             unreported: if after < checkpoint.next { checkpoint.unsaid } else { 0 },
             dirty: None,
             stored: None,
+            is_stale: false,
+            last_read: after,
         }
     }
 
@@ -86,6 +91,7 @@ impl PossibleLosses {
 
     pub fn read(&mut self, seq: SourceSeq) {
         self.unseen.came(seq);
+        self.last_read = seq;
     }
 
     /// A stored operation reports `count` of them.
@@ -121,6 +127,12 @@ impl PossibleLosses {
         self.unreported = self.unreported.saturating_add(count);
         let checkpoint = self.checkpoint(history);
         self.dirty = is_uncertain.then_some(checkpoint);
+        let stored = self.stored.unwrap_or_default();
+        // A checkpoint behind the log's end counts as reported.
+        let hides_loss = self.unreported > 0 && (stored.unsaid != self.unreported || stored.next <= self.last_read);
+        let (first, next) = (bounds.first.0, stored.next.max(self.last_read.next()).0);
+        let is_about_to_expire = first > 1 && next < first.midpoint(bounds.last.0);
+        self.is_stale = hides_loss || is_about_to_expire;
         if count == 0 {
             return (0, 0);
         }
@@ -128,6 +140,10 @@ impl PossibleLosses {
         let overlaps = history.counted > from;
         let new = history.count(checkpoint.next, count);
         (count, if overlaps { new } else { count })
+    }
+
+    pub fn is_checkpoint_stale(&self) -> bool {
+        self.is_stale
     }
 
     pub fn take_checkpoint(&mut self) -> Option<SeenCheckpoint> {

@@ -271,11 +271,42 @@ async fn a_subscriber_of_a_part_hears_of_what_went_after_it_was_signed() {
 
 /// How far the author has noted to have looked at its stream.
 async fn seen(a: &Cluster) -> u64 {
+    checkpoint(a).await[0]
+}
+
+/// The author's stored loss checkpoint: next sequence, holes, and possible losses that no operation reports.
+async fn checkpoint(a: &Cluster) -> Vec<u64> {
     let state = stream(a, "RHIO").await;
     let subject = format!("$RHIO.{}.seen.*", a.rhio.public_key());
-    let Ok(noted) = state.get_last_raw_message_by_subject(&subject).await else { return 0 };
-    let text = String::from_utf8_lossy(&noted.payload).into_owned();
-    text.split(' ').next().and_then(|number| number.parse().ok()).expect("a number")
+    let Ok(noted) = state.get_last_raw_message_by_subject(&subject).await else { return vec![0; 3] };
+    String::from_utf8_lossy(&noted.payload).split(' ').map(|number| number.parse().expect("a number")).collect()
+}
+
+#[tokio::test]
+async fn a_restart_before_the_periodic_checkpoint_neither_invents_nor_hides_a_possible_loss() {
+    let (mut a, mut b) = pair(&["s.>"], "s.y", json!({"max_msgs": 100})).await;
+    a.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "3600");
+    start(&mut a, &mut b).await;
+    publish(&a, "s.y", &[], "first").await;
+    wait_for_records(&b, "S", 1).await;
+    // Another subject fills the stream, and then replaces a part of it.
+    publish_numbers(&a, 100).await;
+    eventually!(SOON, "a checkpoint", seen(&a).await > 50);
+    publish_numbers(&a, 30).await;
+    a.rhio.restart().await;
+    publish(&a, "s.y", &[], "second").await;
+    wait_for_records(&b, "S", 2).await;
+    assert_eq!(losses(&a, &b).await, [[0; 3]; 2]);
+
+    a.rhio.kill();
+    publish(&a, "s.y", &[], "lost").await;
+    publish_numbers(&a, 109).await;
+    a.rhio.start().await;
+    eventually!(SOON, "a checkpoint with the loss", checkpoint(&a).await[2] == 10);
+    a.rhio.restart().await;
+    publish(&a, "s.y", &[], "third").await;
+    eventually!(SOON, "the subscriber to report it", told(&a, &b).await[1] == unclear(10));
+    finish(a, b).await;
 }
 
 #[tokio::test]

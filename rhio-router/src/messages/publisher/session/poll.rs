@@ -39,10 +39,11 @@ impl Session {
         live.make_room();
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
-        let (prunes, mut checkpoint) = (self.pruned_at.elapsed() >= timer.maintenance_interval(interval), None);
+        let prunes = self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
         if prunes {
-            (self.pruned_at, checkpoint) = (Instant::now(), self.ingest.take_checkpoint());
+            self.pruned_at = Instant::now();
         }
+        let checkpoint = if prunes || self.ingest.is_checkpoint_stale() { self.ingest.take_checkpoint() } else { None };
         Box::pin(async move {
             if let Some((consumer, passed)) = consumer.as_ref().zip(passed) {
                 consumer.forget(passed).await?;
