@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull};
+use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
 use async_nats::jetstream::context::ConsumerInfoErrorKind;
 use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionPolicy, Stream};
 use bytes::Bytes;
+use futures_util::future::select_all;
 use rhio_core::id::SourceSeq;
 use rhio_core::record::Position;
 use thiserror::Error;
@@ -33,6 +34,9 @@ const INACTIVE_OF_FEW: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_secs(1);
 /// Timeout for confirming that a consumer exists.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the creation of a consumer may take before another is requested beside it, and how often that happens.
+const HEDGE_DELAY: Duration = Duration::from_secs(2);
+const MAX_HEDGES: u32 = 4;
 /// Attempts in a row to begin anew without a message in between.
 const ATTEMPTS: usize = 5;
 
@@ -371,7 +375,7 @@ async fn consume(
         headers_only: purpose.is_headers_only(),
         ..pull::Config::default()
     };
-    let mut created = stream.create_consumer(config.clone()).await;
+    let mut created = create(stream, &config).await;
     if matches!(&created, Err(error) if has_no_room_for_replicas(error)) {
         // The account may have room only for what has as many replicas as the stream.
         config.num_replicas = stream.cached_info().config.num_replicas;
@@ -381,6 +385,24 @@ async fn consume(
     let info = consumer.cached_info();
     let puller = Puller::open(client, &info.stream_name, &info.name).await?;
     Ok((puller.temporary(client, &info.stream_name, &info.name), info.num_pending))
+}
+
+/// Creates a consumer. NATS 2.10 may place one with a single replica on a server that is down, and then never responds. So a
+/// slow request is hedged with unnamed consumers, which are placed independently. Unused ones expire.
+async fn create(stream: &Stream, config: &pull::Config) -> Result<PullConsumer, ConsumerError> {
+    let of_stream = &stream.cached_info().config;
+    let may_hedge = config.num_replicas == 1 && of_stream.num_replicas > 1 && of_stream.max_consumers <= 0;
+    let requests = (0..=if may_hedge { MAX_HEDGES } else { 0 }).map(|hedge| {
+        Box::pin(async move {
+            let mut config = config.clone();
+            if hedge > 0 {
+                tokio::time::sleep(HEDGE_DELAY * hedge).await;
+                config.name = None;
+            }
+            stream.create_consumer(config).await
+        })
+    });
+    select_all(requests).await.0
 }
 
 fn has_no_room_for_replicas(error: &ConsumerError) -> bool {

@@ -89,6 +89,31 @@ async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_star
     common::finish(a, b).await;
 }
 
+/// `scripts/nats-matrix` runs this on NATS 2.10, which places a third of all new consumers on the missing server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NATS clusters: make test-release"]
+async fn many_publications_start_while_a_server_is_down() {
+    let (mut a, mut b) = tokio::join!(three("a"), Cluster::new("b"));
+    expect_outages(&mut b);
+    a.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
+    b.create_stream("S", &["s.>"]).await;
+    testkit::link(&mut a, &mut b);
+    let subjects = ["s.0", "s.1", "s.2", "s.3", "s.4", "s.5", "s.6", "s.7", "s.8"];
+    subjects.iter().for_each(|subject| a.publish(subject, "S"));
+    b.subscribe("s.>", "S", &a);
+    start(&mut a, &mut b).await;
+    a.publisher(&subjects).await.publish(9).await;
+    eventually!(SETTLED, "the first messages", b.stream_len("S").await == 9);
+    a.rhio.terminate().await;
+    a.publisher(&subjects).await.publish(90).await;
+    a.until_replicated(&a.client().await, &STREAMS).await;
+    a.server(2).kill();
+    a.rhio.start().await;
+    eventually!(2 * SETTLED, "the messages of all publications", b.stream_len("S").await >= 99);
+    assert_eq!(b.stream_len("S").await, 99);
+    common::finish(a, b).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NATS clusters: make test-all"]
 async fn the_only_server_that_is_listed_goes_and_the_others_take_its_place() {
