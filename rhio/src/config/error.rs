@@ -49,6 +49,11 @@ impl Problem {
     pub fn key(&self) -> &str {
         &self.key
     }
+
+    /// What was found and what was expected.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
 }
 
 impl fmt::Display for Problem {

@@ -46,7 +46,7 @@ pub use rhio_router::settings::{
     PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket, SubscribeSubject,
 };
 pub(crate) use source::{FILE_NAME, load_text};
-pub use source::{Loaded, load, load_from, read_file};
+pub use source::{Loaded, load, load_from, read_file, validate};
 pub use units::parse_rate;
 
 /// HTTP port, unless set.

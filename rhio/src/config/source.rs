@@ -63,6 +63,14 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
     Ok(Loaded { digest, ..load_text(&text, file, overrides, environment, folder)? })
 }
 
+/// Validates a configuration's text on its own, without options or environment variables.
+///
+/// # Errors
+/// Everything that is wrong with it.
+pub fn validate(text: &str) -> Result<(), ConfigError> {
+    load_text(text, None, &Overrides::default(), &Environment::new(), Path::new("")).map(drop)
+}
+
 /// Loads a text as if `file` held it.
 pub(crate) fn load_text(
     text: &str,
