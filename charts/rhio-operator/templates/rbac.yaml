@@ -1,0 +1,60 @@
+{{- if dig "create" true (.Values.rbac | default dict) }}
+{{- $kind := ternary "ClusterRole" "Role" (empty .Values.watchNamespace) }}
+{{- $name := printf "%s-%s" (include "rhio-operator.fullname" .) (lower $kind) }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}
+metadata:
+  name: {{ $name }}
+  {{- with .Values.watchNamespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels:
+    {{- include "rhio-operator.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [rhio.hiro.io]
+    resources:
+      {{- include "rhio-operator.resources" . | nindent 6 }}
+    verbs: [get, list, watch]
+  - apiGroups: [rhio.hiro.io]
+    resources:
+      {{- range include "rhio-operator.resources" . | fromYamlArray }}
+      - {{ . }}/status
+      {{- end }}
+    verbs: [patch]
+  # For blockOwnerDeletion in owner references.
+  - apiGroups: [rhio.hiro.io]
+    resources: [rhioservices/finalizers]
+    verbs: [update]
+  # Server-side apply needs create and patch. The garbage collector does the deleting.
+  - apiGroups: [""]
+    resources: [services, configmaps, secrets]
+    verbs: [get, list, watch, create, patch]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get, list, watch, create, patch]
+  # patch: an annotation makes kubelet refresh the volumes. delete: pods that are stuck on a lost node.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch, patch, delete]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}Binding
+metadata:
+  name: {{ $name }}binding
+  {{- with .Values.watchNamespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels:
+    {{- include "rhio-operator.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ $kind }}
+  name: {{ $name }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "rhio-operator.serviceAccountName" . }}
+    namespace: {{ .Release.Namespace | quote }}
+{{- end }}
