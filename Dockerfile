@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 
-# rhio's image: the program, the C library, CA certificates and no shell. It takes BuildKit, Docker's builder since 23.
+# rhio's image: the daemon, the operator, the C library, CA certificates and no shell. It needs BuildKit (Docker 23).
 #
 #   make image IMAGE=registry.example.org/rhio
 #
@@ -40,7 +40,7 @@ RUN set -e; \
 
 FROM rust AS build
 # The programs, each in the package of its name. A package that is new here needs its code in .dockerignore, too.
-ARG PROGRAMS="rhio"
+ARG PROGRAMS="rhio rhio-operator"
 # Dependencies are a layer and not a cache mount, because caches of CI services keep layers only. Packages are named, so
 # that the features which test crates ask of a dependency stay out.
 COPY --from=manifests /src .

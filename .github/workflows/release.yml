@@ -1,4 +1,4 @@
-# A tag v1.2.3 becomes an image for amd64 and arm64, a Helm chart, Python wheels and a release on GitHub, all with version
+# A tag v1.2.3 becomes an image for amd64 and arm64, two Helm charts, Python wheels and a release on GitHub, all with version
 # 1.2.3.
 #
 # Before tagging: the version in Cargo.toml, and a section with a date in CHANGELOG.md. Nothing is published unless
@@ -170,21 +170,25 @@ jobs:
         with:
           persist-credentials: false
       # Helm comes with the runner.
-      - name: Package and push the chart
+      - name: Package and push the charts
         env:
           CHARTS: ${{ needs.version.outputs.charts }}
           IMAGE: ${{ needs.version.outputs.image }}
           VERSION: ${{ needs.version.outputs.version }}
           TOKEN: ${{ github.token }}
         run: |
-          # The chart starts the image that was made from the same commit, also in a fork.
-          sed -i "s|^  repository: \"\"$|  repository: $IMAGE|" charts/rhio/values.yaml
-          grep --quiet "^  repository: $IMAGE$" charts/rhio/values.yaml
-          helm lint charts/rhio
           mkdir package
-          helm package charts/rhio --version "$VERSION" --app-version "$VERSION" --destination package
+          for chart in rhio rhio-operator; do
+            # The chart starts the image that was made from the same commit, also in a fork.
+            sed -i "s|^  repository: \"\"$|  repository: $IMAGE|" "charts/$chart/values.yaml"
+            grep --quiet "^  repository: $IMAGE$" "charts/$chart/values.yaml"
+            helm lint "charts/$chart"
+            helm package "charts/$chart" --version "$VERSION" --app-version "$VERSION" --destination package
+          done
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
-          helm push "package/rhio-$VERSION.tgz" "oci://$CHARTS"
+          for package in package/*.tgz; do
+            helm push "$package" "oci://$CHARTS"
+          done
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: chart
@@ -259,6 +263,7 @@ jobs:
             printf '\n### Install\n\n'
             echo "- Image: \`$IMAGE\`"
             echo "- Chart: \`helm install rhio $CHART --version $VERSION\`"
+            echo "- Operator: \`helm install rhio-operator $CHART-operator --version $VERSION\`"
             echo "- Python: \`pip install\` one of the wheels below"
           } > notes.md
           options=(--verify-tag --title "rhio $VERSION" --notes-file notes.md)

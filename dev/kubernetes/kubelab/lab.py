@@ -128,10 +128,13 @@ class Lab:
 
     def load_rhio(self, binary: Path) -> str:
         """Returns the name of the image that `make image` writes for this binary without a container engine."""
-        name = image_name("rhio", binary)
+        name = image_name("rhio", binary, rhio_image.operator_beside(binary))
         environment = ["AWS_EC2_METADATA_DISABLED=true"]
         return self.load(name, lambda path: rhio_image.write_archive(path, name, binary, {}, environment))
 
 
-def image_name(repository: str, program: Path) -> str:
-    return f"localhost/{repository}:sha-{hashlib.sha256(program.read_bytes()).hexdigest()[:12]}"
+def image_name(repository: str, *programs: Path | None) -> str:
+    digest = hashlib.sha256()
+    for program in filter(None, programs):
+        digest.update(program.read_bytes())
+    return f"localhost/{repository}:sha-{digest.hexdigest()[:12]}"

@@ -1,4 +1,4 @@
-"""rhio's image without a container engine: a local binary with the settings of the Dockerfile's last stage."""
+"""rhio's image without a container engine: local binaries with the settings of the Dockerfile's last stage."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from typing import Any
 from . import oci
 from .commands import ROOT, TARGET, Failure
 
+OPERATOR = "rhio-operator"
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 # Where Debian, Fedora and openSUSE keep them.
 SYSTEM_CERTIFICATES = (CERTIFICATES, "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem")
@@ -49,6 +50,12 @@ def system_certificates() -> bytes:
     raise Failure("this machine has no CA certificates: install ca-certificates")
 
 
+def operator_beside(binary: Path) -> Path | None:
+    """Older releases have no operator, and a build of the daemon alone has none."""
+    operator = binary.with_name(OPERATOR)
+    return operator if operator.is_file() else None
+
+
 def write_archive(
     path: Path, name: str, binary: Path, build_arguments: Mapping[str, str], environment: Sequence[str] = ()
 ) -> None:
@@ -57,6 +64,8 @@ def write_archive(
     user, home = config["User"], config["WorkingDir"]
     layer = oci.Layer()
     layer.add_program(config["Entrypoint"][0], binary)
+    if operator := operator_beside(binary):
+        layer.add_program(f"/usr/local/bin/{OPERATOR}", operator)
     layer.add(home, None, 0o755, user)
     layer.add("/usr/share/doc/rhio/copyright", (ROOT / "LICENSE").read_bytes())
     # What the Dockerfile's base image provides.
@@ -69,13 +78,15 @@ def write_archive(
 
 
 def release_binary() -> Path:
-    """RHIO_BIN, or else the release build, which this brings up to date."""
+    """RHIO_BIN, or else the release build, which this brings up to date together with the operator."""
     if named := os.environ.get("RHIO_BIN"):
         if not os.access(named, os.X_OK):
             raise Failure(f"RHIO_BIN names {named}, which is not executable")
         return Path(named).absolute()
-    # As in the Dockerfile, naming the package keeps out the features that test crates enable.
-    build = [os.environ.get("CARGO", "cargo"), "build", "--release", "--locked", "--package", "rhio", "--bin", "rhio"]
+    # As in the Dockerfile, naming the packages keeps out the features that test crates enable.
+    build = [os.environ.get("CARGO", "cargo"), "build", "--release", "--locked"]
+    for program in ("rhio", OPERATOR):
+        build += ["--package", program, "--bin", program]
     if subprocess.run(build, cwd=ROOT).returncode != 0:
         raise Failure("could not build rhio")
     return TARGET / "release/rhio"

@@ -28,7 +28,8 @@ def test_the_first_running_engine_builds_the_dockerfile(tmp_path, running):
 
 def test_without_an_engine_the_release_binary_gets_the_settings_of_the_dockerfile(tmp_path):
     (tmp_path / "release").mkdir()
-    shutil.copy(shutil.which("true"), tmp_path / "release/rhio")
+    for program in ("rhio", "rhio-operator"):
+        shutil.copy(shutil.which("true"), tmp_path / "release" / program)
     output = make_image(tmp_path, CARGO="true", CARGO_TARGET_DIR=str(tmp_path))
     assert f"skopeo copy oci-archive:{tmp_path}/rhio-image.tar docker://example.org:5000/rhio:7" in output
 
@@ -37,6 +38,7 @@ def test_without_an_engine_the_release_binary_gets_the_settings_of_the_dockerfil
         config = json.load(archive.extractfile(manifest["Config"]))["config"]
         with tarfile.open(fileobj=archive.extractfile(manifest["Layers"][0])) as layer:
             assert layer.getmember("var/lib/rhio").uid == 65532
+            assert layer.getmember("usr/local/bin/rhio-operator").mode == 0o755
             assert b"BEGIN CERTIFICATE" in layer.extractfile("etc/ssl/certs/ca-certificates.crt").read()
     assert manifest["RepoTags"] == ["example.org:5000/rhio:7"]
     assert (config["User"], config["Entrypoint"]) == ("65532:65532", ["/usr/local/bin/rhio"])
