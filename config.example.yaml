@@ -9,7 +9,7 @@
 # RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
 #
 # Changes apply within seconds or on SIGHUP. A restart is needed for ports, http_bind_address, network_id, private_key_path,
-# blobs_dir, blobs_max_size, log_level, log_format, ha, and network.relays, relay_ca and compression.
+# blobs_dir, blobs_max_size, log_format, ha, and network.relays, relay_ca and compression.
 #
 # Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
 # Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #. Every secret can be read from a
@@ -21,6 +21,9 @@
 
 # This node's name in its own status and dashboard.
 #name: "berlin"
+
+# A label of this version of the file. /readyz and /api/v1/status report it once the file is in effect.
+#config_revision: "2026-01-31.1"
 
 # UDP port for peers. 0 picks a free port. rhio fails to start if the port is in use.
 #bind_port: 9102
@@ -323,6 +326,8 @@
       # Reads the stored version of a changed object and fetches only the blocks that differ. Turn it off where reading the
       # destination costs more than the link.
 #      delta: true
+      # Pauses the subscription until the key is removed.
+#      paused: false
 
   # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
   # publisher into one stream must not overlap, neither in "subject" nor in "local_subject".
@@ -342,6 +347,8 @@
 #      start: "new"
       # Store the messages under another prefix. Only literal tokens before the first wildcard may differ from "subject".
 #      local_subject: "hamburg.meters.>"
+      # Pauses the subscription until the key is removed.
+#      paused: false
 
 # ---- Collections ------------------------------------------------------------------------------------------------------
 

@@ -200,6 +200,8 @@ pub struct SubscribeBucket {
     pub delta: bool,
     /// Keys that are stored only after the data written before them. `None`: those of Spark, Delta and Iceberg.
     pub commit_markers: Option<KeyPatterns>,
+    /// It is paused, whatever the stored requests say.
+    pub paused: bool,
 }
 
 impl SubscribeBucket {
@@ -259,6 +261,8 @@ pub struct SubscribeSubject {
     pub start: Start,
     /// How its subjects are mapped to local ones.
     pub subjects: SubjectMap,
+    /// It is paused, whatever the stored requests say.
+    pub paused: bool,
 }
 
 impl SubscribeSubject {

@@ -1,6 +1,7 @@
 //! Logs: one line per event to standard error, as text or JSON.
 
 mod escape;
+mod filter;
 mod panic;
 mod spans;
 mod sparing;
@@ -9,12 +10,12 @@ use std::fmt;
 use std::io::IsTerminal;
 
 use thiserror::Error;
-use tracing::Subscriber;
+use tracing::{Subscriber, info};
+use tracing_subscriber::Layer;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
-use tracing_subscriber::{EnvFilter, Layer};
 
 use escape::{JsonEvents, TextEvents, TextFields};
 pub use panic::exit_on_panic;
@@ -152,7 +153,7 @@ impl fmt::Display for LogFilter {
 /// When that was done before.
 pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     let sparing = Sparing::default();
-    let filter = EnvFilter::new(format!("{filter},{}=error", panic::TARGET));
+    let filter = filter::Reloadable::install(&directives(filter));
     let registry = tracing_subscriber::registry().with(filter).with(sparing.clone());
     // NO_COLOR by its own convention: any value but the empty one.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
@@ -160,6 +161,18 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     // If the thread cannot start, rate-limited lines are dropped without a summary.
     let _ = sparing.tell();
     Ok(())
+}
+
+/// Applies a reloaded `log_level`, which the configuration has validated.
+pub fn set_level(level: &str) {
+    if LogFilter::parse(level).is_ok_and(|filter| filter::replace(&directives(&filter))) {
+        info!(code = "log_level_changed", log_level = level, "applied the new log level");
+    }
+}
+
+/// A panic is logged at every level.
+fn directives(filter: &LogFilter) -> String {
+    format!("{filter},{}=error", panic::TARGET)
 }
 
 /// The layer that formats events and writes them to `writer`.
@@ -184,6 +197,8 @@ where
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+
+    use tracing_subscriber::EnvFilter;
 
     use super::*;
 

@@ -94,6 +94,7 @@ impl Subscription {
     pub fn update(&self, entry: &SubscribeSubject) {
         self.shared().missing = entry.missing;
         self.status.set_label(entry.name.clone());
+        self.control.set_paused_by_config(entry.paused);
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {

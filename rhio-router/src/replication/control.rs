@@ -1,4 +1,4 @@
-//! An operator's durable requests to a subscription: pause, and resync.
+//! An operator's durable requests to a subscription, pause and resync, combined with the configuration's `paused`.
 
 use std::time::Duration;
 
@@ -23,9 +23,17 @@ pub struct Requests {
 
 #[derive(Debug, Default)]
 struct State {
-    requests: Requests,
+    stored: Requests,
+    is_paused_by_config: bool,
     /// Permits that are held.
     writers: usize,
+}
+
+impl State {
+    /// The requests in effect.
+    fn requests(&self) -> Requests {
+        Requests { paused: self.stored.paused || self.is_paused_by_config, ..self.stored }
+    }
 }
 
 /// Connects commands with a subscription's worker.
@@ -55,11 +63,39 @@ impl Control {
     }
 
     pub fn requests(&self) -> Requests {
-        self.state.borrow().requests
+        self.state.borrow().requests()
     }
 
     pub fn is_paused(&self) -> bool {
         self.requests().paused
+    }
+
+    pub fn is_paused_by_config(&self) -> bool {
+        self.state.borrow().is_paused_by_config
+    }
+
+    /// Applies the entry's `paused` key. It is never stored, so that removing the key ends the pause.
+    pub fn set_paused_by_config(&self, is_paused: bool) {
+        self.modify(|state| state.is_paused_by_config = is_paused);
+    }
+
+    /// When queued work starts, as the end of a sentence. Empty unless it is paused.
+    pub fn starts_when(&self) -> &'static str {
+        match (self.is_paused_by_config(), self.is_paused()) {
+            (true, _) => " once 'paused' is removed from the subscription's configuration",
+            (false, true) => " after `rhio resume`",
+            (false, false) => "",
+        }
+    }
+
+    /// The status is set under the lock, so that a reload and a command cannot leave it stale.
+    fn modify(&self, change: impl FnOnce(&mut State)) {
+        self.state.send_if_modified(|state| {
+            let before = state.requests();
+            change(state);
+            self.status.set_paused(state.requests().paused);
+            state.requests() != before
+        });
     }
 
     /// Reads the stored requests, and stores them again if the state stream has lost them.
@@ -67,12 +103,12 @@ impl Control {
         self.update(state, |_| {}).await
     }
 
-    /// Changes the requests. They take effect once they are durable.
+    /// Changes the stored requests. They take effect once they are durable.
     pub async fn update(&self, state: &StateStore, change: impl FnOnce(&mut Requests)) -> Result<(), StateError> {
         let mut is_loaded = self.is_loaded.lock().await;
         let (note, stored) = state.record::<Requests>(&self.subject).await?;
         let current = match stored {
-            _ if *is_loaded => self.requests(),
+            _ if *is_loaded => self.state.borrow().stored,
             Some(stored) => stored,
             None => state.inherited_record(&self.subject).await?.unwrap_or_default(),
         };
@@ -83,16 +119,15 @@ impl Control {
             state.write_record(note, &requests).await?;
         }
         *is_loaded = true;
-        self.status.set_paused(requests.paused);
-        self.state.send_if_modified(|state| std::mem::replace(&mut state.requests, requests) != requests);
+        self.modify(|state| state.stored = requests);
         Ok(())
     }
 
     /// `None` while the subscription is paused.
     pub fn permit(&self) -> Option<Permit> {
         let is_granted = self.state.send_if_modified(|state| {
-            state.writers += usize::from(!state.requests.paused);
-            !state.requests.paused
+            state.writers += usize::from(!state.requests().paused);
+            !state.requests().paused
         });
         is_granted.then(|| Permit(self.state.clone()))
     }
@@ -100,7 +135,7 @@ impl Control {
     /// Waits until the requests differ from `seen`.
     pub async fn changed(&self, seen: Requests) {
         // It cannot fail while `self` holds the sender.
-        let _ = self.state.subscribe().wait_for(|state| state.requests != seen).await;
+        let _ = self.state.subscribe().wait_for(|state| state.requests() != seen).await;
     }
 
     /// Waits until no permit is held.

@@ -16,13 +16,13 @@ pub struct Placeholder {
 impl Placeholder {
     /// Its id has the author's name where that of a running subscription has the key.
     pub fn new(entry: Blocked) -> Self {
-        let (status, label) = match &entry {
+        let (status, label, is_paused) = match &entry {
             Blocked::Subject(entry) => {
                 let (subject, stream, author) = (&entry.subject, &entry.stream, &entry.author);
                 let id = format!("subscription:subject:{subject}:{stream}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %stream, %subject, peer_name = %author);
                 let name = format!("subscription to '{subject}' from {author} into stream '{stream}'");
-                (EntryStatus::new(id, name, span), &entry.name)
+                (EntryStatus::new(id, name, span), &entry.name, entry.paused)
             }
             Blocked::Bucket(entry) => {
                 let (bucket, author) = (entry.local_bucket.as_deref().unwrap_or_default(), &entry.author);
@@ -30,10 +30,11 @@ impl Placeholder {
                 let id = format!("subscription:bucket:{remote}:{local}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %bucket, peer_name = %author);
                 let name = title(&remote, &author.to_string(), &local);
-                (EntryStatus::new(id, name, span), &entry.name)
+                (EntryStatus::new(id, name, span), &entry.name, entry.paused)
             }
         };
         status.set_label(label.clone());
+        status.set_paused(is_paused);
         Self { entry, status }
     }
 }

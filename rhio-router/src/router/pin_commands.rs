@@ -53,7 +53,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
             return Err(CommandError::new(409, reason));
         }
         failpoint::hit("pin-stored");
-        let when = if subscription.control.is_paused() { " after `rhio resume`" } else { "" };
+        let when = subscription.control.starts_when();
         replies.push(format!("pinned '{path}'; replicating it into bucket '{}'{when}", subscription.bucket.name()));
     }
     if !replies.is_empty() {

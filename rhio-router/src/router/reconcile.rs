@@ -164,6 +164,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     ));
     let update = |running: &BucketSubscription, entry: &SubscribeBucket| {
         running.status.set_label(entry.name.clone());
+        running.control.set_paused_by_config(entry.paused);
         name_author(&running.status, desired, running.author);
     };
     cx.registry.set_subscriptions(reconcile(

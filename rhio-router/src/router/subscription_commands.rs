@@ -82,13 +82,24 @@ pub async fn pause(layers: &Layers, name: &str) -> Result<String, CommandError> 
     Ok(try_join_all(find(layers, name)?.into_iter().map(pause)).await?.join("\n"))
 }
 
+/// Fails if the configuration pauses one of the subscriptions. The others are resumed all the same.
 pub async fn resume(layers: &Layers, name: &str) -> Result<String, CommandError> {
     let resume = async |target: Target| {
         let (_, control, _) = target.parts();
         control.update(&layers.replication.state, |requests| requests.paused = false).await.map_err(not_stored)?;
-        Ok(format!("{} is resumed", target.title()))
+        Ok::<_, CommandError>(format!("{} is resumed", target.title()))
     };
-    Ok(try_join_all(find(layers, name)?.into_iter().map(resume)).await?.join("\n"))
+    let refuse = |target: &Target| {
+        let list = if matches!(target, Target::Stream(_)) { "nats_subjects" } else { "s3_buckets" };
+        format!("cannot resume {}: the configuration pauses it; remove subscribe.{list}[].paused", target.title())
+    };
+    let (refused, others): (Vec<_>, Vec<_>) =
+        find(layers, name)?.into_iter().partition(|target| target.parts().1.is_paused_by_config());
+    let resumed = try_join_all(others.into_iter().map(resume)).await?;
+    if refused.is_empty() {
+        return Ok(resumed.join("\n"));
+    }
+    Err(CommandError::new(409, refused.iter().map(refuse).chain(resumed).collect::<Vec<_>>().join("; ")))
 }
 
 pub async fn resync(layers: &Layers, name: &str) -> Result<String, CommandError> {
@@ -112,7 +123,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
     let (id, mut results) = (now_nanos(), resynced.subscribe());
     control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(not_stored)?;
     if control.is_paused() {
-        return Ok(format!("resync of {title} is queued; it starts after `rhio resume`"));
+        return Ok(format!("resync of {title} is queued; it starts{}", control.starts_when()));
     }
     let result = results.wait_for(|result| result.as_ref().is_some_and(|(ended, _)| *ended >= id));
     match timeout(RESYNC_REPLY_TIMEOUT, result).await.ok().and_then(|result| result.ok()?.clone()) {
@@ -129,7 +140,7 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
         return format!("{} has no local bucket, so nothing is missing", subscription.status.name());
     }
     let bucket = subscription.destination();
-    let when = if subscription.control.is_paused() { " after `rhio resume`" } else { "" };
+    let when = subscription.control.starts_when();
     match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
         Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
         Some(1) => format!(

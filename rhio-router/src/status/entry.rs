@@ -221,7 +221,7 @@ impl EntryStatus {
     pub fn set_paused(&self, is_paused: bool) {
         match (self.with(|inner| std::mem::replace(&mut inner.is_paused, is_paused)), is_paused) {
             (false, true) => {
-                info!(parent: self.span(), code = "subscription_paused", "subscription is paused; `rhio resume` continues it");
+                info!(parent: self.span(), code = "subscription_paused", "subscription is paused, by `rhio pause` or by its 'paused' key");
             }
             (true, false) => info!(parent: self.span(), code = "subscription_resumed", "subscription is resumed"),
             _ => {}

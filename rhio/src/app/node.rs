@@ -119,6 +119,8 @@ impl Node {
                 self.apply(replica, plan).await?;
             }
             health.pending(&pending);
+            // Last, so that whoever sees the revision also sees its entries and what is still pending.
+            self.overview.reload.set_revision(self.applied.config.revision.clone());
             if is_starting {
                 info!(code = "running", "rhio is running");
             }

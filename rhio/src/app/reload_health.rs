@@ -69,13 +69,8 @@ impl ReloadHealth {
         if *state == before {
             return false;
         }
-        let status = &self.overview.reload;
-        status.accepted(&state.needs_restart);
-        if let Some(errors) = &state.invalid {
-            status.refused(errors);
-        } else if !state.pending.is_empty() {
-            status.refused(&format!("{}; retrying", state.pending.join("; ")));
-        }
+        let pending = (!state.pending.is_empty()).then(|| format!("{}; retrying", state.pending.join("; ")));
+        self.overview.reload.set_outcome(state.invalid.as_deref().or(pending.as_deref()), &state.needs_restart);
         true
     }
 }

@@ -10,6 +10,7 @@ use super::revision::{Revision, Update};
 use crate::config::{self, Config, ConfigError, Loaded, Overrides};
 use crate::config_file::FileWatcher;
 use crate::control::overview::Overview;
+use crate::logging;
 use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals};
 
 /// How often the files are polled.
@@ -64,6 +65,7 @@ impl<'a> Source<'a> {
             is_invalid = outcome.is_err();
             match outcome {
                 Ok(config) => {
+                    logging::set_level(&config.log_level);
                     self.health.valid(&self.started.needs_restart(&config));
                     self.overview.configure(&config);
                     let revision = Revision::new(config, |path| self.files.hash(path));

@@ -66,6 +66,7 @@ pub fn reloaded(config: &Config, why: &str) {
     info!(
         code = "config_reloaded",
         why,
+        config_revision = config.revision,
         publications = config.publish.nats_subjects.len() + config.publish.s3_buckets.len(),
         subscriptions = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len(),
         collections = config.collections.len(),

@@ -259,6 +259,7 @@ mod tests {
             name: None,
             start: Default::default(),
             subjects: Default::default(),
+            paused: false,
         }
     }
 

@@ -23,11 +23,14 @@ const PREFIX: &str = "a reply subject prefix such as _INBOX_rhio, without spaces
 const DOMAIN: &str = "the name of a JetStream domain: no spaces, dots, '*' or '>'";
 const SIZE: &str = "a size of at least 1MiB, such as 512Mi, 1GB or 1073741824";
 const TEXT: &str = "text";
+const REVISION: &str = "one line of text, such as a commit or a checksum";
+const MAX_REVISION_LEN: usize = 256;
 
 pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     let mut config = Config::default();
     let Some(table) = Table::root(notes, root) else { return config };
     config.name = name(&table);
+    config.revision = table.get("config_revision").and_then(|item| item.parse(REVISION, revision));
     if let Some(port) = table.get("bind_port").and_then(|item| item.number(0, 65535, "a UDP port")) {
         config.bind_port = port as u16;
     }
@@ -439,6 +442,16 @@ fn otlp_url(text: &str) -> Result<String, &'static str> {
 
 fn not_empty(text: &str) -> Result<String, &'static str> {
     if text.trim().is_empty() { Err("is empty") } else { Ok(text.to_owned()) }
+}
+
+fn revision(text: &str) -> Result<String, String> {
+    if text.len() > MAX_REVISION_LEN {
+        Err(format!("is longer than {MAX_REVISION_LEN} bytes"))
+    } else if text.contains(char::is_control) {
+        Err("contains a control character".to_owned())
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 fn subject_prefix(text: &str) -> Result<String, &'static str> {

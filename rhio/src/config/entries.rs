@@ -149,6 +149,7 @@ impl<'a> Context<'a> {
         }
         let requires_valid = table.get("require").is_some_and(|item| self.require(&item, is_light));
         let delta = table.get("delta").and_then(|item| switch(&item)).unwrap_or(true);
+        let paused = paused(&table);
         table.done();
         let local_bucket = if is_light { None } else { Some(local?) };
         let (remote_bucket, author, fetch) = (remote?, author?, fetch?);
@@ -166,6 +167,7 @@ impl<'a> Context<'a> {
                 requires_valid,
                 delta,
                 commit_markers,
+                paused,
             },
         ))
     }
@@ -235,9 +237,10 @@ impl<'a> Context<'a> {
             Some(item) => subject_map(&item, subject.as_ref()),
             None => Some(SubjectMap::default()),
         };
+        let paused = paused(&table);
         table.done();
         let (subject, stream, author, subjects) = (subject?, stream?, author?, subjects?);
-        Some((at, SubscribeSubject { name, subject, stream, author, missing, start, subjects }))
+        Some((at, SubscribeSubject { name, subject, stream, author, missing, start, subjects, paused }))
     }
 
     fn stream(&self, table: &Table, is_written: bool) -> Option<String> {
@@ -320,6 +323,10 @@ fn lists(table: Table) -> (Vec<Item>, Vec<Item>) {
 fn subject(table: &Table) -> (At, Option<Filter>) {
     let item = table.require("subject", SUBJECT);
     (item.as_ref().map_or(table.at(), Item::at).clone(), item.and_then(|item| item.parse(SUBJECT, Filter::parse)))
+}
+
+fn paused(table: &Table) -> bool {
+    table.get("paused").and_then(|item| switch(&item)).unwrap_or(false)
 }
 
 fn max_direct(table: &Table) -> u32 {

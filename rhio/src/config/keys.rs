@@ -55,6 +55,8 @@ const fn legacy(path: &'static str, meaning: &'static str) -> KeyInfo {
 pub const KEYS: &[(&str, &[KeyInfo])] = &[
     ("Node", &[
         text("name", "none", "This node's [name](#names) in its own status and dashboard."),
+        text("config_revision", "none",
+            "An opaque label of up to 256 bytes, such as a commit. `/readyz` and the status [report it](#config-revision) once the file is in effect."),
         text("bind_port", "`9102`", "UDP port for peers. `0` picks a free one."),
         text("http_bind_port", "`3000`", "[HTTP](http-api.md) port. `0` disables HTTP."),
         text("http_bind_address", "all", "Address of the HTTP listener."),
@@ -194,6 +196,7 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
             "`subject` with another literal prefix, such as `hamburg.s.>` for `s.>`. It must not overlap `$RHIO.>`, `$JS.>`, `$JSC.>`, `$NRG.>` or `$SYS.>`."),
         field("subscribe.nats_subjects[].missing", "`wait`",
             "`wait` or `skip` when the author is unreachable and no replica has the next message."),
+        field("subscribe.nats_subjects[].paused", "`false`", "[Pauses](../guides/control.md#pause-and-resume) the subscription. `rhio resume` does not override it."),
         yaml("subscribe.s3_buckets", "none", "Subscribed buckets."),
         field("subscribe.s3_buckets[].name", "none", "As for subjects."),
         field("subscribe.s3_buckets[].remote_bucket", "required", "The author's bucket."),
@@ -214,6 +217,7 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
         field("subscribe.s3_buckets[].public_key", "required, or `node`", "The author's public key."),
         field("subscribe.s3_buckets[].deletes", "`keep`", "`keep` or [`follow`](../guides/buckets.md#deletes)."),
         field("subscribe.s3_buckets[].delta", "`true`", "Fetches [only the changed blocks](../guides/buckets.md#delta-transfer) of an object, and reads the others from the destination."),
+        field("subscribe.s3_buckets[].paused", "`false`", "As for subjects."),
         field("subscribe.s3_buckets[].require", "none",
             "`valid` holds back objects until the [voters](../guides/validation.md) find them valid. It needs `validation` and `local_bucket`."),
     ]),

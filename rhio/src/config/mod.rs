@@ -67,6 +67,8 @@ const DEFAULT_BLOBS_MAX_SIZE: u64 = 10 << 30;
 pub struct Config {
     /// This node's label in its own status and dashboard. Default: none.
     pub name: Option<String>,
+    /// `config_revision`: an opaque label of this version of the configuration. Default: none.
+    pub revision: Option<String>,
     /// UDP port for other nodes. 0 picks a free one. Default 9102.
     pub bind_port: u16,
     /// TCP port for HTTP. 0 turns HTTP off. Default 3000.
@@ -210,6 +212,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             name: None,
+            revision: None,
             bind_port: DEFAULT_BIND_PORT,
             http_bind_port: DEFAULT_HTTP_BIND_PORT,
             http_bind_address: None,
@@ -312,13 +315,14 @@ impl Config {
             ha_enabled,
             network_id,
             private_key_path,
-            log_level,
             log_format,
             blobs_dir,
             blobs_max_size,
             network:
                 Network { relays, relay_ca, compression, gossip: _, discovery: _, mdns: _, addresses: _, max_rate: _ },
             name: _,
+            revision: _,
+            log_level: _,
             api_token: _,
             access: _,
             forwarding: _,
@@ -340,7 +344,6 @@ impl Config {
             ("ha.enabled", *ha_enabled != new.ha_enabled),
             ("network_id", *network_id != new.network_id),
             ("private_key_path", *private_key_path != new.private_key_path),
-            ("log_level", *log_level != new.log_level),
             ("log_format", *log_format != new.log_format),
             ("blobs_dir", *blobs_dir != new.blobs_dir),
             ("blobs_max_size", *blobs_max_size != new.blobs_max_size),

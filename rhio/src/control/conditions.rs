@@ -23,27 +23,35 @@ pub struct ReloadStatus(Mutex<Reload>);
 
 #[derive(Debug, Default)]
 struct Reload {
+    revision: Option<String>,
     refused: Option<Diagnostic>,
     restart: Option<Diagnostic>,
     drift: Option<Diagnostic>,
 }
 
 impl ReloadStatus {
-    /// The file has errors, one on each line.
-    pub fn refused(&self, errors: &str) {
-        let mut lines = errors.lines();
-        let first: String = lines.next().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect();
-        let more = if lines.next().is_some() { " (see the log for more errors)" } else { "" };
-        let trouble = Diagnostic::new(ErrorCode::ReloadRefused, format!("failed to reload: {first}{more}"));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).refused = Some(trouble);
-    }
-
-    /// The file is valid. These keys differ from what is in effect, and can't be reloaded.
-    pub fn accepted(&self, needs_restart: &[&str]) {
+    /// Records why the file is not in effect, one error on each line, and the changed keys that cannot be reloaded.
+    pub fn set_outcome(&self, errors: Option<&str>, needs_restart: &[&str]) {
+        let refused = errors.map(|errors| {
+            let mut lines = errors.lines();
+            let first: String = lines.next().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect();
+            let more = if lines.next().is_some() { " (see the log for more errors)" } else { "" };
+            Diagnostic::new(ErrorCode::ReloadRefused, format!("failed to reload: {first}{more}"))
+        });
         let words = format!("changed keys need a restart to take effect: {}", needs_restart.join(", "));
         let restart = (!needs_restart.is_empty()).then(|| Diagnostic::new(ErrorCode::RestartRequired, words));
         let mut reload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        (reload.refused, reload.restart) = (None, restart);
+        (reload.refused, reload.restart) = (refused, restart);
+    }
+
+    /// Records the `config_revision` of the file whose peers and entries are in effect.
+    pub fn set_revision(&self, revision: Option<String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).revision = revision;
+    }
+
+    /// That revision. Read it before the state that it is reported with, which is then at least as new.
+    pub fn revision(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).revision.clone()
     }
 
     /// Names the leader whose configuration differs from this standby's, if there is one.

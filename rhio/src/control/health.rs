@@ -98,9 +98,9 @@ pub fn judge(evidence: &Evidence) -> Health {
 }
 
 /// The part of it that `/readyz` tells.
-pub fn readiness(health: &Health) -> Readiness {
+pub fn readiness(health: &Health, config_revision: Option<String>) -> Readiness {
     let reasons = health.problems.iter().filter(|problem| problem.blocks_readiness).cloned().collect();
-    Readiness { ready: health.ready, reasons }
+    Readiness { ready: health.ready, reasons, config_revision }
 }
 
 fn unknown(name: &str) -> Check {
@@ -292,7 +292,7 @@ mod tests {
         assert_eq!((health.status, health.ready), (Verdict::Error, false));
         let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
         assert!(problem.what.contains("localhost:4222") && problem.remedy.contains("nats.endpoint"), "{problem:?}");
-        assert_eq!(readiness(&health).reasons, health.problems);
+        assert_eq!(readiness(&health, None).reasons, health.problems);
     }
 
     #[test]
@@ -306,7 +306,7 @@ mod tests {
     fn a_peer_that_is_away_degrades_and_leaves_the_node_ready() {
         let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[peer(false)]);
         assert_eq!((health.status, health.ready, health.problems.len()), (Verdict::Degraded, true, 1));
-        assert!(readiness(&health).reasons.is_empty());
+        assert!(readiness(&health, None).reasons.is_empty());
         assert!(health.problems[0].remedy.contains("UDP"), "{:?}", health.problems);
         let named =
             judged(&checks(CheckState::Ok, CheckState::Ok), &[Peer { name: Some("hamburg".into()), ..peer(false) }]);

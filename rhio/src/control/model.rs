@@ -113,6 +113,9 @@ pub struct Readiness {
     pub ready: bool,
     /// Problems that block readiness.
     pub reasons: Vec<Problem>,
+    /// The `config_revision` in effect at this replica; `null` without one, and until the replica has started.
+    #[serde(default)]
+    pub config_revision: Option<String>,
 }
 
 /// The role of a replica.
@@ -149,6 +152,10 @@ pub struct NodeStatus {
     pub public_key: String,
     /// The network that it belongs to.
     pub network_id: String,
+    /// The `config_revision` that the listed entries reflect, which is the leader's; `null` without one, and while no
+    /// entries run.
+    #[serde(default)]
+    pub config_revision: Option<String>,
     /// Role of the replica that received the request.
     #[serde(default)]
     pub role: Role,

@@ -297,7 +297,10 @@ impl Overview {
     /// Everything.
     pub async fn status(&self) -> model::NodeStatus {
         let operations = self.operation_count().await;
+        let revision = self.reload.revision().filter(|_| self.is_serving());
         let (publications, subscriptions) = (self.publications(), self.subscriptions());
+        // The lists are empty if the router has stopped in between.
+        let config_revision = revision.filter(|_| self.is_serving());
         let Status { peers, invites, .. } = self.snapshot();
         let peers: Vec<_> = peers.into_iter().map(describe::peer).collect();
         let (now, configured) = (SystemTime::now(), self.configured());
@@ -311,6 +314,7 @@ impl Overview {
             name: configured.name.clone(),
             public_key: self.me.to_string(),
             network_id: self.network_id.clone(),
+            config_revision,
             time: rfc3339(now),
             started: rfc3339(self.started),
             uptime_seconds: now.duration_since(self.started).unwrap_or_default().as_secs_f64(),

@@ -158,7 +158,7 @@ fn page(counts: &Counts) -> Response {
     }
 }
 
-/// Takes over who may come and how much each may send. Everything else waits for a restart.
+/// Applies `nodes`, `relay.max_rate` and `log_level`. Everything else waits for a restart.
 fn reload(config: &mut Config, overrides: &Overrides, house: &House) {
     let new = match config::load(overrides, &config::environment()) {
         Ok(loaded) => loaded.config,
@@ -177,6 +177,7 @@ fn reload(config: &mut Config, overrides: &Overrides, house: &House) {
             "'relay' keys other than max_rate cannot be reloaded; restart the relay to apply them"
         );
     }
+    crate::logging::set_level(&new.log_level);
     house.change(&new);
     (config.nodes, config.relay.max_rate) = (new.nodes, new.relay.max_rate);
     info!(code = "config_reloaded", nodes = config.nodes.len(), "configuration reloaded");

@@ -59,14 +59,26 @@ polls them every two seconds and waits until they have been stable for half a se
 
 | Change | Effect |
 | --- | --- |
-| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
+| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `config_revision`, `log_level`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
 | `nats.credentials`, `s3.credentials`, the content of `creds_file` and the `nats.tls` files | Tested, then applied in place. |
 | The rest of `nats`, `s3` and `network`; `import`, `forwarding`, `tracing` | Replication restarts inside the process. HTTP stays up and peers reconnect. |
-| `bind_port`, `http_bind_port`, `http_bind_address`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `log_level`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression` | Needs a restart (`config-restart-required`). |
+| `bind_port`, `http_bind_port`, `http_bind_address`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression` | Needs a restart (`config-restart-required`). |
 
 An invalid file is rejected as a whole. New `nats` or `s3` settings that do not work are tested again every two seconds, while the
 other sections apply. In both cases the previous settings stay in effect (`config-reload-refused`). See
 [Rotate credentials](../operations/administration.md#rotate-credentials).
+
+### Config revision
+
+To learn when a change is in effect, give each version of the file its own `config_revision` and poll the JSON field of that name.
+
+| Route | Whose revision |
+| --- | --- |
+| `/readyz`, with 200 and 503 | That of the replica that receives the request. `null` until it has reached NATS. |
+| `/api/v1/status` | The leader's. The listed entries are at least as new. `null` while no entries run. |
+
+The revision covers `nodes`, `publish` and `subscribe`. It also changes while new `nats` or `s3` settings do not work; the same
+status then lists `config-reload-refused`. An invalid file leaves it unchanged. Replicas may differ in their revision.
 
 ## S3 credentials
 

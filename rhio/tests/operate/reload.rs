@@ -12,6 +12,7 @@ use serde_json::json;
 use testkit::checker::{Record, Running, Witness};
 use testkit::{Cluster, LogEvent, PortLease, Rhio, eventually};
 
+mod declared;
 mod settings;
 
 const RELOADED: &str = "config_reloaded";
@@ -379,13 +380,13 @@ async fn what_needs_a_restart_is_named() {
     a.rhio.allow_event("config_restart_required");
     start(&mut a, &mut b).await;
     a.rhio.rewrite_config(|config| {
-        config.log_level = Some("WARN".into());
+        config.network_id = "other".into();
         config.access = Some("open".into());
         config.extra = "network: { compression: never }".into();
     });
     a.rhio.reload();
     let warning = a.rhio.wait_for_event("config_restart_required", SOON).await;
-    assert_eq!(warning.field("keys").and_then(|keys| keys.as_str()), Some("log_level, network.compression"));
+    assert_eq!(warning.field("keys").and_then(|keys| keys.as_str()), Some("network_id, network.compression"));
     a.rhio.wait_for_event(RELOADED, SOON).await;
     finish(a, b).await;
 }

@@ -86,7 +86,7 @@ async fn a_node_that_works_and_one_that_does_not() {
     }
 
     b.rhio.allow_event("config_restart_required");
-    b.rhio.rewrite_config(|config| config.log_level = Some("WARN".into()));
+    b.rhio.rewrite_config(|config| config.extra.push_str("network: { compression: never }\n"));
     b.rhio.reload();
     b.rhio.wait_for_event("config_restart_required", SOON).await;
     let shown = text(&status(&b, &[]).await.stdout);

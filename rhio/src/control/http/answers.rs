@@ -64,7 +64,8 @@ pub async fn livez() -> &'static str {
 
 /// Whether the node can do its work.
 pub async fn readyz(State(overview): Shared) -> Response {
-    let readiness = health::readiness(&overview.health());
+    let revision = overview.reload.revision();
+    let readiness = health::readiness(&overview.health(), revision);
     let status = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(readiness)).into_response()
 }

@@ -134,6 +134,7 @@ fn idle() -> NodeStatus {
         public_key: ME.into(),
         role: Default::default(),
         ha: None,
+        config_revision: None,
         commands_enabled: false,
         denied_subjects: Vec::new(),
         invites: Vec::new(),
