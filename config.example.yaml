@@ -330,7 +330,7 @@
 #      paused: false
 
   # "stream" is the destination stream. It must capture the subjects; rhio does not create it. Subscriptions to one
-  # publisher into one stream must not overlap, neither in "subject" nor in "local_subject".
+  # publisher into one stream may overlap; each message arrives once.
 #  nats_subjects:
 #    - subject: "workload.>"
 #      stream: "workload"

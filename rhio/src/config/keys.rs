@@ -183,7 +183,7 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
         field("publish.s3_buckets[].max_direct", "`8`", "As for subjects."),
         section("subscribe"),
         yaml("subscribe.nats_subjects", "none",
-            "Subscribed subjects. Two subscriptions to one author into one stream must be disjoint in `subject` and in `local_subject`."),
+            "Subscribed subjects. Two subscriptions to one author into one stream may overlap, unless they have the same `subject`, different `start`s of which neither is `all`, or different mappings to the same local subjects."),
         field("subscribe.nats_subjects[].name", "none", "[Name](#names) in status and for `rhio pause`, `resume` and `resync`."),
         field("subscribe.nats_subjects[].subject", "required",
             "Subject filter, which may be narrower or wider than the publication's."),
