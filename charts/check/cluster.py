@@ -52,6 +52,7 @@ NATS_AUTHORIZATION = {
     "everything": "users: [{ user: rhio, password: "
     r""""not: a 'plain' \"password\" {{ nor }} a template, 100 % \\ #" }]""",
     "existing-secrets": 'users: [{ user: rhio, password: "it\'s a secret" }]',
+    "original": "users: [{ user: rhio, password: nats-s3cret }]",
     "nats-token": 'token: "t0ken"',
     "nats-nkey": f"users: [{{ nkey: {NKEY_PUBLIC} }}]",
 }

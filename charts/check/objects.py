@@ -78,7 +78,7 @@ def within(objects, name):
         if item["kind"] == "Service":
             check(item["spec"]["selector"].items() <= labels.items(), f"{name}: a Service selects nothing")
             check(
-                all(port["targetPort"] in ports for port in item["spec"]["ports"]),
+                all(port["targetPort"] in {*ports, "unrouted"} for port in item["spec"]["ports"]),
                 f"{name}: a Service has no port in the pod",
             )
         if item["kind"] in ("PodDisruptionBudget", "NetworkPolicy") and not is_of_hook(item):

@@ -177,13 +177,13 @@ def restarts(chart, work):
     )
     reloaded = {"name": "a", "nats": {"endpoint": "a"}, "s3": {"endpoint": "http://a"}, "network": {"gossip": False}}
     check(checksum(reloaded) == before, "a change of name, nats, s3 or network.gossip restarts rhio, which reloads them")
+    check(checksum({"log_level": "DEBUG"}) == before, "a change of log_level restarts rhio, which reloads it")
     changes = {
         "bind_port": 1,
         "http_bind_port": 1,
         "http_bind_address": "0.0.0.0",
         "network_id": "a",
         "blobs_max_size": "1Gi",
-        "log_level": "DEBUG",
         "log_format": "json",
         "network.relays": ["https://a"],
         "network.relay_ca": "/a",

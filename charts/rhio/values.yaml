@@ -3,7 +3,7 @@
 # ---- rhio's configuration ---------------------------------------------------------------------------------------------
 
 # The contents of config.yaml, rendered into a ConfigMap. See config.example.yaml in the rhio repository for the keys.
-# Changes are reloaded live. Only the ports, http_bind_address, network_id, the log settings, and network.relays, relay_ca
+# Changes are reloaded live. Only the ports, http_bind_address, network_id, log_format, and network.relays, relay_ca
 # and compression replace the pods.
 #
 # The chart manages private_key_path and blobs_dir: see privateKey and blobs. Values in nats.credentials, s3.credentials
@@ -362,3 +362,11 @@ grafanaDashboard:
 test:
   # A pod with rhio's own image that checks the node's readiness.
   enabled: true
+
+# ---- The original rhio's chart ----------------------------------------------------------------------------------------
+
+# Its values configuration, secretKey, services and serviceAccount.automount are accepted too: see README.md.
+
+# Keep the selector, Service ports and key Secret of the original's chart. Needed only when none of its values is set and
+# the chart is rendered without access to the cluster, as by Argo CD.
+fromOriginal: false

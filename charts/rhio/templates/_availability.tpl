@@ -28,7 +28,11 @@
 {{/* Naming rollingUpdate makes the chart own it, so that a change back to Recreate removes it under every kind of apply. */}}
 {{- define "rhio.strategy" -}}
 {{- $strategy := .Values.strategy | default dict }}
-{{- if or (include "rhio.exclusiveVolumes" .) (eq (toString $strategy.type) "Recreate") -}}
+{{- if .Values.original.replacing -}}
+{{- /* The original rhio holds no lease, so it must stop first. null removes the defaults that Kubernetes added. */ -}}
+type: Recreate
+rollingUpdate: null
+{{- else if or (include "rhio.exclusiveVolumes" .) (eq (toString $strategy.type) "Recreate") -}}
 type: Recreate
 {{- else -}}
 type: RollingUpdate
@@ -94,5 +98,5 @@ rollingUpdate:
 {{/* The default of network.addresses, which `rhio invite` puts into tokens. Unlike a pod's address it survives restarts. */}}
 {{- define "rhio.address" -}}
 {{- $port := ternary (include "rhio.bindPort" .) .Values.service.port (eq (toString .Values.service.clusterIP) "None") }}
-{{- include "rhio.externalAddress" . | default (printf "%s.%s.svc:%d" (include "rhio.fullname" .) .Release.Namespace (int $port)) }}
+{{- include "rhio.externalAddress" . | default (printf "%s.%s.svc:%d" (include "rhio.workloadName" .) .Release.Namespace (int $port)) }}
 {{- end }}

@@ -1,19 +1,20 @@
 {{- define "rhio.name" -}}
-{{- default .Chart.Name .Values.nameOverride | trunc 50 | trimSuffix "-" }}
+{{- default .Chart.Name .Values.nameOverride | trunc (ternary 63 50 .Values.original.layout) | trimSuffix "-" }}
+{{- end }}
+
+{{- define "rhio.untruncatedName" -}}
+{{- $name := default .Chart.Name .Values.nameOverride }}
+{{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name)) }}
 {{- end }}
 
 {{/* At most 50 characters, so that every name made from it, the services' too, stays under 63. */}}
 {{- define "rhio.fullname" -}}
-{{- if .Values.fullnameOverride }}
-{{- .Values.fullnameOverride | trunc 50 | trimSuffix "-" }}
-{{- else }}
-{{- $name := default .Chart.Name .Values.nameOverride }}
-{{- if contains $name .Release.Name }}
-{{- .Release.Name | trunc 50 | trimSuffix "-" }}
-{{- else }}
-{{- printf "%s-%s" .Release.Name $name | trunc 50 | trimSuffix "-" }}
+{{- include "rhio.untruncatedName" . | trunc 50 | trimSuffix "-" }}
 {{- end }}
-{{- end }}
+
+{{/* The name of the Deployment, its ServiceAccount and the peer Service. The original rhio's chart allowed 63 characters. */}}
+{{- define "rhio.workloadName" -}}
+{{- include "rhio.untruncatedName" . | trunc (ternary 63 50 .Values.original.layout) | trimSuffix "-" }}
 {{- end }}
 
 {{- define "rhio.selectorLabels" -}}
@@ -38,8 +39,13 @@ app.kubernetes.io/part-of: rhio
 {{ include "rhio.commonLabels" . }}
 {{- end }}
 
+{{/* The name label of pods other than the daemon's. The original rhio's selector has no component, and must not match them. */}}
+{{- define "rhio.auxiliaryName" -}}
+{{- if .Values.original.layout }}{{ include "rhio.name" . | trunc 53 }}-auxiliary{{ else }}{{ include "rhio.name" . }}{{ end }}
+{{- end }}
+
 {{- define "rhio.relaySelectorLabels" -}}
-app.kubernetes.io/name: {{ include "rhio.name" . }}
+app.kubernetes.io/name: {{ include "rhio.auxiliaryName" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: relay
 {{- end }}
@@ -51,7 +57,7 @@ app.kubernetes.io/component: relay
 
 {{- define "rhio.serviceAccountName" -}}
 {{- if .Values.serviceAccount.create }}
-{{- default (include "rhio.fullname" .) .Values.serviceAccount.name }}
+{{- default (include "rhio.workloadName" .) .Values.serviceAccount.name }}
 {{- else }}
 {{- default "default" .Values.serviceAccount.name }}
 {{- end }}
@@ -60,6 +66,9 @@ app.kubernetes.io/component: relay
 {{- define "rhio.image" -}}
 {{- if not .Values.image.repository }}
 {{- fail "image.repository is required, because rhio has no published image. Build one with `make image`, push it to your registry, and set image.repository and image.tag." }}
+{{- end }}
+{{- if regexMatch "(?i)(^|/)hiro-microdatacenters-bv/rhio(-dev)?$" .Values.image.repository }}
+{{- fail "image.repository names the image of the original rhio, which cannot run this chart's configuration. Build an image with `make image`, push it to your registry, and set both image.repository and image.tag." }}
 {{- end }}
 {{- if .Values.image.digest }}
 {{- printf "%s@%s" .Values.image.repository .Values.image.digest }}
@@ -83,7 +92,11 @@ app.kubernetes.io/component: relay
 {{- end }}
 
 {{- define "rhio.privateKeySecret" -}}
+{{- if .Values.original.key }}
+{{- printf "%s-key" .Release.Name }}
+{{- else }}
 {{- default (printf "%s-private-key" (include "rhio.fullname" .)) .Values.privateKey.existingSecret }}
+{{- end }}
 {{- end }}
 
 {{- define "rhio.credentialsSecret" -}}
@@ -239,7 +252,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- if not .Values.restart.onEveryChange }}
 {{- $secrets = "{}" }}
 {{- $network := pick $config.network "relays" "relay_ca" "compression" }}
-{{- $config = pick $config "bind_port" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "log_level" "log_format" }}
+{{- $config = pick $config "bind_port" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "log_format" }}
 {{- $_ := set $config "network" $network }}
 {{- end }}
 {{- printf "%s\n%s" (toYaml $config) $secrets | sha256sum }}

@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- include "rhio.check" . }}
 apiVersion: v1
 kind: ConfigMap

@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- if .Values.grafanaDashboard.enabled }}
 apiVersion: v1
 kind: ConfigMap

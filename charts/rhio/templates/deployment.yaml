@@ -1,9 +1,10 @@
+{{- include "rhio.translateValues" . }}
 {{- $http := include "rhio.http" . }}
 {{- $secretFiles := include "rhio.secretFiles" . | fromYaml }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ include "rhio.fullname" . }}
+  name: {{ include "rhio.workloadName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "rhio.labels" . | nindent 4 }}
@@ -19,7 +20,12 @@ spec:
   revisionHistoryLimit: {{ .Values.revisionHistoryLimit }}
   selector:
     matchLabels:
+      {{- if .Values.original.layout }}
+      {{- /* A selector is immutable. */}}
+      {{- omit (include "rhio.selectorLabels" . | fromYaml) "app.kubernetes.io/component" | toYaml | nindent 6 }}
+      {{- else }}
       {{- include "rhio.selectorLabels" . | nindent 6 }}
+      {{- end }}
   template:
     metadata:
       labels:

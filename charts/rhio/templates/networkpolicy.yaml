@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- if .Values.networkPolicy.enabled }}
 {{- $policy := .Values.networkPolicy }}
 {{- $nats := get (get .Values.config "nats" | default dict) "endpoint" | default "localhost:4222" }}
@@ -54,7 +55,7 @@ spec:
         # helm test
         - podSelector:
             matchLabels:
-              app.kubernetes.io/name: {{ include "rhio.name" $ }}
+              app.kubernetes.io/name: {{ include "rhio.auxiliaryName" $ }}
               app.kubernetes.io/instance: {{ $.Release.Name }}
               app.kubernetes.io/component: test
         {{- end }}

@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- if include "rhio.hasBudget" . }}
 {{- $budget := .Values.podDisruptionBudget }}
 apiVersion: policy/v1

@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- if .Values.prometheusRule.enabled }}
 {{- $rule := .Values.prometheusRule }}
 {{- $selector := printf "namespace=%q,service=%q" .Release.Namespace (printf "%s-http" (include "rhio.fullname" .)) }}

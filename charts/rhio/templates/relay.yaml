@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- if .Values.relay.enabled }}
 {{- $relay := .Values.relay }}
 {{- $name := printf "%s-relay" (include "rhio.fullname" .) }}

@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- $secrets := include "rhio.secretsInConfig" . | fromYaml }}
 {{- if $secrets }}
 apiVersion: v1

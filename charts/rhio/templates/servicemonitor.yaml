@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- if .Values.serviceMonitor.enabled }}
 {{- $monitor := .Values.serviceMonitor }}
 apiVersion: monitoring.coreos.com/v1

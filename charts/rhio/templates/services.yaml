@@ -1,9 +1,10 @@
+{{- include "rhio.translateValues" . }}
 {{- $service := .Values.service }}
 # For other nodes.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "rhio.fullname" . }}
+  name: {{ include "rhio.workloadName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "rhio.labels" . | nindent 4 }}
@@ -22,13 +23,21 @@ spec:
   # lost machine stay endpoints until they are deleted; peers get past them by dialling from another port.
   publishNotReadyAddresses: {{ ne (toString $service.publishNotReadyAddresses) "false" }}
   ports:
-    - name: quic
+    {{- /* Kubernetes keeps a node port that it has picked only while the port keeps its name. */}}
+    - name: {{ ternary "network" "quic" .Values.original.layout }}
       port: {{ $service.port }}
       targetPort: quic
       protocol: UDP
       {{- with $service.nodePort }}
       nodePort: {{ . }}
       {{- end }}
+    {{- if .Values.original.layout }}
+    {{- /* HTTP has no authentication, so it must not leave the cluster. In the original's chart this port led nowhere either. */}}
+    - name: http
+      port: {{ .Values.original.httpPort }}
+      targetPort: {{ ternary "http" "unrouted" (eq $service.type "ClusterIP") }}
+      protocol: TCP
+    {{- end }}
   {{- with $service.clusterIP }}
   clusterIP: {{ . | quote }}
   {{- end }}

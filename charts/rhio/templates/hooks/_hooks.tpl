@@ -6,7 +6,7 @@ therefore end in a hash of their spec.
 */}}
 
 {{- define "rhio.hookSelectorLabels" -}}
-app.kubernetes.io/name: {{ include "rhio.name" .root }}
+app.kubernetes.io/name: {{ include "rhio.auxiliaryName" .root }}
 app.kubernetes.io/instance: {{ .root.Release.Name }}
 app.kubernetes.io/component: {{ .component }}
 {{- end }}

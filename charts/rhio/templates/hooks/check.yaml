@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- /* Runs `rhio check --offline` with the new image on a copy of the new configuration, before anything live changes. */}}
 {{- if ne (toString (.Values.hooks | default dict).checkConfig) "false" }}
 {{- $name := printf "%s-check" (include "rhio.fullname" .) }}

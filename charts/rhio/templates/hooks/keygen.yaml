@@ -1,5 +1,6 @@
+{{- include "rhio.translateValues" . }}
 {{- /* Creates the private key in the cluster, unless it exists. The Secret belongs to no manifest, so nothing replaces it. */}}
-{{- if not .Values.privateKey.existingSecret }}
+{{- if not (or .Values.privateKey.existingSecret .Values.secretKey) }}
 {{- $name := printf "%s-keygen" (include "rhio.fullname" .) }}
 {{- $secret := include "rhio.privateKeySecret" . }}
 {{- $hook := dict "root" . "component" "keygen" "weight" -2 }}

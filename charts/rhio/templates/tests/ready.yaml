@@ -1,3 +1,4 @@
+{{- include "rhio.translateValues" . }}
 {{- /* `helm test`: succeeds when rhio is ready. */}}
 {{- if and .Values.test.enabled (include "rhio.http" .) }}
 {{- $name := include "rhio.fullname" . }}

@@ -1,0 +1,2 @@
+# expected: pasword
+configuration: { nats: { credentials: { username: rhio, pasword: s3cret } } }
