@@ -90,9 +90,9 @@ fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/s
 	dev/fuzz/run $(or $(TARGET),applier) $(or $(SECONDS),60)
 
 .PHONY: docs
-docs: ## Regenerates the reference pages and the OpenAPI document from the source
+docs: ## Regenerates the reference pages, the OpenAPI document and the CRDs from the source
 	@RHIO_UPDATE_DOCS=1 scripts/nextest run --workspace \
-		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/^http::schema::/)'
+		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/^http::schema::/) + test(/current_crds$$/)'
 
 .PHONY: lint
 lint: ## Runs ruff, mypy, shellcheck, rustfmt, and clippy with warnings denied

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The crates that are looked at: those of the program, and what tests and measurements stand on.
-const CRATES: [&str; 19] = [
+const CRATES: [&str; 20] = [
     "rhio-core",
     "rhio-failpoint",
     "rhio-identity",
@@ -19,6 +19,7 @@ const CRATES: [&str; 19] = [
     "rhio",
     "rhio-client",
     "rhio-key",
+    "rhio-operator",
     "dev/testkit",
     "dev/daemon-fixtures",
     "dev/sim",

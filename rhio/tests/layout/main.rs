@@ -65,6 +65,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rhio-client", &["rhio-core", "rhio-key", "rhio-nats"]),
+    ("rhio-operator", &["rhio"]),
 ];
 
 /// Who may use a library.
@@ -75,11 +76,13 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("noq", &["rhio-net"]),
     ("noq-proto", &["rhio-net"]),
     ("tokio-websockets", &["rhio", "rhio-nats"]),
-    ("axum", &["rhio"]),
+    ("axum", &["rhio", "rhio-operator"]),
     ("hyper", &["rhio"]),
     ("hyper-util", &["rhio", "rhio-blobs"]),
     ("granit-parser", &["rhio"]),
-    ("clap", &["rhio", "rhio-client"]),
+    ("clap", &["rhio", "rhio-client", "rhio-operator"]),
+    ("kube", &["rhio-operator"]),
+    ("k8s-openapi", &["rhio-operator"]),
 ];
 
 /// What the core knows nothing of.

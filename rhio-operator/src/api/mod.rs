@@ -1,0 +1,12 @@
+//! The five kinds of `rhio.hiro.io/v1`. Doc comments on their fields become the descriptions in the CRDs.
+
+mod replication;
+mod resource;
+mod schema;
+mod service;
+mod status;
+
+pub use replication::*;
+pub use resource::{Kind, Resource, crds};
+pub use service::*;
+pub use status::*;

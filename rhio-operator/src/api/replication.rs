@@ -1,0 +1,132 @@
+//! The four kinds that declare publications and subscriptions.
+
+#![expect(missing_docs, reason = "kube's derive generates undocumented items")]
+
+use kube::CustomResource;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::schema;
+use super::status::ReplicationStatus;
+
+/// The subjects to publish.
+#[derive(Clone, Debug, CustomResource, Serialize, Deserialize, JsonSchema)]
+#[kube(group = "rhio.hiro.io", version = "v1", kind = "ReplicatedMessageStream", namespaced)]
+#[kube(status = "ReplicationStatus", shortname = "rms", category = "rhio-all", doc = "Publishes subjects of a stream.")]
+#[serde(rename_all = "camelCase")]
+pub struct StreamSpec {
+    /// The RhioService, if the namespace has several.
+    pub service_name: Option<String>,
+    /// The source stream.
+    #[schemars(length(min = 1))]
+    pub stream_name: String,
+    /// Subject filters.
+    #[schemars(inner(length(min = 1)))]
+    pub subjects: Vec<String>,
+    /// The only peers that may read, by name or public key. The default follows the service's `access`.
+    pub allow: Option<Vec<String>>,
+}
+
+/// The subjects to replicate.
+#[derive(Clone, Debug, CustomResource, Serialize, Deserialize, JsonSchema)]
+#[kube(group = "rhio.hiro.io", version = "v1", kind = "ReplicatedMessageStreamSubscription", namespaced)]
+#[kube(status = "ReplicationStatus", shortname = "rmss", category = "rhio-all", doc = "Replicates a peer's subjects.")]
+#[serde(rename_all = "camelCase")]
+pub struct StreamSubscriptionSpec {
+    #[serde(flatten)]
+    pub common: SubscriptionSpec,
+    /// Subjects and their destinations.
+    pub subscriptions: Vec<SubjectSubscription>,
+}
+
+/// The buckets to publish.
+#[derive(Clone, Debug, CustomResource, Serialize, Deserialize, JsonSchema)]
+#[kube(group = "rhio.hiro.io", version = "v1", kind = "ReplicatedObjectStore", namespaced)]
+#[kube(status = "ReplicationStatus", shortname = "ros", category = "rhio-all", doc = "Publishes buckets.")]
+#[serde(rename_all = "camelCase")]
+pub struct StoreSpec {
+    /// The RhioService, if the namespace has several.
+    pub service_name: Option<String>,
+    /// Source buckets.
+    #[schemars(inner(length(min = 1)))]
+    pub buckets: Vec<String>,
+    /// Publishes only keys with this prefix.
+    pub prefix: Option<String>,
+    /// Patterns of keys that are not published.
+    pub exclude: Option<Vec<String>>,
+    /// The only peers that may read, by name or public key. The default follows the service's `access`.
+    pub allow: Option<Vec<String>>,
+}
+
+/// The buckets to replicate.
+#[derive(Clone, Debug, CustomResource, Serialize, Deserialize, JsonSchema)]
+#[kube(group = "rhio.hiro.io", version = "v1", kind = "ReplicatedObjectStoreSubscription", namespaced)]
+#[kube(status = "ReplicationStatus", shortname = "ross", category = "rhio-all", doc = "Replicates a peer's buckets.")]
+#[serde(rename_all = "camelCase")]
+pub struct StoreSubscriptionSpec {
+    #[serde(flatten)]
+    pub common: SubscriptionSpec,
+    /// Buckets and their destinations.
+    pub buckets: Vec<BucketSubscription>,
+}
+
+// The fields of both kinds of subscription.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SubscriptionSpec {
+    /// The RhioService, if the namespace has several.
+    pub service_name: Option<String>,
+    /// The author's public key, as 64 hex digits. Set this or `node`.
+    #[schemars(regex(pattern = schema::KEY_OR_EMPTY))]
+    pub public_key: Option<String>,
+    /// The author's name in the service's `nodes`.
+    pub node: Option<String>,
+    /// Stops the writes. Resuming continues from the checkpoint.
+    pub paused: Option<bool>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SubjectSubscription {
+    /// A name for the daemon's status, metrics and commands.
+    pub name: Option<String>,
+    /// Subject filter.
+    #[schemars(length(min = 1))]
+    pub subject: String,
+    /// The destination stream.
+    #[schemars(length(min = 1))]
+    pub stream: String,
+    /// `subject` with another literal prefix, such as `hamburg.s.>` for `s.>`.
+    pub local_subject: Option<String>,
+    /// Where a new subscription begins: `all` (the default), `new`, an RFC 3339 time, or a sequence number of the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::int_or_string")]
+    pub start: Option<Value>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketSubscription {
+    /// A name for the daemon's status, metrics and commands.
+    pub name: Option<String>,
+    /// The author's bucket.
+    #[schemars(length(min = 1))]
+    pub remote_bucket: String,
+    /// The destination bucket.
+    #[schemars(length(min = 1))]
+    pub local_bucket: String,
+    /// Replicates only the author's keys with this prefix.
+    pub prefix: Option<String>,
+    /// Precedes the author's key in the destination.
+    pub local_prefix: Option<String>,
+    /// Whether replicas are kept (the default) or deleted when the author deletes an object.
+    pub deletes: Option<Deletes>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Deletes {
+    Keep,
+    Follow,
+}

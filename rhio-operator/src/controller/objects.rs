@@ -1,0 +1,184 @@
+//! Reads Secrets and applies a service's objects. Results are reused until a watch reports a change, so an idle
+//! namespace causes no requests.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::ByteString;
+use kube::ResourceExt;
+use kube::api::{Patch, PatchParams};
+use kube::core::DynamicObject;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::cache::{Cache, Change, ObjectKey};
+use super::cluster::{Cluster, Failure, ObjectKind};
+use crate::plan::credentials::SecretData;
+use crate::plan::pods::Rollout;
+use crate::plan::workload::MANAGER;
+use crate::plan::{Problem, takeover};
+
+const RETRY_TRANSIENT: Duration = Duration::from_secs(2);
+const RETRY_PERMANENT: Duration = Duration::from_secs(15);
+
+/// Why an object is not available.
+#[derive(Clone, Debug)]
+pub enum Error {
+    /// The user has to act.
+    Refused(Problem),
+    /// A retry may succeed.
+    Transient(Problem),
+}
+
+impl From<Problem> for Error {
+    fn from(problem: Problem) -> Self {
+        Self::Refused(problem)
+    }
+}
+
+/// What is kept of an applied object.
+#[derive(Clone)]
+pub struct Stored {
+    pub version: String,
+    pub rollout: Rollout,
+}
+
+struct Outcome<T> {
+    /// Hash of the applied manifest.
+    input: Option<blake3::Hash>,
+    /// The resource version and the value.
+    result: Result<(String, T), Error>,
+    time: Instant,
+}
+
+impl<T: Clone> Outcome<T> {
+    fn is_valid(&self, input: Option<blake3::Hash>, change: Option<Change>) -> bool {
+        self.input == input
+            && match &self.result {
+                Ok((version, _)) => change.is_none_or(|change| change == Change::Version(version.clone())),
+                Err(Error::Transient(_)) => self.time.elapsed() < RETRY_TRANSIENT,
+                Err(Error::Refused(_)) => change.is_none() && self.time.elapsed() < RETRY_PERMANENT,
+            }
+    }
+
+    fn value(&self) -> Result<T, Error> {
+        self.result.clone().map(|(_, value)| value)
+    }
+}
+
+/// The objects of one namespace.
+pub struct Objects {
+    cluster: Arc<Cluster>,
+    namespace: String,
+    cache: Arc<Cache>,
+    secrets: HashMap<ObjectKey, Outcome<SecretData>>,
+    applied: HashMap<ObjectKey, Outcome<Rollout>>,
+    used: HashSet<ObjectKey>,
+}
+
+impl Objects {
+    pub fn new(cluster: Arc<Cluster>, namespace: String, cache: Arc<Cache>) -> Self {
+        Self { cluster, namespace, cache, secrets: HashMap::new(), applied: HashMap::new(), used: HashSet::new() }
+    }
+
+    /// Drops what was not used since the last call.
+    pub fn prune(&mut self) {
+        let used = std::mem::take(&mut self.used);
+        self.secrets.retain(|key, _| used.contains(key));
+        self.applied.retain(|key, _| used.contains(key));
+        self.cache.retain_tracked(|key| used.contains(key));
+    }
+
+    /// The entries of one of the user's Secrets.
+    pub async fn secret(&mut self, name: &str) -> Result<SecretData, Error> {
+        let key = (ObjectKind::Secret, name.to_owned());
+        let change = self.track(&key);
+        if let Some(outcome) = self.secrets.get(&key).filter(|outcome| outcome.is_valid(None, change)) {
+            return outcome.value();
+        }
+        let outcome = Outcome { input: None, result: self.read_secret(&key).await, time: Instant::now() };
+        self.secrets.entry(key).insert_entry(outcome).get().value()
+    }
+
+    /// Applies a manifest on the server, and takes over an existing object of the original rhio.
+    pub async fn apply(&mut self, kind: ObjectKind, manifest: &Value) -> Result<Stored, Error> {
+        let name = manifest.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
+        let key = (kind, name.to_owned());
+        let (change, input) = (self.track(&key), Some(blake3::hash(manifest.to_string().as_bytes())));
+        let result = match self.applied.get(&key).filter(|outcome| outcome.is_valid(input, change)) {
+            Some(outcome) => outcome.result.clone(),
+            None => {
+                let result = self.write(&key, manifest).await;
+                self.applied.insert(key, Outcome { input, result: result.clone(), time: Instant::now() });
+                result
+            }
+        };
+        result.map(|(version, rollout)| Stored { version, rollout })
+    }
+
+    fn track(&mut self, key: &ObjectKey) -> Option<Change> {
+        self.used.insert(key.clone());
+        self.cache.take_change(key)
+    }
+
+    async fn get(&self, key: &ObjectKey) -> Result<Option<DynamicObject>, Error> {
+        let api = self.cluster.api(&self.namespace, &key.0.api_resource());
+        self.cluster.call(api.get_opt(&key.1)).await.map_err(|failure| self.failed(key, &failure))
+    }
+
+    async fn read_secret(&self, key: &ObjectKey) -> Result<(String, SecretData), Error> {
+        let missing = || Problem::new("SecretMissing", format!("Secret \"{}\" does not exist", key.1));
+        let secret = self.get(key).await?.ok_or_else(missing)?;
+        let data = secret.data.get("data").and_then(|data| BTreeMap::<String, ByteString>::deserialize(data).ok());
+        let entries = data.into_iter().flatten().map(|(entry, content)| (entry, content.0));
+        Ok((secret.resource_version().unwrap_or_default(), entries.collect()))
+    }
+
+    async fn write(&self, key: &ObjectKey, manifest: &Value) -> Result<(String, Rollout), Error> {
+        let (kind, name) = key;
+        let api = self.cluster.api(&self.namespace, &kind.api_resource());
+        let failed = |failure| self.failed(key, &failure);
+        if let Some(existing) = self.get(key).await? {
+            if !takeover::may_adopt(&existing, manifest) {
+                let message =
+                    format!("{kind:?} \"{name}\" belongs to something else; delete it or rename the RhioService");
+                return Err(Problem::new("NameConflict", message).into());
+            }
+            if let Some(fields) = takeover::transfer_fields(existing.managed_fields()) {
+                let patch =
+                    json!({"metadata": {"resourceVersion": existing.resource_version(), "managedFields": fields}});
+                self.cluster
+                    .call(api.patch(name, &PatchParams::default(), &Patch::Merge(patch)))
+                    .await
+                    .map_err(failed)?;
+                info!(
+                    code = "operator_took_over",
+                    namespace = self.namespace,
+                    ?kind,
+                    name,
+                    "took over an existing object"
+                );
+            }
+        }
+        let (params, patch) = (PatchParams::apply(MANAGER).force(), Patch::Apply(manifest));
+        let stored = self.cluster.call(api.patch(name, &params, &patch)).await.map_err(failed)?;
+        Ok((stored.resource_version().unwrap_or_default(), Rollout::new(&stored)))
+    }
+
+    fn failed(&self, (kind, name): &ObjectKey, failure: &Failure) -> Error {
+        let error = failure.to_string();
+        warn!(
+            code = "operator_request_failed",
+            namespace = self.namespace,
+            ?kind,
+            name,
+            error,
+            "a request failed; retrying"
+        );
+        let problem = Problem::new("RequestFailed", format!("{kind:?} \"{name}\": {failure}"));
+        if failure.is_permanent() { Error::Refused(problem) } else { Error::Transient(problem) }
+    }
+}

@@ -1,0 +1,187 @@
+//! A service's pods: polls them, has kubelet refresh their volume, and deletes those that block the StatefulSet.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::future::join_all;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use super::cluster::{self, Cluster, Failure};
+use crate::plan::config::HTTP_PORT;
+use crate::plan::pods::{Pod, Removal, removal};
+use crate::plan::workload::MANAGER;
+use crate::report::daemon::Report;
+use crate::report::service::{Applied, Replica};
+
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A standby waits 2 s for a leader before it answers.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE: usize = 16 << 20;
+/// Statuses that are downloaded at once.
+const MAX_DOWNLOADS: usize = 8;
+/// How long the last status stands in while none is available. It outlasts a failover.
+const REPORT_TTL: Duration = Duration::from_secs(20);
+/// Time before a pod that has not reloaded is annotated again; it doubles. The daemon needs up to 2.5 s.
+const REFRESH_BACKOFF: Duration = Duration::from_secs(3);
+/// After these, kubelet's periodic sync is sooner than the next attempt.
+const MAX_REFRESHES: u32 = 5;
+
+/// An HTTP client for the daemons.
+pub struct Daemons {
+    client: reqwest::Client,
+    downloads: Semaphore,
+}
+
+impl Daemons {
+    pub fn new() -> reqwest::Result<Self> {
+        let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        let client = builder.tls_certs_only([]).pool_max_idle_per_host(0).build()?;
+        Ok(Self { client, downloads: Semaphore::new(MAX_DOWNLOADS) })
+    }
+
+    async fn revision(&self, pod: &Pod) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Readiness {
+            config_revision: Option<String>,
+        }
+        let readiness: Readiness = self.get(pod, "/readyz", PROBE_TIMEOUT).await?;
+        Some(readiness.config_revision.unwrap_or_default())
+    }
+
+    async fn report(&self, pod: &Pod) -> Option<Report> {
+        let _permit = self.downloads.acquire().await;
+        self.get(pod, "/api/v1/status", STATUS_TIMEOUT).await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, pod: &Pod, path: &str, timeout: Duration) -> Option<T> {
+        let url = format!("http://{}{path}", SocketAddr::new(pod.address?, HTTP_PORT));
+        let request = async {
+            let mut response = self.client.get(&url).timeout(timeout).send().await?;
+            let mut body = Vec::new();
+            while let Some(chunk) = response.chunk().await? {
+                ensure!(body.len() + chunk.len() <= MAX_RESPONSE, "the response exceeds {MAX_RESPONSE} bytes");
+                body.extend_from_slice(&chunk);
+            }
+            serde_json::from_slice(&body).context("unexpected response")
+        };
+        request.await.inspect_err(|error| debug!(pod = pod.name, url, ?error, "failed to poll")).ok()
+    }
+}
+
+/// The attempts to bring one revision to one pod.
+struct Refresh {
+    revision: String,
+    attempts: u32,
+    next: Instant,
+}
+
+/// The pods of one service.
+pub struct Replicas {
+    cluster: Arc<Cluster>,
+    daemons: Arc<Daemons>,
+    namespace: String,
+    /// By the pod's UID.
+    refreshes: HashMap<String, Refresh>,
+    last_report: Option<(Instant, Arc<Report>)>,
+}
+
+impl Replicas {
+    pub fn new(cluster: Arc<Cluster>, daemons: Arc<Daemons>, namespace: String) -> Self {
+        Self { cluster, daemons, namespace, refreshes: HashMap::new(), last_report: None }
+    }
+
+    /// Asks each pod for its revision, and acts on those that differ from what is `applied`.
+    pub async fn sync(&mut self, pods: Vec<Pod>, applied: Option<&Applied>) -> Vec<Replica> {
+        let mut refreshes = std::mem::take(&mut self.refreshes);
+        let this = &*self;
+        let synced = join_all(pods.into_iter().map(|pod| {
+            let mut refresh = refreshes.remove(&pod.uid);
+            async move {
+                let is_live = pod.is_ours && pod.deadline.is_none();
+                let revision = if is_live { this.daemons.revision(&pod).await } else { None };
+                if let Some(applied) = applied {
+                    if let Some(removal) = removal(&pod, &applied.rollout, Timestamp::now()) {
+                        this.delete(&pod, removal).await;
+                    } else if is_live && pod.address.is_some() && revision.as_ref() != Some(&applied.revision) {
+                        refresh = Some(this.refresh(&pod, &applied.revision, refresh).await);
+                    } else {
+                        refresh = None;
+                    }
+                }
+                (Replica { pod, revision }, refresh)
+            }
+        }));
+        let mut replicas = Vec::new();
+        for (replica, refresh) in synced.await {
+            self.refreshes.extend(refresh.map(|refresh| (replica.pod.uid.clone(), refresh)));
+            replicas.push(replica);
+        }
+        replicas
+    }
+
+    /// The node's status, from the leader if it is known. A short outage is bridged with the last one, which spares
+    /// every resource two writes.
+    pub async fn report(&mut self, replicas: &[Replica]) -> Option<Arc<Report>> {
+        let leader = self.last_report.as_ref().and_then(|(_, report)| report.leader.as_ref());
+        let answering = replicas.iter().filter(|replica| replica.revision.is_some()).map(|replica| &replica.pod);
+        let report = match answering.min_by_key(|pod| Some(&pod.name) != leader) {
+            Some(pod) => self.daemons.report(pod).await.map(Arc::new),
+            None => None,
+        };
+        if let Some(report) = report.as_ref().filter(|report| report.leader.is_some()) {
+            self.last_report = Some((Instant::now(), report.clone()));
+        }
+        let has_pods = replicas.iter().any(|replica| replica.pod.is_ready && replica.pod.deadline.is_none());
+        self.last_report.take_if(|(time, _)| !has_pods && report.is_none() || time.elapsed() > REPORT_TTL);
+        self.last_report.as_ref().map(|(_, report)| report.clone()).or(report)
+    }
+
+    /// kubelet updates a pod's volumes about once a minute, and at once when the pod changes.
+    async fn refresh(&self, pod: &Pod, revision: &str, earlier: Option<Refresh>) -> Refresh {
+        let attempts = match earlier.filter(|earlier| earlier.revision == revision) {
+            Some(earlier) if earlier.attempts >= MAX_REFRESHES || earlier.next > Instant::now() => return earlier,
+            earlier => earlier.map_or(0, |earlier| earlier.attempts),
+        };
+        let annotations = json!({"rhio.hiro.io/config-refresh": format!("{revision} {}", Timestamp::now())});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        let params = PatchParams { field_manager: Some(MANAGER.into()), ..Default::default() };
+        let api = self.cluster.api(&self.namespace, &cluster::pods());
+        self.check(pod, self.cluster.call(api.patch(&pod.name, &params, &patch)).await);
+        let next = Instant::now() + REFRESH_BACKOFF * 2u32.pow(attempts);
+        Refresh { revision: revision.into(), attempts: attempts + 1, next }
+    }
+
+    async fn delete(&self, pod: &Pod, removal: Removal) {
+        let params = DeleteParams {
+            grace_period_seconds: (removal == Removal::Lost).then_some(0),
+            preconditions: Some(Preconditions { uid: Some(pod.uid.clone()), resource_version: None }),
+            ..Default::default()
+        };
+        let (namespace, api) = (&self.namespace, self.cluster.api(&self.namespace, &cluster::pods()));
+        info!(
+            code = "operator_deleting_pod",
+            namespace,
+            pod = pod.name,
+            ?removal,
+            "deleting a pod that blocks its StatefulSet"
+        );
+        self.check(pod, self.cluster.call(api.delete(&pod.name, &params)).await);
+    }
+
+    fn check<T>(&self, pod: &Pod, result: Result<T, Failure>) {
+        if let Some(error) = result.err().filter(|failure| !failure.is_stale()).map(|failure| failure.to_string()) {
+            let namespace = &self.namespace;
+            warn!(code = "operator_request_failed", namespace, pod = pod.name, error, "a request failed; retrying");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Reconciles one `RhioService` and its publications and subscriptions.
+
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::cache::Cache;
+use super::cluster::ObjectKind;
+use super::objects::{Error, Objects};
+use super::replicas::Replicas;
+use super::statuses::Statuses;
+use crate::api::{Resource, ServiceSpec};
+use crate::plan::admission::{Member, accepted, admit};
+use crate::plan::credentials::{self, Credentials};
+use crate::plan::workload::{Workload, stateful_set_name};
+use crate::plan::{Problem, config};
+use crate::report::daemon::Report;
+use crate::report::replication::{self, Context};
+use crate::report::service::{self, Applied, Observed};
+
+/// What the services of a namespace share.
+pub struct Shared {
+    pub cache: Arc<Cache>,
+    pub objects: Objects,
+    pub statuses: Statuses,
+    pub default_image: Option<String>,
+}
+
+pub struct Service {
+    replicas: Replicas,
+    members: Vec<Member>,
+    /// The UIDs and generations that `members` was decided on.
+    admitted: Vec<(String, i64)>,
+    revision: Option<String>,
+    /// Passes in a row that ended in a transient error.
+    failures: u32,
+}
+
+/// Transient errors reach the status only after this many passes.
+const MAX_SILENT_FAILURES: u32 = 10;
+
+impl Service {
+    pub fn new(replicas: Replicas) -> Self {
+        Self { replicas, members: Vec::new(), admitted: Vec::new(), revision: None, failures: 0 }
+    }
+
+    /// Applies the objects, polls the pods, and queues the statuses.
+    pub async fn reconcile(&mut self, shared: &mut Shared, resource: &Arc<Resource>, resources: Vec<Arc<Resource>>) {
+        let spec = resource.spec::<ServiceSpec>().map_err(Problem::from);
+        let operation = spec.as_ref().map(|spec| spec.cluster_operation).unwrap_or_default();
+        self.admit(&shared.statuses, resource, spec.as_ref().ok(), resources);
+        let applied = match &spec {
+            Ok(_) if operation.reconciliation_paused => {
+                Err(Problem::new("ReconciliationPaused", "spec.clusterOperation.reconciliationPaused is set").into())
+            }
+            Ok(spec) => self.apply(shared, resource, spec).await,
+            Err(problem) => Err(problem.clone().into()),
+        };
+        self.failures = if matches!(applied, Err(Error::Transient(_))) { self.failures.saturating_add(1) } else { 0 };
+        if (1..=MAX_SILENT_FAILURES).contains(&self.failures) {
+            return;
+        }
+        let applied = applied.map_err(|(Error::Refused(problem) | Error::Transient(problem))| problem);
+
+        let pods = shared.cache.pods(&stateful_set_name(&resource.name));
+        let replicas = self.replicas.sync(pods, applied.as_ref().ok()).await;
+        let report = self.replicas.report(&replicas).await;
+        let report = with_leader(report.as_deref(), || service::unavailable(operation, &replicas));
+        let (applied, report) = (applied.as_ref(), report.as_ref().copied());
+
+        let observed = Observed { resource, operation, applied, replicas: &replicas, report, members: &self.members };
+        shared.statuses.queue(resource, |previous| service::status(observed, previous));
+        let context = Context { service: &resource.name, revision: applied.map(|it| it.revision.as_str()), report };
+        for member in &self.members {
+            shared.statuses.queue(&member.resource, |previous| replication::assigned(member, context, previous));
+        }
+    }
+
+    /// Decides again only if a spec has changed.
+    fn admit(
+        &mut self,
+        statuses: &Statuses,
+        service: &Resource,
+        spec: Option<&ServiceSpec>,
+        resources: Vec<Arc<Resource>>,
+    ) {
+        let all = resources.iter().map(|resource| &**resource).chain([service]);
+        let input: Vec<_> = all.map(|resource| (resource.uid.clone(), resource.generation)).collect();
+        if input == self.admitted {
+            // Both are ordered by kind and name. The resources have newer statuses.
+            return self.members.iter_mut().zip(resources).for_each(|(member, resource)| member.resource = resource);
+        }
+        self.admitted = input;
+        let is_running =
+            |resource: &Resource| replication::was_applied(resource, &statuses.previous(resource), &service.name);
+        self.members = match spec {
+            Some(spec) => tokio::task::block_in_place(|| admit(&spec.configuration, resources, is_running)),
+            None => {
+                resources.into_iter().map(|resource| Member { resource, entries: Vec::new(), refusal: None }).collect()
+            }
+        };
+    }
+
+    /// Nothing is written until the spec and all Secrets are valid, so a mistake leaves the running pods alone.
+    async fn apply(&mut self, shared: &mut Shared, resource: &Resource, spec: &ServiceSpec) -> Result<Applied, Error> {
+        let (objects, settings) = (&mut shared.objects, &spec.configuration);
+        let workload = Workload::new(resource, spec, shared.default_image.as_deref())?;
+        let key_secret = &settings.private_key_secret;
+        let public_key = credentials::public_key(key_secret, &objects.secret(key_secret).await?)?;
+        let mut credentials = Credentials::default();
+        for (purpose, name) in credentials::references(settings) {
+            credentials.add(purpose, name, &objects.secret(name).await?)?;
+        }
+        config::check(settings, &credentials)?;
+
+        objects.apply(ObjectKind::Service, &workload.service()).await?;
+        let secret = objects.apply(ObjectKind::Secret, &workload.secret(&credentials)).await?;
+        let config = config::render(settings, accepted(&self.members), &credentials, &secret.version);
+        objects.apply(ObjectKind::ConfigMap, &workload.config_map(&config.text)).await?;
+        let rollout = objects.apply(ObjectKind::StatefulSet, &workload.stateful_set(&public_key)).await?.rollout;
+
+        let revision = config.revision;
+        if self.revision.replace(revision.clone()).as_ref() != Some(&revision) {
+            let (namespace, service) = (&resource.namespace, &resource.name);
+            info!(code = "operator_config_applied", namespace, service, revision, "applied the configuration");
+        }
+        Ok(Applied { revision, public_key, rollout })
+    }
+}
+
+/// A standby without a leader lists no entries; only its most severe problem is of use.
+fn with_leader(report: Option<&Report>, unavailable: impl FnOnce() -> Problem) -> Result<&Report, Problem> {
+    match report {
+        Some(report) if report.leader.is_some() => Ok(report),
+        _ => Err(report.and_then(|report| report.problems.first().cloned()).unwrap_or_else(unavailable)),
+    }
+}

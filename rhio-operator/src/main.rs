@@ -1,0 +1,135 @@
+//! The command line of `rhio-operator`.
+
+use std::io::Write;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::Context;
+use axum::Router;
+use axum::http::StatusCode;
+use axum::routing::get;
+use clap::{Args, Parser};
+use rhio_operator::controller::{self, Settings};
+use rhio_operator::{api, secrets};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+
+/// Runs rhio on Kubernetes from custom resources.
+#[derive(Parser)]
+#[command(version)]
+enum Command {
+    /// Run the operator, with the pod's service account or the kubeconfig
+    Run(Run),
+    /// Print the CustomResourceDefinitions
+    Crd,
+    /// Print a Secret with a new private key
+    CreatePrivateKeySecret {
+        /// The Secret's name
+        #[arg(long, default_value = "rhio-private-key")]
+        name: String,
+    },
+    /// Print a Secret with NATS credentials
+    CreateNatsSecret {
+        /// The Secret's name
+        #[arg(long, default_value = "rhio-nats-credentials")]
+        name: String,
+        /// The NATS user
+        #[arg(short, long)]
+        username: String,
+        /// Its password
+        #[arg(short, long, env = "NATS_PASSWORD", hide_env_values = true, allow_hyphen_values = true)]
+        password: String,
+    },
+    /// Print a Secret with S3 credentials
+    CreateS3Secret {
+        /// The Secret's name
+        #[arg(long, default_value = "rhio-s3-credentials")]
+        name: String,
+        /// The access key ID
+        #[arg(short, long)]
+        access_key: String,
+        /// The secret access key
+        #[arg(short, long, env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true, allow_hyphen_values = true)]
+        secret_key: String,
+    },
+}
+
+#[derive(Args)]
+struct Run {
+    /// Watch only this namespace [default: all]
+    #[arg(long, env = "WATCH_NAMESPACE", value_name = "NAMESPACE")]
+    watch_namespace: Option<String>,
+    /// The image of services that name none, or the original rhio's
+    #[arg(long, value_name = "IMAGE")]
+    daemon_image: Option<String>,
+    /// Port of /livez and /readyz; 0 disables them
+    #[arg(long, default_value_t = 8080, value_name = "PORT")]
+    http_bind_port: u16,
+    /// error, warn, info or debug
+    #[arg(long, default_value = "info", value_name = "LEVEL")]
+    log_level: LevelFilter,
+}
+
+fn main() -> ExitCode {
+    let output = match Command::parse() {
+        Command::Run(options) => run(options).map(|()| String::new()),
+        Command::Crd => api::crds(),
+        Command::CreatePrivateKeySecret { name } => secrets::private_key(&name),
+        Command::CreateNatsSecret { name, username, password } => {
+            secrets::credentials(&name, &[("username", &username), ("password", &password)])
+        }
+        Command::CreateS3Secret { name, access_key, secret_key } => {
+            secrets::credentials(&name, &[("access_key", &access_key), ("secret_key", &secret_key)])
+        }
+    };
+    match output.and_then(|text| Ok(std::io::stdout().write_all(text.as_bytes())?)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("rhio-operator: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn run(options: Run) -> anyhow::Result<()> {
+    // Libraries stay silent: kube logs a response that it cannot parse, and that may be a Secret.
+    let filter = Targets::new().with_target("rhio_operator", options.log_level);
+    let format = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(std::io::stderr);
+    tracing_subscriber::registry().with(format).with(filter).init();
+    // This fails only if a provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let client = kube::Client::try_default().await.context("found no cluster; run in a pod or set KUBECONFIG")?;
+    let mut settings = Settings::default();
+    settings.namespace = options.watch_namespace.filter(|namespace| !namespace.is_empty());
+    settings.daemon_image = options.daemon_image.filter(|image| !image.is_empty());
+    let is_ready = Arc::new(AtomicBool::new(false));
+    tokio::select! {
+        Err(error) = controller::run(client, settings, || is_ready.store(true, Ordering::Relaxed)) => Err(error),
+        served = serve_probes(options.http_bind_port, is_ready.clone()), if options.http_bind_port != 0 => served,
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    }
+}
+
+async fn serve_probes(port: u16, is_ready: Arc<AtomicBool>) -> anyhow::Result<()> {
+    let listener = match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
+        Ok(listener) => listener,
+        Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
+            .await
+            .with_context(|| format!("cannot listen on port {port}; set --http-bind-port"))?,
+    };
+    let readiness = async move || match is_ready.load(Ordering::Relaxed) {
+        true => (StatusCode::OK, "ok\n"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "not every kind has been listed; see the log\n"),
+    };
+    let routes = Router::new().route("/livez", get("ok\n")).route("/readyz", get(readiness));
+    Ok(axum::serve(listener, routes).await?)
+}

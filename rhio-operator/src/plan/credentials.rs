@@ -1,0 +1,111 @@
+//! What the daemon needs from the user's Secrets.
+//!
+//! The entries are copied to a Secret of the operator's. kubelet never refreshes an immutable Secret, even a recreated
+//! one, and mounting another Secret would restart the pods.
+
+use std::collections::BTreeMap;
+
+use p2panda_core::SigningKey;
+
+use super::Problem;
+use crate::api::Configuration;
+
+/// The entries of a Secret.
+pub type SecretData = BTreeMap<String, Vec<u8>>;
+
+/// The entry of `privateKeySecret` that holds the key.
+pub const PRIVATE_KEY_ENTRY: &str = "secretKey";
+
+/// What a Secret is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// `nats.credentialsSecret`
+    NatsLogin,
+    /// `nats.tlsSecret`
+    NatsTls,
+    /// `s3.credentialsSecret`
+    S3Login,
+    /// `s3.tlsSecret`
+    S3Tls,
+}
+
+impl Purpose {
+    /// Pairs of a Secret's entry and the key in `config.yaml` that takes its file. The first entry for a key wins.
+    fn entries(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::NatsLogin => &[
+                ("username", "nats.credentials.username_file"),
+                ("password", "nats.credentials.password_file"),
+                ("token", "nats.credentials.token_file"),
+                ("nkey", "nats.credentials.nkey_file"),
+                ("creds", "nats.credentials.creds_file"),
+            ],
+            Self::NatsTls => &[("ca.crt", "nats.tls.ca"), ("tls.crt", "nats.tls.cert"), ("tls.key", "nats.tls.key")],
+            Self::S3Login => &[
+                ("access_key", "s3.credentials.access_key_file"),
+                ("secret_key", "s3.credentials.secret_key_file"),
+                ("session_token", "s3.credentials.session_token_file"),
+                ("security_token", "s3.credentials.session_token_file"),
+            ],
+            Self::S3Tls => &[("ca.crt", "s3.ca")],
+        }
+    }
+}
+
+/// The Secrets that a service names, besides the private key's.
+pub fn references(service: &Configuration) -> Vec<(Purpose, &str)> {
+    let s3 = service.s3.as_ref();
+    let all = [
+        (Purpose::NatsLogin, service.nats.credentials_secret.as_deref()),
+        (Purpose::NatsTls, service.nats.tls_secret.as_deref()),
+        (Purpose::S3Login, s3.and_then(|s3| s3.credentials_secret.as_deref())),
+        (Purpose::S3Tls, s3.and_then(|s3| s3.tls_secret.as_deref())),
+    ];
+    all.into_iter().filter_map(|(purpose, name)| Some((purpose, name.filter(|name| !name.is_empty())?))).collect()
+}
+
+/// File contents by their key in `config.yaml`. It has no `Debug`, so that it cannot be logged.
+#[derive(Default)]
+pub struct Credentials(BTreeMap<&'static str, Vec<u8>>);
+
+impl Credentials {
+    /// Adds the entries of the Secret `name`. Empty entries count as absent.
+    ///
+    /// # Errors
+    /// If it has none of the entries for that purpose.
+    pub fn add(&mut self, purpose: Purpose, name: &str, secret: &SecretData) -> Result<(), Problem> {
+        let before = self.0.len();
+        for (entry, key) in purpose.entries() {
+            if let Some(content) = secret.get(*entry).filter(|content| !content.trim_ascii().is_empty()) {
+                self.0.entry(key).or_insert_with(|| content.clone());
+            }
+        }
+        // The original rhio connects anonymously with an empty NATS Secret.
+        let is_anonymous = purpose == Purpose::NatsLogin && secret.values().all(Vec::is_empty);
+        if self.0.len() > before || is_anonymous {
+            return Ok(());
+        }
+        let expected: Vec<_> = purpose.entries().iter().map(|(entry, _)| *entry).collect();
+        Err(Problem::new("InvalidSecret", format!("Secret \"{name}\" has none of the entries {}", expected.join(", "))))
+    }
+
+    /// Each file's key in `config.yaml`, which is also its name, and its content.
+    pub fn files(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+        self.0.iter().map(|(key, content)| (*key, content.as_slice()))
+    }
+}
+
+/// The public key of the private key in the Secret `name`.
+///
+/// # Errors
+/// If the Secret holds no valid key.
+pub fn public_key(name: &str, secret: &SecretData) -> Result<String, Problem> {
+    let mut key = [0; 32];
+    match secret.get(PRIVATE_KEY_ENTRY).map(|text| hex::decode_to_slice(text.trim_ascii(), &mut key)) {
+        Some(Ok(())) => Ok(SigningKey::from_bytes(&key).verifying_key().to_hex()),
+        _ => Err(Problem::new(
+            "InvalidSecret",
+            format!("Secret \"{name}\" needs the entry {PRIVATE_KEY_ENTRY} with 64 hex digits"),
+        )),
+    }
+}

@@ -1,0 +1,13 @@
+//! What the resources of a namespace should become. No IO.
+
+pub mod admission;
+pub mod config;
+pub mod credentials;
+pub mod entries;
+pub mod membership;
+pub mod pods;
+mod problem;
+pub mod takeover;
+pub mod workload;
+
+pub use problem::Problem;

@@ -1,0 +1,65 @@
+//! Whether an existing object may be applied over, and how its creator's fields are taken over.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntry};
+use kube::ResourceExt;
+use kube::core::DynamicObject;
+use serde_json::Value;
+
+use super::workload::MANAGER;
+
+/// Whether `existing` belongs to the service that owns `desired`, to an earlier one of its name, or to the original
+/// rhio's. Anything else merely has the same name.
+pub fn may_adopt(existing: &DynamicObject, desired: &Value) -> bool {
+    let service = desired.pointer("/metadata/ownerReferences/0/name").and_then(Value::as_str);
+    if let owners @ [_, ..] = existing.owner_references() {
+        return owners.iter().any(|owner| owner.kind == "RhioService" && Some(owner.name.as_str()) == service);
+    }
+    let label = |name: &str| existing.labels().get(&format!("app.kubernetes.io/{name}")).map(String::as_str);
+    if label("managed-by") == Some("Helm") {
+        return false;
+    }
+    let is_labelled =
+        (label("name"), label("instance"), label("role-group")) == (Some("rhio"), service, Some("default"));
+    let selector = existing.data.pointer("/spec/selector");
+    let config = existing.data.pointer("/data/config.yaml").and_then(Value::as_str);
+    is_labelled
+        || (selector.is_some() && selector == desired.pointer("/spec/selector"))
+        || config.is_some_and(|config| config.contains("network_id"))
+}
+
+/// The `managedFields` in which the operator owns what the object's creator did; `None` if it already does.
+///
+/// Server-side apply removes only the applier's own fields, so the original rhio's variables and mounts would stay.
+/// Fields that others have added, such as a load balancer's annotations, keep their owners.
+pub fn transfer_fields(entries: &[ManagedFieldsEntry]) -> Option<Vec<ManagedFieldsEntry>> {
+    let is_ours = |entry: &ManagedFieldsEntry| {
+        entry.manager.as_deref() == Some(MANAGER) && entry.operation.as_deref() == Some("Apply")
+    };
+    let is_creator = |entry: &ManagedFieldsEntry| {
+        let owns = |path| entry.fields_v1.as_ref().is_some_and(|fields| fields.0.pointer(path).is_some());
+        owns("/f:spec/f:selector") || owns("/f:data/f:config.yaml")
+    };
+    let (taken, mut kept): (Vec<_>, Vec<_>) =
+        entries.iter().cloned().partition(|entry| is_ours(entry) || is_creator(entry));
+    let creator = taken.iter().find(|entry| !is_ours(entry))?.clone();
+    let fields = taken.into_iter().filter_map(|entry| entry.fields_v1).map(|fields| fields.0).reduce(union);
+    kept.push(ManagedFieldsEntry {
+        manager: Some(MANAGER.into()),
+        operation: Some("Apply".into()),
+        fields_v1: fields.map(FieldsV1),
+        ..creator
+    });
+    Some(kept)
+}
+
+fn union(a: Value, b: Value) -> Value {
+    let (Value::Object(mut all), Value::Object(more)) = (a, b) else { return Value::Null };
+    for (key, fields) in more {
+        let merged = match all.remove(&key) {
+            Some(known) => union(known, fields),
+            None => fields,
+        };
+        all.insert(key, merged);
+    }
+    all.into()
+}

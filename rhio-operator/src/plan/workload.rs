@@ -1,0 +1,280 @@
+//! The objects of a service, as they are applied. Names and the selector are those of the original rhio.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::jiff::{Span, SpanRelativeTo};
+use serde_json::{Value, json};
+
+use super::Problem;
+use super::config::{BLOBS_DIR, CONFIG_DIR, HTTP_PORT, KEY_DIR, KEY_FILE, PEER_PORT, without_nulls};
+use super::credentials::{Credentials, PRIVATE_KEY_ENTRY};
+use crate::api::{Image, ListenerClass, PullPolicy, Resource, ServiceSpec};
+
+/// The field manager, and the value of the label `app.kubernetes.io/managed-by`.
+pub const MANAGER: &str = "rhio-operator";
+/// Selects the objects and pods of every service, the original rhio's included.
+pub const SELECTOR: &str =
+    "app.kubernetes.io/name=rhio,app.kubernetes.io/component=server,app.kubernetes.io/role-group=default";
+
+/// A pod's revision label is the StatefulSet's name and 11 more characters, and has at most 63.
+const MAX_NAME: usize = 37;
+/// The daemon shuts down within 10 s.
+const DEFAULT_GRACE_SECONDS: i64 = 15;
+/// How long a pod stays bound to a lost machine. Kubernetes' default is 300.
+const LOST_NODE_SECONDS: i64 = 10;
+/// The images of the original rhio, which cannot run this configuration.
+const ORIGINAL_REGISTRY: &str = "hiro-microdatacenters-bv/";
+
+/// The name of a service's StatefulSet.
+pub fn stateful_set_name(service: &str) -> String {
+    format!("{service}-server-default")
+}
+
+/// Builds the objects of one service.
+pub struct Workload<'a> {
+    resource: &'a Resource,
+    spec: &'a ServiceSpec,
+    image: (String, PullPolicy),
+    grace_seconds: i64,
+}
+
+impl<'a> Workload<'a> {
+    /// `default_image` runs unless the spec names an image of this daemon.
+    ///
+    /// # Errors
+    /// If the name, the image or the grace period cannot be used.
+    pub fn new(resource: &'a Resource, spec: &'a ServiceSpec, default_image: Option<&str>) -> Result<Self, Problem> {
+        let name = &resource.name;
+        if name.len() > MAX_NAME || name.contains('.') || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
+            let message = format!("metadata.name: expected a letter first, no dots, and at most {MAX_NAME} characters");
+            return Err(Problem::invalid(message));
+        }
+        let grace = spec.cluster_config.graceful_shutdown_timeout.as_deref();
+        let grace_seconds = grace.map_or(Ok(DEFAULT_GRACE_SECONDS), grace_seconds)?;
+        Ok(Self { resource, spec, image: image(&spec.image, default_image)?, grace_seconds })
+    }
+
+    /// The Service that peers dial.
+    pub fn service(&self) -> Value {
+        let config = &self.spec.cluster_config;
+        let kind = match config.listener_class {
+            ListenerClass::ClusterInternal => "ClusterIP",
+            ListenerClass::ExternalUnstable => "NodePort",
+            ListenerClass::ExternalStable => "LoadBalancer",
+        };
+        let node_port = config.node_port.filter(|_| config.listener_class != ListenerClass::ClusterInternal);
+        let mut ports = vec![json!({"name": "rhio", "port": PEER_PORT, "protocol": "UDP", "nodePort": node_port})];
+        // The status routes are unauthenticated, so a load balancer does not get them.
+        if config.listener_class != ListenerClass::ExternalStable {
+            ports.push(json!({"name": "health", "port": HTTP_PORT, "protocol": "TCP"}));
+        }
+        without_nulls(json!({
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": self.metadata(&self.resource.name),
+            "spec": {"type": kind, "selector": self.selector(), "ports": ports},
+        }))
+    }
+
+    /// The copy of the credentials.
+    pub fn secret(&self, credentials: &Credentials) -> Value {
+        let data: BTreeMap<_, _> =
+            credentials.files().map(|(name, content)| (name, ByteString(content.into()))).collect();
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": self.metadata(&self.secret_name()), "data": data})
+    }
+
+    /// The ConfigMap with this configuration.
+    pub fn config_map(&self, config: &str) -> Value {
+        let metadata = self.metadata(&self.resource.name);
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"config.yaml": config}})
+    }
+
+    /// The number of pods that should run.
+    pub fn replicas(&self) -> i32 {
+        if self.spec.cluster_operation.stopped { 0 } else { self.spec.replicas.unwrap_or(1) }
+    }
+
+    /// The StatefulSet. Of the configuration, only what a reload cannot apply is in its pod template.
+    pub fn stateful_set(&self, public_key: &str) -> Value {
+        let name = stateful_set_name(&self.resource.name);
+        let annotations = json!({
+            "rhio.hiro.io/public-key": public_key,
+            "rhio.hiro.io/network-id": self.spec.configuration.network_id,
+        });
+        without_nulls(json!({
+            "apiVersion": "apps/v1",
+            "kind": "StatefulSet",
+            "metadata": self.metadata(&name),
+            "spec": {
+                "replicas": self.replicas(),
+                "serviceName": name,
+                "podManagementPolicy": "Parallel",
+                "selector": {"matchLabels": self.selector()},
+                "template": {"metadata": {"labels": self.labels(), "annotations": annotations}, "spec": self.pod()},
+            },
+        }))
+    }
+
+    fn pod(&self) -> Value {
+        let config = &self.spec.cluster_config;
+        let affinity = config.affinity.clone().unwrap_or_default();
+        let non_root = || {
+            json!({
+                "runAsNonRoot": true,
+                "runAsUser": 65532,
+                "runAsGroup": 65532,
+                "fsGroup": 65532,
+                "seccompProfile": {"type": "RuntimeDefault"},
+            })
+        };
+        json!({
+            "serviceAccountName": config.service_account_name.as_deref().unwrap_or("default"),
+            "automountServiceAccountToken": false,
+            "enableServiceLinks": false,
+            "imagePullSecrets": self.spec.image.pull_secrets,
+            "terminationGracePeriodSeconds": self.grace_seconds,
+            "securityContext": config.pod_security_context.clone().unwrap_or_else(non_root),
+            "nodeSelector": affinity.node_selector,
+            "affinity": {
+                "nodeAffinity": affinity.node_affinity,
+                "podAffinity": affinity.pod_affinity,
+                "podAntiAffinity": affinity.pod_anti_affinity.unwrap_or_else(|| self.spread()),
+            },
+            "tolerations": tolerations(config.tolerations.clone().unwrap_or_default()),
+            "containers": [self.container()],
+            "volumes": [
+                // One volume, so that kubelet swaps the configuration and its credentials together. A taken-over
+                // StatefulSet has a volume "config" of another type, which server-side apply would merge with it.
+                {"name": "configuration", "projected": {"defaultMode": 0o440, "sources": [
+                    {"configMap": {"name": self.resource.name}},
+                    {"secret": {"name": self.secret_name()}},
+                ]}},
+                {"name": "private-key", "secret": {
+                    "secretName": self.spec.configuration.private_key_secret,
+                    "defaultMode": 0o440,
+                    "items": [{"key": PRIVATE_KEY_ENTRY, "path": KEY_FILE}],
+                }},
+                {"name": "blobs", "emptyDir": {}},
+                {"name": "tmp", "emptyDir": {}},
+            ],
+        })
+    }
+
+    fn container(&self) -> Value {
+        // Not /readyz: one resource with a missing stream would take every pod out of the Service.
+        let probe = |period: u32, failures: u32| {
+            let request = json!({"path": "/livez", "port": HTTP_PORT});
+            json!({"httpGet": request, "periodSeconds": period, "timeoutSeconds": 5, "failureThreshold": failures})
+        };
+        let resources = || json!({"requests": {"cpu": "250m", "memory": "128Mi"}, "limits": {"memory": "1Gi"}});
+        json!({
+            "name": "rhio",
+            "image": self.image.0,
+            "imagePullPolicy": self.image.1,
+            "command": ["rhio"],
+            "args": ["-c", format!("{CONFIG_DIR}/config.yaml")],
+            // Here `kubectl exec … -- rhio status` finds the configuration.
+            "workingDir": CONFIG_DIR,
+            "terminationMessagePolicy": "FallbackToLogsOnError",
+            "ports": [
+                {"name": "rhio", "containerPort": PEER_PORT, "protocol": "UDP"},
+                {"name": "health", "containerPort": HTTP_PORT, "protocol": "TCP"},
+            ],
+            "startupProbe": probe(1, 60),
+            "livenessProbe": probe(10, 3),
+            "readinessProbe": probe(2, 3),
+            "resources": self.spec.cluster_config.resources.clone().unwrap_or_else(resources),
+            "securityContext": {
+                "allowPrivilegeEscalation": false,
+                "readOnlyRootFilesystem": true,
+                "capabilities": {"drop": ["ALL"]},
+            },
+            "volumeMounts": [
+                {"name": "configuration", "mountPath": CONFIG_DIR, "readOnly": true},
+                {"name": "private-key", "mountPath": KEY_DIR, "readOnly": true},
+                {"name": "blobs", "mountPath": BLOBS_DIR},
+                {"name": "tmp", "mountPath": "/tmp"},
+            ],
+        })
+    }
+
+    fn spread(&self) -> Value {
+        let terms = [("kubernetes.io/hostname", 100), ("topology.kubernetes.io/zone", 50)].map(|(key, weight)| {
+            let term = json!({"topologyKey": key, "labelSelector": {"matchLabels": self.selector()}});
+            json!({"weight": weight, "podAffinityTerm": term})
+        });
+        json!({"preferredDuringSchedulingIgnoredDuringExecution": terms})
+    }
+
+    fn secret_name(&self) -> String {
+        format!("{}-operator-credentials", self.resource.name)
+    }
+
+    fn selector(&self) -> BTreeMap<&str, &str> {
+        let common = SELECTOR.split(',').filter_map(|label| label.split_once('='));
+        common.chain([("app.kubernetes.io/instance", self.resource.name.as_str())]).collect()
+    }
+
+    fn labels(&self) -> BTreeMap<&str, &str> {
+        self.selector().into_iter().chain([("app.kubernetes.io/managed-by", MANAGER)]).collect()
+    }
+
+    fn metadata(&self, name: &str) -> Value {
+        let owner = self.resource.reference();
+        json!({
+            "name": name,
+            "namespace": owner.namespace,
+            "labels": self.labels(),
+            // No blockOwnerDeletion: adding it to an existing object can need the right to delete that object.
+            "ownerReferences": [{
+                "apiVersion": owner.api_version,
+                "kind": owner.kind,
+                "name": owner.name,
+                "uid": owner.uid,
+                "controller": true,
+            }],
+        })
+    }
+}
+
+fn image(image: &Image, default: Option<&str>) -> Result<(String, PullPolicy), Problem> {
+    let from_repo = image.repo.as_ref().zip(image.product_version.as_ref()).map(|(repo, version)| {
+        let suffix = image.stackable_version.as_ref().map(|version| format!("-stackable{version}"));
+        format!("{repo}/rhio:{version}{}", suffix.unwrap_or_default())
+    });
+    let named = image.custom.clone().or(from_repo);
+    match (named.filter(|name| !name.to_ascii_lowercase().contains(ORIGINAL_REGISTRY)), default) {
+        (Some(name), _) => Ok((name, image.pull_policy.unwrap_or(PullPolicy::Always))),
+        (None, Some(name)) => Ok((name.into(), image.pull_policy.unwrap_or(PullPolicy::IfNotPresent))),
+        (None, None) => Err(Problem::invalid(
+            "spec.image names no image, or the original rhio's; set spec.image.custom or the operator's --daemon-image",
+        )),
+    }
+}
+
+fn grace_seconds(text: &str) -> Result<i64, Problem> {
+    let duration = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    match duration {
+        Ok(duration) if !duration.is_negative() => Ok(duration.as_secs().max(1)),
+        _ => Err(Problem::invalid(format!(
+            "spec.clusterConfig.gracefulShutdownTimeout: found \"{text}\", expected a duration such as 30s"
+        ))),
+    }
+}
+
+/// The user's tolerations, and one for each taint of a lost machine that they do not cover.
+fn tolerations(mut all: Vec<Value>) -> Vec<Value> {
+    for taint in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
+        let matches = |toleration: &Value, field, wanted| {
+            toleration.get(field).and_then(Value::as_str).is_none_or(|value| value.is_empty() || value == wanted)
+        };
+        if !all.iter().any(|toleration| matches(toleration, "key", taint) && matches(toleration, "effect", "NoExecute"))
+        {
+            all.push(
+                json!({"key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": LOST_NODE_SECONDS}),
+            );
+        }
+    }
+    all
+}

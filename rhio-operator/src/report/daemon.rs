@@ -1,0 +1,129 @@
+//! The part of the daemon's `/api/v1/status` that the operator reads. States stay text, because the daemon may be of a
+//! newer release.
+
+use std::collections::HashMap;
+
+use serde::Deserialize;
+
+use crate::api::Kind;
+use crate::plan::Problem;
+use crate::plan::config::camel_case;
+use crate::plan::entries::EntryId;
+
+/// A node's status.
+#[derive(Debug, Deserialize)]
+#[serde(from = "Response")]
+pub struct Report {
+    /// The `config_revision` of the listed entries.
+    pub revision: Option<String>,
+    /// The key that it runs with.
+    pub public_key: String,
+    /// The name of the leader's pod.
+    pub leader: Option<String>,
+    /// Whether NATS, the state stream or the UDP port is unavailable.
+    pub is_failing: bool,
+    /// Current problems, most severe first.
+    pub problems: Vec<Problem>,
+    pub(super) entries: HashMap<EntryId, Progress>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Progress {
+    pub state: String,
+    waits_for: Option<String>,
+    code: Option<String>,
+    remedy: Option<String>,
+    lag: Lag,
+    #[serde(default)]
+    pub obstacle_count: u64,
+}
+
+impl Progress {
+    /// The error that blocks it.
+    pub fn problem(&self) -> Option<Problem> {
+        Some(problem(self.code.as_deref().unwrap_or("waiting"), self.waits_for.as_ref()?, self.remedy.as_deref()))
+    }
+
+    pub fn lag(&self) -> Option<i64> {
+        self.lag.messages.or(self.lag.objects)
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct Lag {
+    messages: Option<i64>,
+    objects: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct Response {
+    config_revision: Option<String>,
+    public_key: String,
+    ha: Option<Ha>,
+    health: Health,
+    publications: Vec<Item>,
+    subscriptions: Vec<Item>,
+}
+
+#[derive(Deserialize)]
+struct Ha {
+    leader: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Health {
+    status: String,
+    problems: Vec<HealthProblem>,
+}
+
+#[derive(Deserialize)]
+struct HealthProblem {
+    what: String,
+    problem: String,
+    code: String,
+    remedy: String,
+}
+
+#[derive(Deserialize)]
+struct Item {
+    name: String,
+    stream: Option<String>,
+    bucket: Option<String>,
+    author: Option<String>,
+    prefix: Option<String>,
+    local_prefix: Option<String>,
+    #[serde(flatten)]
+    progress: Progress,
+}
+
+impl From<Response> for Report {
+    fn from(response: Response) -> Self {
+        let entry = |item: Item| {
+            let (kind, scope) = match (&item.author, &item.stream) {
+                (None, Some(_)) => (Kind::Stream, String::new()),
+                (None, None) => (Kind::Store, String::new()),
+                (Some(_), Some(_)) => (Kind::StreamSubscription, String::new()),
+                (Some(_), None) => {
+                    (Kind::StoreSubscription, item.local_prefix.into_iter().chain(item.prefix).collect())
+                }
+            };
+            let local = item.stream.or(item.bucket).unwrap_or_default();
+            (EntryId { kind, name: item.name, local, author: item.author.unwrap_or_default(), scope }, item.progress)
+        };
+        let health = |it: &HealthProblem| problem(&it.code, &format!("{}: {}", it.what, it.problem), Some(&it.remedy));
+        Self {
+            revision: response.config_revision,
+            public_key: response.public_key,
+            leader: response.ha.and_then(|ha| ha.leader),
+            is_failing: response.health.status == "Error",
+            problems: response.health.problems.iter().map(health).collect(),
+            entries: response.publications.into_iter().chain(response.subscriptions).map(entry).collect(),
+        }
+    }
+}
+
+/// The error code `stream-missing` becomes the reason `StreamMissing`.
+fn problem(code: &str, text: &str, remedy: Option<&str>) -> Problem {
+    let message = remedy.map_or_else(|| text.to_owned(), |remedy| format!("{text}; {remedy}"));
+    Problem::new(camel_case(&format!("-{code}")), message)
+}

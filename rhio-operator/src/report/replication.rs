@@ -1,0 +1,99 @@
+//! The status of a publication or subscription.
+
+use super::daemon::Report;
+use super::entries;
+use super::history::{READY, condition};
+use crate::api::{Kind, ReplicationStatus, Resource, State, Summary};
+use crate::plan::Problem;
+use crate::plan::admission::Member;
+use crate::plan::entries::Entry;
+
+/// What is known of the service that a resource belongs to.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// Its name.
+    pub service: &'a str,
+    /// The revision in its ConfigMap, or why that is not kept up to date.
+    pub revision: Result<&'a str, &'a Problem>,
+    /// The daemon's status, or why there is none.
+    pub report: Result<&'a Report, &'a Problem>,
+}
+
+/// Whether the service's daemon has loaded this generation of the resource before.
+pub fn was_applied(resource: &Resource, previous: &ReplicationStatus, service: &str) -> bool {
+    previous.summary.applied_generation == Some(resource.generation) && previous.service.as_deref() == Some(service)
+}
+
+/// The status of a resource that belongs to no service.
+pub fn unassigned(resource: &Resource, problem: &Problem) -> ReplicationStatus {
+    let conditions = ["Accepted", READY].map(|kind| condition(kind, Some(false), problem, resource.generation));
+    let summary = Summary { state: Some(State::Invalid), conditions: conditions.into(), ..Summary::default() };
+    status(resource, summary, &[], None)
+}
+
+/// The status of a service's resource.
+pub fn assigned(member: &Member, context: Context<'_>, previous: &ReplicationStatus) -> ReplicationStatus {
+    let (resource, service) = (&*member.resource, Some(context.service.to_owned()));
+    if let Some(refusal) = &member.refusal {
+        let summary = unassigned(resource, refusal).summary;
+        return ReplicationStatus { service, ..status(resource, summary, &member.entries, None) };
+    }
+    let is_loaded = matches!((context.revision, context.report), (Ok(revision), Ok(report)) if report.revision.as_deref() == Some(revision));
+    // Another resource's change makes a new revision, which must not make this one unready.
+    let is_applied = is_loaded || was_applied(resource, previous, context.service);
+    let of_service =
+        |problem: &Problem| Problem::new("ServiceNotReady", format!("RhioService \"{}\": {problem}", context.service));
+    let (state, why) = match (context.revision, context.report) {
+        (_, Ok(report)) if is_applied => progress(&member.entries, report),
+        (Err(problem), _) | (_, Err(problem)) => (State::Pending, of_service(problem)),
+        _ => (State::Pending, Problem::new("Reloading", "the daemon has not loaded this generation yet")),
+    };
+    let accepted = match context.revision {
+        Err(problem) if !is_applied => condition("Accepted", None, &of_service(problem), resource.generation),
+        _ => condition("Accepted", Some(true), &Problem::new("Accepted", ""), resource.generation),
+    };
+    let is_ready = matches!(state, State::Active | State::Paused | State::Degraded);
+    let report = context.report.ok().filter(|_| is_applied);
+    let summary = Summary {
+        applied_generation: is_applied.then_some(resource.generation),
+        state: Some(state),
+        lag: entries::lag(member.entries.iter(), report),
+        conditions: vec![accepted, condition(READY, Some(is_ready), &why, resource.generation)],
+        ..Summary::default()
+    };
+    ReplicationStatus { service, ..status(resource, summary, &member.entries, report) }
+}
+
+fn status(resource: &Resource, summary: Summary, entries: &[Entry], report: Option<&Report>) -> ReplicationStatus {
+    let list = Some(entries.iter().map(|entry| entries::status(entry, report)).collect());
+    let (subjects, buckets) = match resource.kind {
+        Kind::Store | Kind::StoreSubscription => (None, list),
+        _ => (list, None),
+    };
+    let summary = Summary { observed_generation: Some(resource.generation), ..summary };
+    ReplicationStatus { summary, service: None, subjects, buckets }
+}
+
+/// The state of the entry that is worst off.
+fn progress(entries: &[Entry], report: &Report) -> (State, Problem) {
+    let of_entry = |entry: &Entry| {
+        let name = &entry.id.name;
+        let starting = || (State::Pending, Problem::new("Starting", format!("\"{name}\" is starting")));
+        let Some(progress) = report.entries.get(&entry.id) else { return Some(starting()) };
+        match (progress.state.as_str(), progress.problem(), progress.obstacle_count) {
+            ("paused", ..) => Some((State::Paused, Problem::new("Paused", format!("\"{name}\" is paused")))),
+            (_, Some(Problem { reason, message }), _) => {
+                Some((State::Waiting, Problem::new(reason, format!("\"{name}\": {message}"))))
+            }
+            ("active", _, 0) => None,
+            ("active", _, count) => {
+                let message = format!("\"{name}\": {count} objects cannot be replicated; 'rhio status' lists them");
+                Some((State::Degraded, Problem::new("Obstacles", message)))
+            }
+            _ => Some(starting()),
+        }
+    };
+    let rank = |state| [State::Waiting, State::Pending, State::Degraded].iter().take_while(|it| **it != state).count();
+    let worst = entries.iter().filter_map(of_entry).min_by_key(|(state, _)| rank(*state));
+    worst.unwrap_or_else(|| (State::Active, Problem::new("Replicating", "")))
+}

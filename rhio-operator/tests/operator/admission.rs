@@ -1,0 +1,153 @@
+//! Which resources enter the configuration, and what it then says.
+
+use rhio_operator::api::Kind;
+use rhio_operator::plan::admission::{Member, accepted, admit};
+use rhio_operator::plan::config;
+use rhio_operator::plan::credentials::{Credentials, Purpose, SecretData};
+use rhio_operator::plan::membership::service_of;
+use serde_json::{Value, json};
+
+use crate::support::{PEER, members, resource, service, stream};
+
+fn refusals(members: &[Member]) -> Vec<String> {
+    let line =
+        |member: &Member| member.refusal.as_ref().map(|it| format!("{} {}: {it}", member.resource.name, it.reason));
+    members.iter().filter_map(line).collect()
+}
+
+fn secret(entries: &[(&str, &str)]) -> SecretData {
+    entries.iter().map(|(entry, content)| (entry.to_string(), content.as_bytes().into())).collect()
+}
+
+#[test]
+fn every_optional_field_reaches_a_configuration_that_the_daemon_accepts() {
+    let subject = json!({"name": "m", "subject": "m.>", "stream": "M", "localSubject": "berlin.m.>", "start": 7});
+    let bucket =
+        json!({"remoteBucket": "far", "localBucket": "near", "prefix": "a/", "localPrefix": "b/", "deletes": "follow"});
+    let members = members(&[
+        resource(Kind::Stream, "a", 0, json!({"streamName": "S", "subjects": ["s.>"], "allow": ["berlin"]})),
+        resource(Kind::Store, "b", 0, json!({"buckets": ["own"], "prefix": "p/", "exclude": ["*.tmp"]})),
+        resource(
+            Kind::StreamSubscription,
+            "c",
+            0,
+            json!({"node": "berlin", "paused": true, "subscriptions": [subject]}),
+        ),
+        resource(Kind::StoreSubscription, "d", 0, json!({"publicKey": PEER.to_uppercase(), "buckets": [bucket]})),
+    ]);
+    assert_eq!(refusals(&members), [""; 0]);
+    let text = config::render(&service().configuration, accepted(&members), &Credentials::default(), "1").text;
+    rhio::config::validate(&text).unwrap();
+    let config: Value = serde_json::from_str(&text).unwrap();
+    let publish = json!({
+        "nats_subjects": [{"subject": "s.>", "stream": "S", "allow": ["berlin"]}],
+        "s3_buckets": [{"bucket": "own", "prefix": "p/", "exclude": ["*.tmp"]}],
+    });
+    let subscribe = json!({
+        "nats_subjects": [{
+            "name": "m", "public_key": PEER, "subject": "m.>", "stream": "M", "local_subject": "berlin.m.>", "start": 7, "paused": true,
+        }],
+        "s3_buckets": [{
+            "public_key": PEER, "remote_bucket": "far", "local_bucket": "near", "prefix": "a/", "local_prefix": "b/", "deletes": "follow",
+        }],
+    });
+    assert_eq!((&config["publish"], &config["subscribe"]), (&publish, &subscribe));
+}
+
+#[test]
+fn invalid_resources_fail_alone_among_many() {
+    let mut resources: Vec<_> = (0..100).map(|n| stream(&format!("ok-{n}"), n, &[&format!("s.{n}")])).collect();
+    resources.extend([
+        stream("bad-subject", 3, &["t.a", "t..b"]),
+        // It conflicts only with a resource that is refused itself.
+        stream("ok-beside-bad", 50, &["t.a"]),
+        stream("duplicate", 200, &["s.42"]),
+        resource(Kind::Stream, "malformed", 9, json!({"subjects": 5})),
+        resource(Kind::StoreSubscription, "no-key", 9, json!({"publicKey": "", "buckets": []})),
+        resource(Kind::StoreSubscription, "no-node", 9, json!({"node": "paris", "buckets": []})),
+    ]);
+    let members = members(&resources);
+    assert_eq!(accepted(&members).count(), 101);
+    let expected = [
+        ("bad-subject InvalidSpec: spec.subjects[1]", "t..b"),
+        ("duplicate Conflict: spec.subjects[0]", "published by ReplicatedMessageStream/ok-42, expected"),
+        ("malformed InvalidSpec", "spec: invalid type"),
+        ("no-key InvalidSpec", "spec.publicKey"),
+        ("no-node InvalidSpec", "paris"),
+    ];
+    let found = refusals(&members);
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (line, (start, part)) in found.iter().zip(expected) {
+        assert!(line.starts_with(start) && line.contains(part), "{line}");
+    }
+}
+
+#[test]
+fn a_running_resource_wins_a_conflict_with_an_older_one_that_was_edited() {
+    let resources = vec![stream("edited", 0, &["s.a"]), stream("running", 1, &["s.a"])];
+    assert!(refusals(&members(&resources))[0].starts_with("running Conflict"));
+    let members = admit(&service().configuration, resources, |resource| resource.name == "running");
+    assert!(refusals(&members)[0].starts_with("edited Conflict"));
+}
+
+#[test]
+fn the_revision_follows_entries_and_credentials_but_not_priority() {
+    let (service, resources) = (service().configuration, vec![stream("a", 0, &["s.a"]), stream("b", 1, &["s.b"])]);
+    let revision = |members: &[Member], version| {
+        config::render(&service, accepted(members), &Credentials::default(), version).revision
+    };
+    let first = revision(&members(&resources), "1");
+    assert_eq!(first, revision(&admit(&service, resources.clone(), |resource| resource.name == "b"), "1"));
+    assert_ne!(first, revision(&members(&resources), "2"));
+    assert_ne!(first, revision(&members(&resources[..1]), "1"));
+}
+
+#[test]
+fn a_resource_that_would_overflow_the_config_map_is_refused() {
+    let subjects: Vec<_> = (0..5000).map(|n| format!("big.{n}.{}", "x".repeat(150))).collect();
+    let big = stream("big", 0, &subjects.iter().map(String::as_str).collect::<Vec<_>>());
+    let members = members(&[big, stream("small", 1, &["s.a"])]);
+    assert_eq!(accepted(&members).count(), 1);
+    assert!(refusals(&members)[0].contains("would exceed"));
+}
+
+#[test]
+fn secrets_are_checked_but_appear_in_no_configuration_or_message() {
+    let service = service().configuration;
+    let mut credentials = Credentials::default();
+    let login = secret(&[("access_key", "AK-hidden"), ("secret_key", "SK-hidden\n"), ("security_token", "")]);
+    credentials.add(Purpose::S3Login, "s3", &login).unwrap();
+    config::check(&service, &credentials).unwrap();
+    let text = config::render(&service, [].into_iter(), &credentials, "1").text;
+    assert!(
+        text.contains("/etc/rhio/s3.credentials.secret_key_file")
+            && !text.contains("hidden")
+            && !text.contains("token")
+    );
+
+    credentials.add(Purpose::NatsLogin, "nats", &secret(&[("nkey", "not-a-seed-hidden")])).unwrap();
+    let message = config::check(&service, &credentials).unwrap_err().message;
+    assert!(message.contains("nats.credentialsSecret") && !message.contains("hidden"), "{message}");
+
+    let problem = credentials.add(Purpose::S3Login, "s3", &secret(&[("accessKey", "hidden")])).unwrap_err();
+    assert!(problem.message.contains("none of the entries access_key, secret_key"), "{problem}");
+}
+
+#[test]
+fn an_invalid_service_is_not_blamed_on_its_resources() {
+    let mut service = service().configuration;
+    service.log_level = Some("rhio=loud".into());
+    let problem = config::check(&service, &Credentials::default()).unwrap_err();
+    assert!(problem.message.starts_with("spec.configuration.logLevel: "), "{problem}");
+    assert_eq!(refusals(&admit(&service, vec![stream("a", 0, &["s.a"])], |_| false)), [""; 0]);
+}
+
+#[test]
+fn a_second_service_takes_no_resource_from_the_first() {
+    assert_eq!(service_of(None, None, &["a"]), Ok("a"));
+    assert_eq!(service_of(None, Some("b"), &["a", "b"]), Ok("b"));
+    assert_eq!(service_of(Some("a"), Some("b"), &["a", "b"]), Ok("a"));
+    assert_eq!(service_of(None, None, &["a", "b"]).unwrap_err().reason, "AmbiguousService");
+    assert_eq!(service_of(Some("c"), None, &["a"]).unwrap_err().reason, "NoService");
+    assert_eq!(service_of(None, Some("a"), &[]).unwrap_err().reason, "NoService");
+}

@@ -1,0 +1,9 @@
+//! The operator's decisions, and its commands that need no cluster. `dev/kubernetes` tests it on real pods.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by a panic")]
+
+mod admission;
+mod commands;
+mod reports;
+mod support;
+mod workload;

@@ -1,0 +1,108 @@
+//! The applied objects, their takeover, and the pods that get deleted.
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use rhio_operator::api::{Kind, ServiceSpec};
+use rhio_operator::plan::Problem;
+use rhio_operator::plan::pods::{Pod, Removal, Rollout, removal};
+use rhio_operator::plan::takeover::{may_adopt, transfer_fields};
+use rhio_operator::plan::workload::Workload;
+use serde_json::{Value, from_value, json};
+
+use crate::support::{resource, service, service_spec};
+
+fn build(name: &str, spec: &ServiceSpec, object: impl FnOnce(&Workload) -> Value) -> Result<Value, Problem> {
+    let resource = resource(Kind::Service, name, 0, service_spec());
+    Ok(object(&Workload::new(&resource, spec, Some("example.org/rhio:2"))?))
+}
+
+fn stateful_set(spec: &ServiceSpec) -> Value {
+    build("site", spec, |workload| workload.stateful_set("key")).unwrap()
+}
+
+#[test]
+fn the_stateful_set_has_only_fields_that_kubernetes_knows() {
+    let manifest = stateful_set(&service());
+    assert_eq!(json!(from_value::<StatefulSet>(manifest.clone()).unwrap()), manifest);
+    assert_eq!(manifest["spec"]["template"]["spec"]["terminationGracePeriodSeconds"], 90);
+}
+
+#[test]
+fn only_the_original_image_is_replaced() {
+    let image = |image: Value| {
+        let spec = ServiceSpec { image: from_value(image).unwrap(), ..service() };
+        stateful_set(&spec)["spec"]["template"]["spec"]["containers"][0]["image"].clone()
+    };
+    assert_eq!(image(service_spec()["image"].clone()), "example.org/rhio:2");
+    assert_eq!(image(json!({"productVersion": "1"})), "example.org/rhio:2");
+    assert_eq!(image(json!({"custom": "example.org/mine:1"})), "example.org/mine:1");
+    assert_eq!(image(json!({"repo": "example.org/team", "productVersion": "1"})), "example.org/team/rhio:1");
+}
+
+#[test]
+fn reloadable_settings_are_not_in_the_pod_template() {
+    let mut spec = service();
+    let configuration = &mut spec.configuration;
+    (configuration.s3, configuration.log_level, configuration.nodes) = (None, None, Vec::new());
+    configuration.nats.credentials_secret = Some("other".into());
+    assert_eq!(stateful_set(&spec), stateful_set(&service()));
+    spec.configuration.network_id = "other".into();
+    assert_ne!(stateful_set(&spec), stateful_set(&service()));
+}
+
+#[test]
+fn names_and_durations_that_kubernetes_cannot_use_are_refused() {
+    for name in ["a.b", "1st", &"a".repeat(38)] {
+        assert!(build(name, &service(), |it| it.service()).unwrap_err().message.starts_with("metadata.name"), "{name}");
+    }
+    let mut spec = service();
+    spec.cluster_config.graceful_shutdown_timeout = Some("soon".into());
+    assert!(build("site", &spec, |it| it.service()).unwrap_err().message.contains("gracefulShutdownTimeout"));
+}
+
+#[test]
+fn only_objects_of_this_service_are_adopted() {
+    let desired = build("site", &service(), |it| it.service()).unwrap();
+    let adopts = |object: Value| may_adopt(&from_value(object).unwrap(), &desired);
+    let owned = |kind, name| json!({"metadata": {"ownerReferences": [{"apiVersion": "v", "kind": kind, "name": name, "uid": "old"}]}});
+    let selector = &desired["spec"]["selector"];
+    assert!(adopts(owned("RhioService", "site")));
+    assert!(adopts(json!({"metadata": {"labels": selector}})));
+    assert!(adopts(json!({"metadata": {}, "spec": {"selector": selector}})));
+    assert!(!adopts(owned("RhioService", "other")) && !adopts(owned("Cluster", "site")));
+    assert!(!adopts(json!({"metadata": {}, "spec": {"selector": {"app": "nats"}}})));
+    let helm = json!({"labels": {"app.kubernetes.io/managed-by": "Helm"}});
+    assert!(!adopts(json!({"metadata": helm, "data": {"config.yaml": "network_id: a"}})));
+}
+
+#[test]
+fn a_takeover_claims_the_fields_of_the_creator_and_no_others() {
+    let entry = |manager, operation, fields| json!({"manager": manager, "operation": operation, "fieldsV1": fields});
+    let other = entry("cloud", "Update", json!({"f:metadata": {"f:annotations": {}}}));
+    let before = json!([
+        entry("original", "Update", json!({"f:spec": {"f:selector": {}, "f:ports": {}}})),
+        other,
+        entry("rhio-operator", "Apply", json!({"f:spec": {"f:type": {}}})),
+    ]);
+    let after = transfer_fields(&from_value::<Vec<_>>(before).unwrap()).unwrap();
+    let ours = entry("rhio-operator", "Apply", json!({"f:spec": {"f:selector": {}, "f:ports": {}, "f:type": {}}}));
+    assert_eq!(json!(after), json!([other, ours]));
+    assert_eq!(transfer_fields(&after), None);
+}
+
+#[test]
+fn only_pods_that_block_the_stateful_set_are_deleted() {
+    let (now, rollout) = (Timestamp::now(), Rollout { replicas: 1, template: Some("new".into()) });
+    let old = Pod { template: "old".into(), is_ours: true, ..Pod::default() };
+    assert_eq!(removal(&old, &rollout, now), Some(Removal::Outdated));
+    assert_eq!(removal(&old, &Rollout { template: None, ..rollout }, now), None);
+    assert_eq!(removal(&Pod { is_ready: true, ..old.clone() }, &rollout, now), None);
+    assert_eq!(removal(&Pod { template: "new".into(), ..old.clone() }, &rollout, now), None);
+
+    let (deleted, later) = (Pod { deadline: Some(now), ..old }, now + SignedDuration::from_secs(6));
+    assert_eq!(removal(&deleted, &rollout, now), None);
+    assert_eq!(removal(&deleted, &rollout, later), Some(Removal::Lost));
+    // The original rhio has no lease that would fence it.
+    assert_eq!(removal(&Pod { is_ours: false, ..deleted.clone() }, &rollout, later), None);
+    assert_eq!(removal(&Pod { is_forced: true, ..deleted }, &rollout, later), None);
+}
