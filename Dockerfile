@@ -67,6 +67,8 @@ COPY --from=build --chown=0:0 /image/bin /usr/local/bin
 # A number: Kubernetes can tell from a number that it is not root.
 USER 65532:65532
 WORKDIR /var/lib/rhio
+# Makes /etc/rhio/config.yaml the last default, as in the original rhio's image.
+ENV XDG_CONFIG_DIRS=/etc
 # Other nodes; health, metrics and dashboard.
 EXPOSE 9102/udp 3000/tcp
 # rhio is process 1: it handles the signal itself and starts no other processes, so it needs no init above it.

@@ -32,6 +32,8 @@ def dockerfile_config(build_arguments: Mapping[str, str]) -> dict[str, Any]:
         elif instruction == "LABEL":
             for name, value in (pair.split("=", 1) for pair in shlex.split(rest)):
                 config["Labels"][name] = string.Template(value).substitute(variables)
+        elif instruction == "ENV":
+            config["Env"] += shlex.split(rest)
         elif instruction == "EXPOSE":
             config["ExposedPorts"] = {port: {} for port in rest.split()}
         elif instruction == "ENTRYPOINT":

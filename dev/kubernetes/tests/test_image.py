@@ -42,6 +42,7 @@ def test_without_an_engine_the_release_binary_gets_the_settings_of_the_dockerfil
             assert b"BEGIN CERTIFICATE" in layer.extractfile("etc/ssl/certs/ca-certificates.crt").read()
     assert manifest["RepoTags"] == ["example.org:5000/rhio:7"]
     assert (config["User"], config["Entrypoint"]) == ("65532:65532", ["/usr/local/bin/rhio"])
+    assert "XDG_CONFIG_DIRS=/etc" in config["Env"]
     assert config["Labels"]["org.opencontainers.image.version"][0].isdigit()
 
 
