@@ -19,7 +19,7 @@ daemonImage: ""
 # Serve only this namespace, with a Role and nothing cluster-scoped. Empty: all namespaces.
 watchNamespace: ""
 
-# A level or a filter. Empty: the operator's default.
+# error, warn, info or debug. Empty: info.
 logLevel: ""
 
 rbac:

@@ -10,10 +10,7 @@ kind: RhioService
 metadata:
   name: rhio
 spec:
-  # Without `custom` or `repo`, the pods run the chart's daemonImage.
-  image:
-    productVersion: 0.1.0
-    pullPolicy: IfNotPresent
+  # Without `image`, the pods run the chart's daemonImage.
   clusterConfig:
     # A LoadBalancer Service, which the other site dials.
     listenerClass: external-stable

@@ -6,9 +6,6 @@ kind: RhioService
 metadata:
   name: rhio
 spec:
-  image:
-    productVersion: 0.1.0
-    pullPolicy: IfNotPresent
   clusterConfig:
     # This site dials the other, so it needs no address outside its cluster.
     listenerClass: cluster-internal

@@ -14,17 +14,13 @@ rules:
   - apiGroups: [rhio.hiro.io]
     resources:
       {{- include "rhio-operator.resources" . | nindent 6 }}
-    verbs: [get, list, watch]
+    verbs: [list, watch]
   - apiGroups: [rhio.hiro.io]
     resources:
       {{- range include "rhio-operator.resources" . | fromYamlArray }}
       - {{ . }}/status
       {{- end }}
     verbs: [patch]
-  # For blockOwnerDeletion in owner references.
-  - apiGroups: [rhio.hiro.io]
-    resources: [rhioservices/finalizers]
-    verbs: [update]
   # Server-side apply needs create and patch. The garbage collector does the deleting.
   - apiGroups: [""]
     resources: [services, configmaps, secrets]
@@ -32,13 +28,13 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch]
-  # patch: an annotation makes kubelet refresh the volumes. delete: pods that are stuck on a lost node.
+  # patch: an annotation makes kubelet refresh the volumes. delete: pods that block their StatefulSet.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, patch, delete]
   - apiGroups: [events.k8s.io]
     resources: [events]
-    verbs: [create, patch]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding
