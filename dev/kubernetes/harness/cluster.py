@@ -139,16 +139,23 @@ class Namespace:
     def get(self, *arguments: str) -> Object:
         return dict(json.loads(self.kubectl("get", *arguments, "--output=json")))
 
-    def apply(self, *objects: Object) -> None:
+    def apply(self, *objects: Object, manager: str = "kubectl") -> None:
         manifest = {"apiVersion": "v1", "kind": "List", "items": objects}
         self.kubectl(
             "apply",
             "--server-side",
             "--force-conflicts",
+            f"--field-manager={manager}",
             "--validate=false",
             "--filename=-",
             stdin=json.dumps(manifest),
         )
+
+    def replace_secrets(self, *objects: Object) -> None:
+        """An immutable Secret can only be deleted and created again."""
+        if immutable := [name_of(each) for each in objects if each.get("immutable")]:
+            self.kubectl("delete", "secrets", *immutable, "--ignore-not-found")
+        self.apply(*objects)
 
     def pods(self, selector: str = "") -> list[Object]:
         return list(json.loads(self.read(f"pods?labelSelector={quote(selector)}"))["items"])
@@ -156,8 +163,10 @@ class Namespace:
     def refresh_volumes(self) -> None:
         """Makes kubelet update mounted Secrets and ConfigMaps at once, rather than within a minute or two."""
         annotation = f"rhio-test-refresh={secrets.token_hex(4)}"
+        # The operator must do this for its pods itself.
+        others = "--selector=app.kubernetes.io/component!=server"
         # Retried, because a pod may be deleted after kubectl has listed it.
-        wait_for("the pods' annotation", lambda: self.kubectl("annotate", "pods", "--all", "--overwrite", annotation))
+        wait_for("the pods' annotation", lambda: self.kubectl("annotate", "pods", others, "--overwrite", annotation))
 
     def address(self, pod: Object, port: int) -> str:
         """HOST:PORT at which this process reaches the pod's TCP port."""

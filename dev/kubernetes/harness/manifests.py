@@ -11,9 +11,10 @@ from .cluster import Object
 RESOURCES = {"requests": {"cpu": "20m", "memory": "32Mi"}}
 
 
-def secret(name: str, values: Mapping[str, str]) -> Object:
+def secret(name: str, values: Mapping[str, str], immutable: bool = False) -> Object:
     data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data}
+    manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data}
+    return {**manifest, "immutable": True} if immutable else manifest
 
 
 def service(name: str, port: int) -> Object:

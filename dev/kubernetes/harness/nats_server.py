@@ -42,8 +42,9 @@ async def ignore(_: Exception) -> None:
 class NatsServer:
     """Reachable as nats:4222. rhio's login is in the Secret `nats-auth`. Stream NAME captures `NAME.>`."""
 
-    def __init__(self, namespace: Namespace, streams: Sequence[str]) -> None:
+    def __init__(self, namespace: Namespace, streams: Sequence[str], immutable_secret: bool = False) -> None:
         self.namespace = namespace
+        self.immutable_secret = immutable_secret
         self.streams = streams
         self.test_password = secrets.token_hex(8)
         self.rhio_password = secrets.token_hex(8)
@@ -59,7 +60,7 @@ class NatsServer:
         config = {"port": PORT, "jetstream": {"store_dir": "/data"}, "authorization": {"users": users}}
         return [
             manifests.secret("nats-config", {"nats.conf": json.dumps(config, indent=1)}),
-            manifests.secret("nats-auth", {"username": "rhio", "password": self.rhio_password}),
+            manifests.secret("nats-auth", {"username": "rhio", "password": self.rhio_password}, self.immutable_secret),
         ]
 
     def objects(self) -> list[Object]:
@@ -96,11 +97,11 @@ class NatsServer:
         finally:
             await client.close()
 
-    def publish(self, subject: str, payloads: Sequence[bytes]) -> None:
+    def publish(self, subject: str, payloads: Sequence[bytes], headers: dict[str, str] | None = None) -> None:
         async def publish() -> None:
             async with self.connect() as client:
                 for payload in payloads:
-                    await client.jetstream(timeout=TIMEOUT).publish(subject, payload)
+                    await client.jetstream(timeout=TIMEOUT).publish(subject, payload, headers=headers)
 
         asyncio.run(publish())
 
@@ -125,7 +126,7 @@ class NatsServer:
     def rotate_password(self) -> None:
         """Changes rhio's password in its Secret and on the server, which then closes rhio's connections."""
         self.rhio_password = secrets.token_hex(8)
-        self.namespace.apply(*self.secrets())
+        self.namespace.replace_secrets(*self.secrets())
         self.namespace.refresh_volumes()
 
         async def accepts_password() -> bool:

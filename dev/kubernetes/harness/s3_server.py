@@ -8,6 +8,7 @@ import http.client
 import secrets
 import time
 from collections.abc import Sequence
+from xml.etree import ElementTree
 
 from kubelab.commands import Failure, wait_for
 
@@ -36,11 +37,13 @@ def signed_headers(method: str, host: str, path: str, body: bytes, secret: str) 
 class S3Server:
     """Reachable as http://s3:7070. rhio's keys are in the Secret `s3-auth`."""
 
-    def __init__(self, namespace: Namespace, buckets: Sequence[str]) -> None:
+    def __init__(self, namespace: Namespace, buckets: Sequence[str], immutable_secret: bool = False) -> None:
         self.namespace = namespace
+        self.immutable_secret = immutable_secret
         self.buckets = buckets
         self.root_secret = secrets.token_hex(8)
         self.access_key = ""
+        self.secret_key = ""
         self.pod: Object = {}
 
     def objects(self) -> list[Object]:
@@ -78,14 +81,21 @@ class S3Server:
     def get(self, bucket: str, key: str) -> bytes:
         return self.request("GET", f"/{bucket}/{key}")
 
+    def modification_times(self, bucket: str) -> dict[str, str]:
+        """Of the first 1,000 objects, by key."""
+        listing = ElementTree.fromstring(self.request("GET", f"/{bucket}"))
+        entries = listing.iterfind("{*}Contents")
+        return {each.findtext("{*}Key", ""): each.findtext("{*}LastModified", "") for each in entries}
+
     def admin(self, *arguments: str) -> None:
         login = ["--access", ROOT_USER, "--secret", self.root_secret, "--endpoint-url", f"http://127.0.0.1:{PORT}"]
         self.namespace.kubectl("exec", "s3", "--", "versitygw", "admin", *login, *arguments)
 
     def issue_keys(self) -> None:
-        self.access_key, secret_key = f"rhio-{secrets.token_hex(4)}", secrets.token_hex(8)
-        self.admin("create-user", "--access", self.access_key, "--secret", secret_key, "--role", "admin")
-        self.namespace.apply(manifests.secret("s3-auth", {"access_key": self.access_key, "secret_key": secret_key}))
+        self.access_key, self.secret_key = f"rhio-{secrets.token_hex(4)}", secrets.token_hex(8)
+        self.admin("create-user", "--access", self.access_key, "--secret", self.secret_key, "--role", "admin")
+        keys = {"access_key": self.access_key, "secret_key": self.secret_key}
+        self.namespace.replace_secrets(manifests.secret("s3-auth", keys, self.immutable_secret))
 
     def rotate_keys(self) -> None:
         """Puts new keys in rhio's Secret and revokes the old ones."""

@@ -20,6 +20,8 @@ class Settings:
     released_image: str = ""
     nats_image: str = "docker.io/library/nats:2.15.1"
     s3_image: str = "docker.io/versity/versitygw:v1.8.0"
+    # The path of the operator's binary that is in the image. Empty outside the lab.
+    operator: str = ""
     run_id: str = ""
     # The node that this process runs on. Empty outside the lab.
     node: str = ""

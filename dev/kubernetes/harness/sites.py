@@ -30,12 +30,17 @@ class Site:
     """Starts the servers. `release` has the values to reach them, and is not yet deployed."""
 
     def __init__(
-        self, cluster: Cluster, name: str, streams: Sequence[str] = (STREAM,), buckets: Sequence[str] = (BUCKET,)
+        self,
+        cluster: Cluster,
+        name: str,
+        streams: Sequence[str] = (STREAM,),
+        buckets: Sequence[str] = (BUCKET,),
+        immutable_secrets: bool = False,
     ) -> None:
         self.name = name
         self.namespace = cluster.namespace(name)
-        self.nats = NatsServer(self.namespace, streams)
-        self.s3 = S3Server(self.namespace, buckets)
+        self.nats = NatsServer(self.namespace, streams, immutable_secrets)
+        self.s3 = S3Server(self.namespace, buckets, immutable_secrets)
         self.values: Object = {"nats": {"auth": {"existingSecret": "nats-auth"}}}
         self.namespace.apply(*self.nats.objects(), *(self.s3.objects() if buckets else []))
         self.nats.set_up()

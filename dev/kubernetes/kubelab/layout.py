@@ -17,6 +17,7 @@ API_SERVICE_ADDRESS = "10.89.0.1"
 API_SERVER = f"https://{NODE_ADDRESS}:6443"
 CONTEXT = "lab"
 PAUSE_IMAGE = "localhost/pause:lab"
+AUDIT_LOG = Path("/var/log/audit.jsonl")
 # In the lab's own /run, because a socket's path is limited to 107 bytes.
 CONTAINERD_SOCKET = Path("/run/containerd/containerd.sock")
 

@@ -19,6 +19,7 @@ from .isolation import isolate
 from .layout import (
     API_SERVER,
     API_SERVICE_ADDRESS,
+    AUDIT_LOG,
     CONTAINERD_SOCKET,
     CONTEXT,
     NODE_ADDRESS,
@@ -78,6 +79,9 @@ class Node:
 
     def start_control_plane(self) -> None:
         self.start("etcd", "--data-dir=/run/etcd")
+        # Only pods use service accounts here, so the audit log holds their requests and no others.
+        rule = {"level": "Metadata", "userGroups": ["system:serviceaccounts"], "omitStages": ["RequestReceived"]}
+        self.layout.write("audit.json", {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [rule]})
         # Without a default route, each component must be told its address.
         self.start(
             "kube-apiserver",
@@ -85,7 +89,8 @@ class Node:
             --service-cluster-ip-range={SERVICE_RANGE} --tls-cert-file=lab.crt --tls-private-key-file=lab.key
             --token-auth-file=tokens.csv --authorization-mode=RBAC --kubelet-preferred-address-types=InternalIP
             --service-account-issuer=lab --service-account-key-file=lab.key
-            --service-account-signing-key-file=lab.key""",
+            --service-account-signing-key-file=lab.key --audit-policy-file=audit.json --audit-log-path={AUDIT_LOG}
+            --enable-admission-plugins=OwnerReferencesPermissionEnforcement""",
         )
         wait_for("the API server", lambda: self.get("/readyz"))
         common = "--kubeconfig=kubeconfig --leader-elect=false --secure-port=0"
