@@ -29,9 +29,11 @@
 {{- define "rhio.strategy" -}}
 {{- $strategy := .Values.strategy | default dict }}
 {{- if .Values.original.replacing -}}
-{{- /* The original rhio holds no lease, so it must stop first. null removes the defaults that Kubernetes added. */ -}}
-type: Recreate
-rollingUpdate: null
+{{- /* The original rhio holds no lease, so it stops first. Server-side apply cannot change its defaulted strategy to Recreate. */ -}}
+type: RollingUpdate
+rollingUpdate:
+  maxSurge: 0
+  maxUnavailable: 100%
 {{- else if or (include "rhio.exclusiveVolumes" .) (eq (toString $strategy.type) "Recreate") -}}
 type: Recreate
 {{- else -}}
