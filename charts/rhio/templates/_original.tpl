@@ -32,7 +32,7 @@ Every template includes this first. It translates the original's values in place
 {{- include "rhio.original.merge" (list "services" (pick $services "type") $defaults.service "service" $values.service $defaults.service) }}
 {{- include "rhio.original.merge" (list "services.network" ($services.network | default dict) $defaults.service "service" $values.service $defaults.service) }}
 
-{{- /* Our /health fails while NATS is down, which a restart does not fix. */}}
+{{- /* /health is no probe here: it is always 200, and a standby asks the leader for it. The port's name was health. */}}
 {{- range $probe, $path := dict "livenessProbe" "/livez" "readinessProbe" "/readyz" }}
 {{- $request := (get $values $probe | default dict).httpGet | default dict }}
 {{- if eq (toString $request.path) "/health" }}
