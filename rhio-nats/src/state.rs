@@ -32,6 +32,7 @@ pub use identity::Checkpoint;
 pub use intake::Intake;
 pub(crate) use lease::LeaseWrite;
 use messages::Messages;
+pub use rhio_policy::overlap::Scope;
 use subject::{StatePattern, StateSubject};
 
 mod appending;

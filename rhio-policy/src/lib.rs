@@ -10,6 +10,8 @@ pub mod delta;
 pub mod keys;
 pub mod lease;
 pub mod listing;
+pub mod original;
+pub mod overlap;
 pub mod polling;
 pub mod publisher;
 pub mod queue;

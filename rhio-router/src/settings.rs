@@ -12,6 +12,8 @@ use rhio_core::subject::Filter;
 use rhio_core::subject_map::SubjectMap;
 use rhio_net::settings::NodeEndpoint;
 pub use rhio_policy::keys::{KeyFilter, KeyPatterns};
+use rhio_policy::overlap;
+pub use rhio_policy::overlap::Conflict;
 pub use rhio_policy::start::Start;
 
 /// Region that S3 requests are signed for, unless set.
@@ -269,6 +271,15 @@ impl SubscribeSubject {
     /// Its subjects in the destination stream.
     pub fn local_subject(&self) -> Filter {
         self.subjects.filter_to_local(&self.subject).unwrap_or_else(|| self.subject.clone())
+    }
+
+    /// What keeps it from running beside another subscription to the same author into the same stream.
+    pub fn conflict(&self, other: &Self) -> Option<Conflict> {
+        self.overlap_entry().conflict(&other.overlap_entry())
+    }
+
+    pub(crate) fn overlap_entry(&self) -> overlap::Entry<'_> {
+        overlap::Entry { filter: &self.subject, subjects: &self.subjects, start: self.start }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Subjects and filters: the text stays as it is, and the three relations agree with each other.
 
 use rhio_core::subject::{Filter, check_subject};
+use rhio_nats::state::Scope;
 
 /// Three texts, separated by line ends: two filters and a subject.
 pub fn run(input: &[u8]) {
@@ -18,6 +19,11 @@ pub fn run(input: &[u8]) {
 }
 
 fn check_text(text: &str) {
+    // The state stream stores a subscription's filter together with those of its primaries.
+    if let Some(scope) = Scope::parse(text) {
+        assert_eq!(scope.to_string(), text);
+        assert_eq!(scope.primaries.is_empty(), Filter::parse(text).is_ok());
+    }
     let filter = Filter::parse(text);
     if is_plain(text) {
         let filter = filter.as_ref().expect("a subject is a filter, too");

@@ -16,6 +16,11 @@ impl Sink {
         Walk::new(&self.client, &self.stream, filter, (first.0, last.0), true)
     }
 
+    /// The same with payloads.
+    pub fn read(&self, filter: &Filter, first: LocalSeq, last: LocalSeq) -> Walk {
+        Walk::new(&self.client, &self.stream, filter, (first.0, last.0), false)
+    }
+
     /// The message with this sequence.
     ///
     /// # Errors

@@ -9,8 +9,8 @@ use rhio_core::charter::SignedCharter;
 use rhio_core::fork::Fork;
 use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
 use rhio_core::seal::SeenCheckpoint;
-use rhio_core::subject::Filter;
 use rhio_core::whereabouts::SignedWhereabouts;
+use rhio_policy::overlap::Scope;
 
 use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore};
@@ -36,13 +36,13 @@ impl StateStore {
         &self,
         (stream, created): (&str, u64),
         subscription: &str,
-        filter: &Filter,
+        scope: &Scope,
     ) -> Result<(), StateError> {
         let (stream, subscription) = (stream.to_owned(), subscription.to_owned());
         let subject = StateSubject::Filter { stream, created, subscription }.of(self.node);
         match self.last_message(&subject).await? {
             Some(_) => Ok(()),
-            None => self.put(subject, Bytes::from(filter.to_string())).await,
+            None => self.put(subject, Bytes::from(scope.to_string())).await,
         }
     }
 
@@ -51,12 +51,12 @@ impl StateStore {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn filters(&self, (stream, created): (&str, u64)) -> Result<Vec<Filter>, StateError> {
+    pub async fn filters(&self, (stream, created): (&str, u64)) -> Result<Vec<Scope>, StateError> {
         let noted = StatePattern::Filters { stream: stream.to_owned(), created }.of(self.node);
         let mut messages = self.messages(&noted, 1).await?;
         let mut filters = Vec::new();
         while let Some(message) = messages.next(self).await? {
-            filters.extend(std::str::from_utf8(&message.payload).ok().and_then(|text| Filter::parse(text).ok()));
+            filters.extend(std::str::from_utf8(&message.payload).ok().and_then(Scope::parse));
         }
         Ok(filters)
     }

@@ -78,6 +78,8 @@ pub enum StateSubject {
     Drained(String),
     /// Where the source's clock went back in an applied log.
     Peaks(String),
+    /// That a destination stream has messages of an author which the original rhio delivered.
+    Original(String),
     /// A subscription's pause and pending resync.
     Control(String),
     /// A subscription's pinned prefixes.
@@ -152,6 +154,7 @@ impl StateSubject {
             Self::Returned(key) => format!("{prefix}.returned.{key}"),
             Self::Drained(key) => format!("{prefix}.drained.{key}"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
+            Self::Original(key) => format!("{prefix}.original.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
             Self::Pins(key) => format!("{prefix}.pins.{key}"),
             Self::Start(key) => format!("{prefix}.start.{key}"),
@@ -196,6 +199,7 @@ impl StateSubject {
             ["returned", key] => Self::Returned(key.to_owned()),
             ["drained", key] => Self::Drained(key.to_owned()),
             ["peaks", key] => Self::Peaks(key.to_owned()),
+            ["original", key] => Self::Original(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),
             ["pins", key] => Self::Pins(key.to_owned()),
             ["start", key] => Self::Start(key.to_owned()),
@@ -367,6 +371,7 @@ mod tests {
             (StateSubject::Returned(id()), format!("returned.{}", id())),
             (StateSubject::Drained(id()), format!("drained.{}", id())),
             (StateSubject::Peaks(id()), format!("peaks.{}", id())),
+            (StateSubject::Original(id()), format!("original.{}", id())),
             (StateSubject::InFlight(id()), format!("inflight.{}", id())),
             (StateSubject::Suspects(id()), format!("suspects.{}", id())),
             (StateSubject::Server(log), format!("server.{log}")),

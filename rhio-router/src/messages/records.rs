@@ -1,6 +1,6 @@
 //! The JSON records of stream identity in the state stream.
 
-use rhio_core::id::{LogId, SourceSeq};
+use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
@@ -72,4 +72,9 @@ pub(crate) fn drained(stream: &str, id: u64, filter: &Filter) -> StateSubject {
 /// The [peaks](rhio_identity::peaks) of a log as a subscription has applied it: a list of [`Mark`]s.
 pub(crate) fn peaks(log: LogId, subscription: &str) -> StateSubject {
     StateSubject::Peaks(key(&format!("{log} {subscription}")))
+}
+
+/// `true` if the original rhio has delivered messages of this author into a destination stream.
+pub(crate) fn original(stream: &str, id: u64, author: PublicKey) -> StateSubject {
+    StateSubject::Original(key(&format!("{stream} {id} {author}")))
 }

@@ -10,6 +10,8 @@ use rhio_core::policy::Readers;
 use rhio_core::seal::Tail;
 use rhio_core::subject::Filter;
 use rhio_core::subject_map::SubjectMap;
+use rhio_core::wire::Floor;
+use rhio_policy::overlap::Scope;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
@@ -32,6 +34,8 @@ pub struct Subscription {
     /// The same subjects in the destination stream.
     pub local_filter: Filter,
     pub subjects: SubjectMap,
+    /// The part of `filter` that it writes itself.
+    pub scope: Scope,
     /// The destination stream.
     pub stream: String,
     pub author: PublicKey,
@@ -58,7 +62,7 @@ struct Shared {
 }
 
 impl Subscription {
-    pub fn new(entry: &SubscribeSubject, author: PublicKey, stop: CancellationToken) -> Self {
+    pub fn new(entry: &SubscribeSubject, scope: Scope, author: PublicKey, stop: CancellationToken) -> Self {
         let (filter, stream) = (entry.subject.clone(), entry.stream.clone());
         let id = format!("subscription:subject:{filter}:{stream}:{}", author.short());
         let span = error_span!(parent: None, "subscription", subscription = %id, %stream, subject = %filter, peer = %author, peer_name = Empty);
@@ -68,6 +72,7 @@ impl Subscription {
             local_filter: entry.local_subject(),
             filter,
             subjects: entry.subjects.clone(),
+            scope,
             stream,
             author,
             start: entry.start,
@@ -85,9 +90,8 @@ impl Subscription {
     }
 
     /// Whether it can go on as this entry of the same author.
-    pub fn is(&self, entry: &SubscribeSubject) -> bool {
-        (&self.filter, &self.stream, &self.subjects, self.start)
-            == (&entry.subject, &entry.stream, &entry.subjects, entry.start)
+    pub fn is(&self, entry: &SubscribeSubject, scope: &Scope) -> bool {
+        (&self.scope, &self.stream, &self.subjects, self.start) == (scope, &entry.stream, &entry.subjects, entry.start)
     }
 
     /// Applies the settings that change without a restart of the worker.
@@ -139,6 +143,12 @@ impl Subscription {
         self.subjects.filter_to_local(&filter.intersection(&self.filter)?)
     }
 
+    /// These watermarks and those for what its primaries write, in local subjects.
+    pub fn local_floors(&self, floors: &[Floor]) -> Vec<Floor> {
+        let to_local = |floor: Floor| Some(Floor { filter: self.to_local(&floor.filter)?, ..floor });
+        floors.iter().cloned().chain(self.scope.floors()).filter_map(to_local).collect()
+    }
+
     /// Gives verified records their local subjects.
     pub fn map_records(&self, records: &mut [Outgoing]) {
         for record in records.iter_mut().filter(|_| !self.subjects.is_identity()) {
@@ -155,12 +165,12 @@ impl Subscription {
 
     /// Names its checkpoints. A re-created stream, or another mapping, has none and is filled from the start.
     pub fn cursor_id(&self, stream_id: u64) -> String {
-        self.cursor_id_under(&self.filter, stream_id)
+        self.cursor_id_under(&self.scope, stream_id)
     }
 
-    /// The same for another filter.
-    pub fn cursor_id_under(&self, filter: &Filter, stream_id: u64) -> String {
-        let mut text = format!("{} {stream_id} {filter}", self.stream);
+    /// The same for another scope.
+    pub fn cursor_id_under(&self, scope: &Scope, stream_id: u64) -> String {
+        let mut text = format!("{} {stream_id} {scope}", self.stream);
         if !self.subjects.is_identity() {
             let (source, local) = self.subjects.prefixes();
             text = format!("{text} {source} {local}");

@@ -43,7 +43,7 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
         subjects.iter().find(|other| {
             (other.author == PeerRef::Key(author) && other.author != entry.author)
                 && other.stream == entry.stream
-                && other.subject.overlaps(&entry.subject)
+                && other.conflict(entry).is_some()
         })
     };
     desired.subscribe.nats_subjects.retain(|entry| {

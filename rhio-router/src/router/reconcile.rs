@@ -1,12 +1,13 @@
 //! Starts and stops workers to match the configuration.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rhio_core::charter::Offer;
 use rhio_core::id::PublicKey;
 use rhio_core::policy::Readers;
 use rhio_net::links::Directory;
+use rhio_policy::overlap::{self, Scope};
 
 use super::layers::Layers;
 use super::startup::Gate;
@@ -18,7 +19,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::no_bucket::NoBucket;
 use crate::replication::grant_issuer;
 use crate::runtime::supervisor::{Job, Supervised, reconcile};
-use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket};
+use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject};
 use crate::status::EntryStatus;
 use crate::{messages, objects};
 
@@ -87,6 +88,22 @@ fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
     Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
 }
 
+/// The message subscriptions in their configured order, each with its author and the subjects that it writes.
+fn with_scopes(desired: &Desired) -> Vec<(&SubscribeSubject, PublicKey, Scope)> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (index, entry) in desired.subscribe.nats_subjects.iter().enumerate() {
+        if let Some(author) = entry.author.resolve(&desired.nodes) {
+            groups.entry((author, &entry.stream)).or_default().push((index, entry));
+        }
+    }
+    let mut all = BTreeMap::new();
+    for ((author, _), group) in groups {
+        let scopes = overlap::scopes(&group.iter().map(|(_, entry)| entry.overlap_entry()).collect::<Vec<_>>());
+        all.extend(group.into_iter().zip(scopes).map(|((index, entry), scope)| (index, (entry, author, scope))));
+    }
+    all.into_values().collect()
+}
+
 fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
     cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
     let update = |running: &Publication, entry: &PublishSubject| {
@@ -114,16 +131,15 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
     ));
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
-        &desired.subscribe.nats_subjects,
-        |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
-        |running, entry| {
+        &with_scopes(desired),
+        |running, (entry, author, scope)| running.author == *author && running.is(entry, scope),
+        |running, (entry, ..)| {
             running.update(entry);
             running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
             name_author(&running.status, desired, running.author);
         },
-        |entry| {
-            let author = entry.author.resolve(&desired.nodes)?;
-            let subscription = Arc::new(Subscription::new(entry, author, tasks.stop.child_token()));
+        |&(entry, author, ref scope)| {
+            let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
             subscription.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
             name_author(&subscription.status, desired, author);
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));

@@ -223,8 +223,11 @@ causes! {
         "A joined peer is ignored because 'nodes' gives its name to another key.",
         "rename the entry in 'nodes', or remove the joined peer with 'rhio peers remove NAME'";
     SubscriptionOverlaps: "subscription-overlaps" =>
-        "Two subscriptions into one stream overlap, and name the same author once by name and once by key.",
+        "Two subscriptions into one stream conflict in subject, start or local_subject, and name the same author once by name and once by key.",
         "remove one of them, or make their subjects disjoint";
+    OverlapBehind: "overlap-behind" =>
+        "An overlapping subscription writes some of this one's messages, and is paused, blocked or catching up.",
+        "resume the subscription that the message names, or fix what it waits for; no action is needed while it catches up";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
         "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'; \

@@ -5,7 +5,9 @@
 use std::collections::hash_map::{Entry, HashMap};
 
 use rhio_core::id::PublicKey;
-use rhio_router::settings::{Node, PeerRef, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject};
+use rhio_router::settings::{
+    Conflict, Node, PeerRef, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject,
+};
 
 use super::reader::{At, Located, Notes};
 
@@ -207,16 +209,21 @@ pub(super) fn subscribed_subjects(
         &entries,
         |entry| (group(entry), entry.subject.as_str()),
         |entry, other, before| {
-            entry.subject.overlaps(&other.subject).then(|| {
-                format!(
-                    "\"{}\" overlaps with \"{}\" from the same author into the same stream \"{}\" ({}), \
-                 expected disjoint subject filters, or messages would arrive twice",
-                    entry.subject,
-                    other.subject,
-                    entry.stream,
+            let (ours, theirs, stream) = (&entry.subject, &other.subject, &entry.stream);
+            match entry.conflict(other)? {
+                Conflict::Identical => Some(format!(
+                    "\"{ours}\" is already subscribed from the same author into the same stream \"{stream}\" ({}), \
+                     expected it once",
                     before.describe()
-                )
-            })
+                )),
+                Conflict::Start => Some(format!(
+                    "\"{ours}\" overlaps with \"{theirs}\" from the same author into the same stream \"{stream}\" ({}) \
+                     and has another start, expected the same start for both, or \"all\" for one",
+                    before.describe()
+                )),
+                // Found below, where entries are sorted by their local subjects.
+                Conflict::LocalSubject => None,
+            }
         },
     );
     if entries.iter().any(|(_, entry)| !entry.subjects.is_identity()) {
@@ -226,10 +233,10 @@ pub(super) fn subscribed_subjects(
             &local,
             |(entry, local)| (group(entry), local.as_str()),
             |(entry, local), (other, other_local), before| {
-                (local.overlaps(other_local) && !entry.subject.overlaps(&other.subject)).then(|| {
+                (entry.conflict(other) == Some(Conflict::LocalSubject)).then(|| {
                     format!(
                         "its local_subject \"{local}\" overlaps with \"{other_local}\" from the same author in the same \
-                         stream \"{}\" ({}), expected disjoint local subjects, or recovery could not tell their messages apart",
+                         stream \"{}\" ({}), expected disjoint local subjects or the same prefix mapping, or recovery could not tell their messages apart",
                         entry.stream,
                         before.describe()
                     )

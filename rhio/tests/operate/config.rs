@@ -474,7 +474,7 @@ fn publications_of_one_stream_must_not_overlap_in_part() {
 }
 
 #[test]
-fn subscriptions_from_one_author_into_one_stream_must_not_overlap() {
+fn subscriptions_from_one_author_into_one_stream_may_overlap_but_not_repeat() {
     let text = |entries: &[(&str, &str, &str)]| {
         let entry = |(subject, stream, key): &(&str, &str, &str)| {
             format!("  - {{subject: '{subject}', stream: {stream}, public_key: {key}}}\n")
@@ -483,7 +483,8 @@ fn subscriptions_from_one_author_into_one_stream_must_not_overlap() {
     };
     load(&text(&[("a.>", "s", KEY_A), ("a.>", "s", KEY_B), ("a.>", "other", KEY_A), ("b", "s", KEY_A)]));
     let key = "config.yaml:4: subscribe.nats_subjects[1].subject: ";
-    assert_problem(&text(&[("a.>", "s", KEY_A), ("a.b", "s", KEY_A)]), key, &["overlaps", "twice", "line 3"]);
+    load(&text(&[("a.*", "s", KEY_A), ("a.b", "s", KEY_A), ("*.b", "s", KEY_A)]));
+    assert_problem(&text(&[("a.>", "s", KEY_A), ("a.>", "s", KEY_A)]), key, &["already subscribed", "line 3"]);
 }
 
 #[test]

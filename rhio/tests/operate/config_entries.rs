@@ -145,15 +145,21 @@ fn local_subject_changes_a_literal_prefix_to_one_that_is_not_reserved() {
 }
 
 #[test]
-fn one_authors_subscriptions_overlap_neither_at_the_source_nor_locally() {
+fn one_authors_subscriptions_overlap_only_with_one_mapping_and_ordered_starts() {
     let first = "node: hamburg, subject: 'a.>', local_subject: 'x.>'";
     let with = |second: &str| subscriptions(&[first, second]);
     let at = "config.yaml:5: subscribe.nats_subjects[1]";
-    assert_problem(&with(&format!("public_key: {KEY_A}, subject: a.b")), at, &["arrive twice"]);
-    assert_problem(&with("node: hamburg, subject: a.b, local_subject: x.b"), at, &["arrive twice"]);
+    load(&with(&format!("public_key: {KEY_A}, subject: a.b")));
+    load(&with("node: hamburg, subject: a.b, local_subject: x.b, start: new"));
+    let starts = ["node: hamburg, subject: 'a.*', start: new", "node: hamburg, subject: a.b, start: 7"];
+    assert_problem(&subscriptions(&starts), at, &["another start"]);
     assert_problem(&with("node: hamburg, subject: 'b.>', local_subject: 'x.b.>'"), at, &["local_subject", "line 4"]);
     assert_problem(&with(&format!("public_key: {KEY_A}, subject: x.b")), at, &["disjoint local subjects"]);
-    assert_problem(&subscriptions(&["node: munich, subject: a", "node: munich, subject: a"]), at, &["arrive twice"]);
+    assert_problem(
+        &subscriptions(&["node: munich, subject: a", "node: munich, subject: a"]),
+        at,
+        &["already subscribed"],
+    );
     load(&with("node: hamburg, subject: 'x.>', local_subject: 'a.>'"));
     load(&with("node: munich, subject: 'a.>', local_subject: 'x.>'"));
 }

@@ -128,7 +128,7 @@ async fn conflicts_between_the_configuration_and_joined_peers_are_reported() {
     start(&mut a, &mut b).await;
     link(&a, &b).await;
     let both = format!(
-        "subscribe:\n  nats_subjects:\n    - {{ subject: s.x, stream: S, node: berlin }}\n    \
+        "subscribe:\n  nats_subjects:\n    - {{ subject: 's.>', stream: S, node: berlin }}\n    \
          - {{ subject: 's.>', stream: S, public_key: '{}' }}",
         a.rhio.public_key()
     );

@@ -16,6 +16,8 @@ mod headers;
 mod identity;
 mod keys;
 mod local_subject;
+mod migration;
+mod overlaps;
 mod recovery;
 mod removal;
 mod replication;

@@ -11,6 +11,7 @@ use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 use rhio_nats::reader::Scanned;
 use rhio_nats::source::{SourceError, SourceStream};
+use rhio_policy::original;
 
 use super::error::PublishError;
 use crate::messages::context::Context;
@@ -44,7 +45,9 @@ impl Stamps {
         if message.time < source.created() || source.is_derived() {
             return Ok(false);
         }
-        let Some((_, stamped)) = headers::restore(&message.headers) else { return Ok(true) };
+        let Some((_, stamped)) = headers::restore(&message.headers) else {
+            return Ok(original::author(&message.headers).is_none());
+        };
         if !self.is_subscribed(cx, &publication.stream, &message.subject).await? {
             // An author that this node does not know is replicated by another rhio beside the same NATS.
             let subscriptions = cx.registry.subscriptions();
@@ -66,7 +69,7 @@ impl Stamps {
                 ids.dedup();
                 let mut filters = Vec::new();
                 for id in ids {
-                    filters.extend(cx.state.filters((stream, id)).await?);
+                    filters.extend(cx.state.filters((stream, id)).await?.into_iter().map(|scope| scope.filter));
                 }
                 self.subscribed.insert(filters)
             }

@@ -9,9 +9,9 @@ use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
-use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::state::{LogSubject, StateStore, Stored};
+use rhio_policy::overlap::Scope;
 use tracing::{info, warn};
 
 use super::error::ApplyError;
@@ -40,8 +40,8 @@ pub struct Recovery<'a> {
     pub subscription: &'a Subscription,
     /// The subscription's name in the state stream.
     pub id: &'a str,
-    /// Its previous ids and filters: see [`earlier`].
-    pub earlier: &'a [(String, Filter)],
+    /// Its previous ids and scopes: see [`earlier`].
+    pub earlier: &'a [(String, Scope)],
     /// The log.
     pub descriptor: &'a LogDescriptor,
     /// The destination stream.
@@ -142,12 +142,11 @@ impl LocalStream for Recovery<'_> {
         floors: &[Floor],
     ) -> Result<(FoundRecords, Option<Position>), ApplyError> {
         let subscription = self.subscription;
-        let Some(covered) = log.filter().and_then(|filter| subscription.to_local(filter)) else {
+        let covered = log.filter().and_then(|filter| subscription.to_local(filter));
+        let Some(covered) = covered.filter(|_| !subscription.scope.is_covered()) else {
             return Ok((FoundRecords::default(), None));
         };
-        let to_local =
-            |floor: &Floor| Some(Floor { filter: subscription.to_local(&floor.filter)?, through: floor.through });
-        let floors: Vec<Floor> = floors.iter().filter_map(to_local).collect();
+        let floors = subscription.local_floors(floors);
         Ok(self.sink.find((&subscription.local_filter, &covered), &log.life(), after, &floors).await?)
     }
 
@@ -168,8 +167,7 @@ impl LocalStream for Recovery<'_> {
     }
 }
 
-/// The subscription's previous ids and filters that overlap the current filter, oldest first. Overlapping ones never run
-/// concurrently.
+/// The ids and scopes under which the subscription's subjects were written before, oldest first. None of them still runs.
 ///
 /// # Errors
 /// When NATS does not respond.
@@ -177,19 +175,21 @@ pub async fn earlier(
     cx: &Context,
     subscription: &Subscription,
     local_created: u64,
-) -> Result<Vec<(String, Filter)>, ApplyError> {
-    let mut filters = cx.state.filters((&subscription.stream, local_created)).await?;
-    filters.retain(|filter| *filter != subscription.filter && filter.overlaps(&subscription.filter));
-    let latest = filters.split_off(filters.len().saturating_sub(MAX_EARLIER));
-    Ok(latest.into_iter().map(|filter| (subscription.cursor_id_under(&filter, local_created), filter)).collect())
+) -> Result<Vec<(String, Scope)>, ApplyError> {
+    let mut scopes = cx.state.filters((&subscription.stream, local_created)).await?;
+    scopes.retain(|scope| *scope != subscription.scope && scope.shares_subjects(&subscription.scope));
+    let latest = scopes.split_off(scopes.len().saturating_sub(MAX_EARLIER));
+    Ok(latest.into_iter().map(|scope| (subscription.cursor_id_under(&scope, local_created), scope)).collect())
 }
 
 impl<'a> Recovery<'a> {
     /// The log's replicas under the previous ids.
     fn before(&self) -> Vec<Earlier<Recovery<'a>>> {
         let wanted = &self.subscription.filter;
-        let earlier = self.earlier.iter().filter_map(|(id, filter)| {
-            let (is_wider, is_narrower) = (!wanted.covers(filter), !filter.covers(wanted));
+        let earlier = self.earlier.iter().filter_map(|(id, Scope { filter, primaries })| {
+            // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
+            let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
+            let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
             let (filter, copies) = (filter.intersection(wanted)?, Recovery { id, ..*self });
             Some(Earlier { filter, is_wider, is_narrower, copies })
         });

@@ -20,12 +20,12 @@ use tracing::info;
 
 use super::checkpoint::Recovery;
 use super::error::{ApplyError, Recheck};
+use super::manifests::Manifests;
 use crate::messages::context::Context;
+use crate::messages::records;
 use crate::messages::subscription::Subscription;
-use manifests::Manifests;
 use twins::Twins;
 
-pub mod manifests;
 mod twins;
 
 /// How long to wait for more manifests while the author may still be signing history.
@@ -83,12 +83,21 @@ pub async fn compare(
     // Copied messages predate the log or the destination that they were copied into.
     let logs = rivals.iter().flat_map(|rival| rival.held.all()).map(|held| began(&held.descriptor));
     let last_copy = logs.chain([began(descriptor), recovery.destination.since]).max().unwrap_or_default();
-    if cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none() {
+    let has_passed = cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none();
+    if has_passed || recovery.subscription.scope.is_covered() {
         return Ok(None);
     }
 
-    let after = if recheck.full_scan || reached < recovery.destination.since { LocalSeq(0) } else { cursor.local };
+    // A widened filter inherits a checkpoint, but nobody has scanned its new subjects.
+    let is_unscanned = reached == 0 || reached < recovery.destination.since;
+    let after = if recheck.full_scan || is_unscanned { LocalSeq(0) } else { cursor.local };
     let mut twins = Twins::survey(recovery, &rivals, after).await?;
+    if twins.has_original {
+        let Recovery { cx, subscription, destination, .. } = recovery;
+        cx.state
+            .put_record(&records::original(&subscription.stream, destination.id, subscription.author), &true)
+            .await?;
+    }
     let (horizon, scanned_from) = (twins.newest(), (after > LocalSeq(0)).then_some(reached));
     let mut guard = Guard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {

@@ -6,6 +6,7 @@ use rhio_core::apply::Violation;
 use rhio_core::apply::burst::OutOfPlace;
 use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
 use rhio_core::providers::Gap;
+use rhio_core::subject::Filter;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
 use rhio_policy::stream::SessionEnd;
@@ -106,6 +107,11 @@ pub enum ApplyError {
     /// An operator has paused, resumed or resynced the subscription.
     #[error("the subscription was paused, resumed or resynced")]
     Command,
+    /// The subscription that writes a part of this one's messages has not committed the next operation.
+    #[error(
+        "the overlapping subscription to '{0}' writes the messages that both match, and has not reached the next ones"
+    )]
+    PrimaryBehind(Filter),
     /// The log has to be compared with the destination again.
     #[error("the destination stream may already contain the next messages; checking for duplicates")]
     Recheck(Recheck),
@@ -165,6 +171,7 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::Unacknowledged => Self::NatsSilent,
             ApplyError::Leaderless => Self::StreamLeaderless,
             ApplyError::Dropped => Self::NatsOverrun,
+            ApplyError::PrimaryBehind(_) => Self::OverlapBehind,
             ApplyError::Shared
             | ApplyError::Changed
             | ApplyError::Command

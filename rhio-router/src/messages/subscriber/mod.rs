@@ -8,6 +8,8 @@ pub mod checkpoint;
 pub mod dedup;
 pub mod error;
 pub mod identity;
+pub mod manifests;
+pub mod original;
 pub mod peaks;
 pub mod replica_lag;
 pub mod resync;

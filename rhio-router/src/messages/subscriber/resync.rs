@@ -20,9 +20,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::access;
-use super::dedup::manifests::{Manifests, next_batch};
 use super::error::ApplyError;
 use super::identity::Destination;
+use super::manifests::{Manifests, next_batch};
+use super::original::{self, Delivered};
 use super::retry::RetryState;
 use super::session;
 use super::writer::StreamWriter;
@@ -57,6 +58,8 @@ struct Resync<'a> {
     budget: Backfill,
     /// What `start` and the destination's limits exclude.
     floors: Vec<Floor>,
+    /// What the original rhio has delivered is not in the index.
+    delivered: (Delivered, original::Target<'a>),
     preempted: CancellationToken,
     restored: u64,
     over_budget: u64,
@@ -71,7 +74,8 @@ pub async fn run(
 ) -> Result<u64, ApplyError> {
     let log = target.log;
     // A queue deletes what this node has committed.
-    let Some(replica) = subscription.held.find(log.descriptor.id()).filter(|_| !log.consumed) else { return Ok(0) };
+    let has_any = !log.consumed && !subscription.scope.is_covered();
+    let Some(replica) = subscription.held.find(log.descriptor.id()).filter(|_| has_any) else { return Ok(0) };
     let committed = replica.end().borrow().head;
     let Some(end) = committed.zip(log.head).map(|(committed, listed)| committed.seq.min(listed.seq)) else {
         return Ok(0);
@@ -89,8 +93,31 @@ pub async fn run(
     let floor = |through| Floor { filter: subscription.filter.clone(), through };
     let floors = target.start.into_iter().chain(expired).map(floor).collect();
     let writer = StreamWriter::new(cx, subscription, log, sink, retry, LocalSeq(0));
-    let mut resync =
-        Resync { cx, subscription, target, end, writer, index, budget, floors, preempted, restored: 0, over_budget: 0 };
+    let original = original::Target {
+        cx,
+        subscription,
+        log: &log.descriptor,
+        is_consumed: false,
+        connection: target.connection,
+        destination: target.destination.id,
+        floors: target.start.into_iter().map(floor).chain(subscription.scope.floors()).collect(),
+        is_resync: true,
+    };
+    let delivered = (Delivered::default(), original);
+    let mut resync = Resync {
+        cx,
+        subscription,
+        target,
+        end,
+        writer,
+        index,
+        budget,
+        floors,
+        delivered,
+        preempted,
+        restored: 0,
+        over_budget: 0,
+    };
     let outcome = resync.complete().await;
     subscription.journal.request_audit();
     if let Err(error) = outcome {
@@ -195,7 +222,8 @@ impl Resync<'_> {
         let (connection, filter) = (*connection, log.descriptor.filter().unwrap_or(&subscription.filter).clone());
         let head = gap.seq().0.checked_sub(1).zip(gap.backlink()).map(|(seq, hash)| Head { seq: OpSeq(seq), hash });
         let cursor = Cursor { head, total: gap.before(), ..Cursor::default() };
-        let (chain, floors) = ((subscription.author, gap.log(), filter), self.floors.clone());
+        let chain = (subscription.author, gap.log(), filter);
+        let floors = self.floors.iter().cloned().chain(subscription.scope.floors()).collect();
         let mut applier = Applier::new(chain, subscription.filter.clone(), floors, cursor, FoundRecords::default());
         let (mut acks, mut reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
         let mut needed_at = 0;
@@ -210,6 +238,9 @@ impl Resync<'_> {
             let mut write = applier.accept(batch)?;
             let head = write.operation.head();
             let missing = if head.seq <= self.end { self.missing(&write.operation).await? } else { Vec::new() };
+            subscription.map_records(&mut write.records);
+            let (delivered, original) = &mut self.delivered;
+            delivered.remove_from(&mut write, original, &self.writer.sink).await?;
             write.records.retain(|record| missing.binary_search(&record.index).is_ok());
             self.write(write).await?;
             applier.written(None);
@@ -228,7 +259,6 @@ impl Resync<'_> {
 
     async fn write(&mut self, mut write: Write) -> Result<(), ApplyError> {
         let keys = self.writer.backfill_keys();
-        self.subscription.map_records(&mut write.records);
         self.writer.skip_superseded(&mut write.records, keys).await?;
         self.writer.sink.check_route(&write.records).await?;
         self.writer.prepare(&write, &self.cx.state).await?;

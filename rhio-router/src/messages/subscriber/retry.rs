@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::error::ApplyError;
+use super::original::Delivered;
 
 /// Backoff after the account has mapped a subject: each attempt leaves a stray message.
 const MAPPED_BACKOFF: Duration = Duration::from_secs(300);
@@ -57,6 +58,8 @@ pub struct RetryState {
     pub overwritten: Option<(LogId, LocalSeq)>,
     /// Parts of operations that no replica has whole.
     pub pieces: Option<(LogId, Pieces)>,
+    /// What the original rhio has delivered.
+    pub delivered: Delivered,
 }
 
 impl Default for RetryState {
@@ -73,6 +76,7 @@ impl Default for RetryState {
             has_other_writers: false,
             overwritten: None,
             pieces: None,
+            delivered: Delivered::default(),
         }
     }
 }

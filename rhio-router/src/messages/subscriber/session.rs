@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::dedup::Guard;
 use super::error::{ACK_TIMEOUT, ApplyError};
 use super::writer::StreamWriter;
-use super::{checkpoint, peaks};
+use super::{checkpoint, original, peaks};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
@@ -38,11 +38,13 @@ use crate::status::{AbsenceRule, Count};
 mod commit;
 mod open;
 mod poll_failures;
+mod primaries;
 mod tracker;
 mod watchdog;
 
 pub use open::{Assignment, claim, connect, run};
 use poll_failures::PollFailures;
+use primaries::{Primaries, Turn};
 use tracker::Tracker;
 pub use tracker::has_losses;
 use watchdog::Watchdog;
@@ -78,6 +80,8 @@ struct Session<'a> {
     renamed: Renamed,
     /// Checks batches while the local stream may have their messages from another origin.
     guard: Option<Guard>,
+    /// Where to look for messages that the original rhio has delivered.
+    original: original::Target<'a>,
     /// The subscription's id in the state stream.
     id: &'a str,
     /// When the last commit was stored.
@@ -132,11 +136,12 @@ impl Session<'_> {
         &mut self,
         reader: FrameReader,
         known: LogList,
+        primaries: Option<Primaries<'_>>,
         halt: &CancellationToken,
     ) -> Result<(), ApplyError> {
         self.show_end();
         let mut committing: Committing = None;
-        let outcome = self.run(reader, known, halt, &mut committing).await;
+        let outcome = self.run(reader, known, primaries.as_ref(), halt, &mut committing).await;
         if outcome.as_ref().is_err_and(|error| !error.is_local()) {
             let timeout = if self.subscription.control.is_paused() { DRAIN_TIMEOUT } else { FLUSH_TIMEOUT };
             let _ = tokio::time::timeout(timeout, self.drain(&mut committing)).await;
@@ -148,8 +153,9 @@ impl Session<'_> {
         {
             self.committed();
         }
-        if let Err(error) = &outcome {
-            self.failed(error);
+        match &outcome {
+            Ok(()) => self.finish_original(true),
+            Err(error) => self.failed(error),
         }
         self.local.retry.pieces = Some((self.log, self.applier.take_pieces()));
         self.subscription.set_lag(self.log, None);
@@ -170,12 +176,14 @@ impl Session<'_> {
         &mut self,
         mut reader: FrameReader,
         mut known: LogList,
+        primaries: Option<&Primaries<'_>>,
         halt: &CancellationToken,
         committing: &mut Committing,
     ) -> Result<(), ApplyError> {
         let (mut upkeep, mut failures) = (None::<Upkeep>, PollFailures::default());
         let mut watchdog = Watchdog::new(self.cx, self.applier.durable().next());
         let mut lacking: Option<Gap> = None;
+        let mut waiting: Option<(Turn, Batch)> = None;
         let mut ack = DelayedAck::default();
         let mut memory = self.cx.budgets.staged.join();
         loop {
@@ -186,6 +194,7 @@ impl Session<'_> {
                 self.gather(&mut reader, halt).await?;
                 return Err(ApplyError::Lacking { gap, after: self.applier.durable().through.seq });
             }
+            let turn = primaries.zip(waiting.as_ref()).map(|(primaries, (turn, _))| primaries.committed(*turn));
             tokio::select! {
                 biased;
                 advanced = self.advance(committing) => {
@@ -224,6 +233,7 @@ impl Session<'_> {
                         return Ok(());
                     }
                     self.check(&mut watchdog, &reader, state.as_ref())?;
+                    self.finish_original(state.as_ref().is_some_and(|state| self.has_caught_up(state)));
                     if let Some(guard) = &self.guard {
                         guard.check_idle(self.applier.durable().next(), state.as_ref())?;
                     }
@@ -239,18 +249,20 @@ impl Session<'_> {
                     }
                     self.note_lag(state.as_ref());
                 }
-                frame = reader.next(), if has_room && lacking.is_none() => {
+                Some(committed) = OptionFuture::from(turn) => {
+                    committed?;
+                    lacking = self.take(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
+                }
+                frame = reader.next(), if has_room && lacking.is_none() && waiting.is_none() => {
                     let frame = frame?;
                     watchdog.touch();
                     // The write strategy depends on the destination's configuration.
                     if watchdog.take_overdue_poll() {
                         halt.run_until_cancelled(self.upkeep(false)).await.ok_or(ApplyError::Recalled)??;
                     }
-                    match self.take(frame, halt).await {
-                        Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
-                            lacking = Some(Gap { log: self.log, from, until });
-                        }
-                        taken => taken?,
+                    match frame {
+                        Some(Frame::Batch(batch)) if primaries.is_some() => waiting = Some((Turn::of(&batch), batch)),
+                        frame => lacking = self.take(frame, halt).await?,
                     }
                 }
             }
@@ -273,19 +285,35 @@ impl Session<'_> {
         }
     }
 
-    /// Handles a frame from the provider.
-    async fn take(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<(), ApplyError> {
-        match frame {
+    /// Handles a frame from the provider. Returns what a replica lacks, if it does.
+    async fn take(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<Option<Gap>, ApplyError> {
+        let taken = match frame {
             // A stream without a leader may block this for a while.
             Some(Frame::Batch(batch)) => tokio::select! {
                 biased;
                 written = self.write(batch) => written,
                 () = async { halt.cancelled().await; tokio::time::sleep(FLUSH_TIMEOUT).await } => Err(ApplyError::Recalled),
             },
-            Some(Frame::Pruned { first }) => Ok(self.applier.pruned(first)?),
+            Some(Frame::Pruned { first }) => self.applier.pruned(first).map_err(ApplyError::from),
             Some(_) => Err(StreamError::Unexpected.into()),
             None => Err(StreamError::Closed(CloseCode::Done).into()),
+        };
+        match taken {
+            Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
+                Ok(Some(Gap { log: self.log, from, until }))
+            }
+            taken => taken.map(|()| None),
         }
+    }
+
+    /// Whether everything that the provider has is committed.
+    fn has_caught_up(&self, state: &LogState) -> bool {
+        let is_signed = state.pending == Some(0) || self.provider.is_replica();
+        is_signed && self.applier.is_idle() && state.head.is_none_or(|head| head.seq < self.applier.durable().next())
+    }
+
+    fn finish_original(&mut self, has_caught_up: bool) {
+        self.local.retry.delivered.finish(self.subscription, self.applier.durable().through.time, has_caught_up);
     }
 
     /// Records for the next session why this one ended.
@@ -351,6 +379,7 @@ impl Session<'_> {
         let keys = self.local.keys(self.is_contested());
         self.local.sink.check_route(&write.records).await?;
         self.local.prepare(&write, &self.cx.state).await?;
+        self.local.retry.delivered.remove_from(&mut write, &self.original, &self.local.sink).await?;
         self.local.skip_oversized(&mut write, keys, |position| self.applier.is_passed(position));
         stored.extend(write.records.iter().map(|record| record.position.seq));
         self.applier.place_among(&mut write, |record| keys.decide(record));

@@ -42,7 +42,8 @@ fn is_silent(sent: Instant, answered: Instant, longest: Duration) -> bool {
 
 /// How many subscriptions of the node write to the stream of this one; 1 at least.
 pub(super) fn writers(cx: &Context, subscription: &Subscription) -> u64 {
-    cx.registry.subscriptions().iter().filter(|other| other.stream == subscription.stream).count().max(1) as u64
+    let all = cx.registry.subscriptions();
+    all.iter().filter(|other| other.stream == subscription.stream && !other.scope.is_covered()).count().max(1) as u64
 }
 
 /// So many records may be under way before it is tried how many the server lets wait.

@@ -14,6 +14,7 @@ use rhio_identity::index::{Entry, Index, Lookup};
 use rhio_identity::prefix::{Prefix, Writer};
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::{Presence, SinkError};
+use rhio_policy::original;
 
 use crate::messages::subscriber::checkpoint::Recovery;
 use crate::messages::subscriber::error::ApplyError;
@@ -53,6 +54,8 @@ pub(super) struct Twins<'a> {
     /// Who wrote twins, and which subjects they replicated.
     origins: Vec<(Writer, Filter)>,
     index: Index,
+    /// The original rhio has delivered some of the author's messages. They have no source position, so they are no twins.
+    pub has_original: bool,
 }
 
 impl<'a> Twins<'a> {
@@ -73,19 +76,23 @@ impl<'a> Twins<'a> {
             anchors: BTreeMap::new(),
             origins: Vec::new(),
             index: Index::default(),
+            has_original: false,
         };
         let last = recovery.sink.last().await?;
         if last == LocalSeq(0) {
             return Ok(twins);
         }
         twins.read_checkpoints(recovery.id, &recovery.subscription.filter).await?;
-        for (id, filter) in recovery.earlier {
-            twins.read_checkpoints(id, filter).await?;
+        for (id, scope) in recovery.earlier {
+            twins.read_checkpoints(id, &scope.filter).await?;
         }
+        let author = recovery.subscription.author.to_string();
         let mut walk = recovery.sink.walk(&recovery.subscription.local_filter, after.next(), last);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if let Some(position) = twins.position(&message) {
                 twins.index.survey(LocalSeq(message.seq), position);
+            } else if !twins.has_original {
+                twins.has_original = original::author(&message.headers) == Some(author.as_bytes());
             }
         }
         Ok(twins)
@@ -119,7 +126,7 @@ impl<'a> Twins<'a> {
     fn position(&self, message: &Scanned) -> Option<Position> {
         match headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source) {
             Some((life, position)) => (life != self.life.as_bytes()).then_some(position),
-            None => Some(message.position()),
+            None => original::author(&message.headers).is_none().then(|| message.position()),
         }
     }
 

@@ -14,11 +14,13 @@ use rhio_core::wire::{CloseCode, Floor, LogState};
 use rhio_nats::sink::{Renamed, Sink};
 use rhio_nats::state::LogSubject;
 use rhio_net::stream::StreamError;
+use rhio_policy::overlap::Scope;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
+use super::primaries::Primaries;
 use super::{LogList, Session, Tracker, end_of, is_short, poll_failures};
 use crate::messages::context::Context;
 use crate::messages::subscriber::checkpoint::{self, Recovery};
@@ -26,7 +28,7 @@ use crate::messages::subscriber::error::{ApplyError, Recheck, STALL_TIMEOUT};
 use crate::messages::subscriber::identity::Destination;
 use crate::messages::subscriber::retry::RetryState;
 use crate::messages::subscriber::writer::{StreamWriter, writers};
-use crate::messages::subscriber::{dedup, peaks};
+use crate::messages::subscriber::{dedup, original, peaks};
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
 use crate::replication::source_selection::Provider;
@@ -86,7 +88,7 @@ async fn fence(
     cx: &Context,
     subscription: &Subscription,
     assignment: &Assignment,
-    earlier: &[(String, Filter)],
+    earlier: &[(String, Scope)],
     sink: &mut Sink,
 ) -> Result<bool, ApplyError> {
     let (log, id) = (&assignment.log.descriptor, subscription.cursor_id(assignment.destination.id));
@@ -161,7 +163,9 @@ pub async fn run(
     let removes_by_design = replaces(&sink, descriptor) || state.consumed && is_shared(cx, descriptor);
     let absence = AbsenceRule::new(cursor.head.is_none() && floors.is_empty(), state.head, removes_by_design);
     let tracker = Tracker::new(sink.created(), &cursor, &floors, *start);
-    floors.splice(..0, start.map(|through| Floor { filter: subscription.filter.clone(), through }));
+    let skipped = start.map(|through| Floor { filter: subscription.filter.clone(), through });
+    let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.floors()).collect();
+    floors.splice(..0, unwanted.iter().cloned());
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");
@@ -192,6 +196,16 @@ pub async fn run(
         absence,
         renamed,
         guard,
+        original: original::Target {
+            cx,
+            subscription,
+            log: descriptor,
+            is_consumed: state.consumed,
+            connection: &provider.connection,
+            destination: destination.id,
+            floors: unwanted,
+            is_resync: false,
+        },
         id,
         committed_at: Instant::now(),
         pause: None,
@@ -203,7 +217,7 @@ pub async fn run(
         provider,
         held,
     };
-    session.complete(reader, logs, &halt).await?;
+    session.complete(reader, logs, Primaries::of(cx, subscription, descriptor), &halt).await?;
     Ok(session.applier.durable())
 }
 

@@ -94,7 +94,7 @@ impl<'a> Bursts<'a> {
     /// Which of these records the stream has behind a number, and others that belong behind the first of them.
     async fn find(&self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
         let filters = (&self.subscription.local_filter, self.local_filter);
-        let (found, _) = self.sink.find(filters, self.life, after, &[]).await?;
+        let (found, _) = self.sink.find(filters, self.life, after, &self.subscription.local_floors(&[])).await?;
         Ok(found.among(records))
     }
 

@@ -81,7 +81,8 @@ impl Removal {
     /// `None` when the destination lets nothing be removed.
     pub(super) fn new(cx: &Context, subscription: &Subscription, log: &LogState, sink: &Sink) -> Option<Self> {
         let (life, log_filter, is_consumed) = (log.descriptor.life(), log.descriptor.filter()?, log.consumed);
-        let scope = subscription.to_local(log_filter).filter(|_| sink.allows_rollups())?;
+        let scope =
+            subscription.to_local(log_filter).filter(|_| sink.allows_rollups() && !subscription.scope.is_covered())?;
         // In a queue, a missing message was consumed and says nothing about keys or objects.
         let part = |subjects: &str| {
             let part = scope.intersection(&Filter::parse(subjects).ok()?)?;
@@ -104,7 +105,8 @@ impl Removal {
             };
             Objects::start(purger.clone(), prober, subscription.status.clone(), life.clone())
         });
-        let is_whole = subscription.filter.covers(log_filter);
+        let is_whole =
+            subscription.filter.covers(log_filter) && subscription.scope.primaries_in(log_filter).next().is_none();
         Some(Self {
             is_whole,
             purger,
@@ -153,10 +155,12 @@ impl StreamWriter<'_> {
         let keys = write.records.iter().map(|record| &record.parts.subject);
         keys.filter(|subject| subject.starts_with(b"$KV.") && can_be_asked_for(subject))
             .for_each(|key| markers.add(key));
+        let of_primaries = self.subscription.local_floors(&[]);
         let mut received = write.records.iter().map(|record| record.index).peekable();
         for (index, entry) in operation.records().iter().enumerate() {
             if received.next_if_eq(&index).is_none()
                 && let Some(parts) = markers.find(&entry.digest)
+                && !of_primaries.iter().any(|floor| floor.filter.matches(&parts.subject))
             {
                 gaps.recovered.push(Outgoing { index, position: entry.position, parts });
                 gaps.unsent = gaps.unsent.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! Reads a log's operations from a provider without their payloads.
+//! Reads a log's operations from a provider without acknowledging them, and by default without their payloads.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Batch, CloseCode, Floor, Frame, Pull, Want};
+use rhio_core::wire::{Batch, CloseCode, Floor, Frame, Pull, Slot, Want};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 
-use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
+use super::error::{ApplyError, STALL_TIMEOUT};
 use crate::replication::client;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 
@@ -27,6 +27,7 @@ pub struct Manifests<'a> {
     connection: &'a Connection,
     descriptor: &'a LogDescriptor,
     filter: &'a Filter,
+    floors: Vec<Floor>,
     head: Option<Head>,
     page: Option<(FrameWriter, FrameReader)>,
 }
@@ -39,7 +40,14 @@ impl<'a> Manifests<'a> {
         filter: &'a Filter,
         head: Option<Head>,
     ) -> Self {
-        Self { connection, descriptor, filter, head, page: None }
+        let everything = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
+        let floors = vec![Floor { filter: filter.clone(), through: everything }];
+        Self { connection, descriptor, filter, floors, head, page: None }
+    }
+
+    /// Also requests the payloads that these watermarks do not cover.
+    pub fn with_payloads_above(self, floors: Vec<Floor>) -> Self {
+        Self { floors, ..self }
     }
 
     /// The next operation. With a `grace` period, `None` when none arrives within it; without, one is expected.
@@ -47,6 +55,17 @@ impl<'a> Manifests<'a> {
     /// # Errors
     /// When the provider fails, stalls or sends what the author did not sign.
     pub async fn next(&mut self, grace: Option<Duration>) -> Result<Option<Operation>, ApplyError> {
+        Ok(self.next_with_slots(grace).await?.map(|(operation, _)| operation))
+    }
+
+    /// The same with its slots, which are not verified.
+    ///
+    /// # Errors
+    /// See [`Self::next`].
+    pub async fn next_with_slots(
+        &mut self,
+        grace: Option<Duration>,
+    ) -> Result<Option<(Operation, Vec<Slot>)>, ApplyError> {
         let next = self.head.map_or(OpSeq(0), |head| head.seq.next());
         let (writer, mut reader) = match self.page.take().filter(|(_, reader)| reader.received() < PAGE_BYTES) {
             Some(page) => page,
@@ -61,13 +80,11 @@ impl<'a> Manifests<'a> {
             return Err(Violation::Frame("an operation that was not requested").into());
         }
         (self.head, self.page) = (Some(operation.head()), Some((writer, reader)));
-        Ok(Some(operation))
+        Ok(Some((operation, batch.slots)))
     }
 
     fn pull(&self, next: OpSeq) -> Pull {
-        let everything = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
-        let floors = vec![Floor { filter: self.filter.clone(), through: everything }];
-        let want = Want::Messages { filter: self.filter.clone(), floors };
+        let want = Want::Messages { filter: self.filter.clone(), floors: self.floors.clone() };
         Pull { log: self.descriptor.id(), next, held: self.head.map(|head| head.hash), want }
     }
 }

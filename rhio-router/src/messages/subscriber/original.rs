@@ -1,0 +1,265 @@
+//! Skips the records that the original rhio has delivered. [`Matcher`] decides which those are.
+//!
+//! Only a marker is stored: that the destination has such messages of an author. A process that resumes within that history
+//! matches the log again from its start, to learn which copies are used.
+
+use std::collections::VecDeque;
+
+use rhio_core::apply::{Outgoing, Write};
+use rhio_core::id::{LocalSeq, LogId, OpSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::{Head, Operation};
+use rhio_core::manifest::ManifestEntry;
+use rhio_core::subject::Filter;
+use rhio_core::wire::{Floor, Slot};
+use rhio_nats::reader::Scanned;
+use rhio_nats::sink::{Sink, SinkError};
+use rhio_net::connection::Connection;
+use rhio_policy::original::{self, Counts, Horizon, Matcher, Record, Streams};
+use tracing::{info, warn};
+
+use super::error::ApplyError;
+use super::manifests::Manifests;
+use crate::messages::context::Context;
+use crate::messages::records;
+use crate::messages::subscription::Subscription;
+
+/// Copies in one window, at 16 bytes each.
+const MAX_WINDOW: usize = 1 << 21;
+const MIN_WINDOW: usize = 1 << 15;
+/// Copies that the node's subscriptions divide among themselves.
+const SHARED_WINDOW: usize = 1 << 22;
+/// Operations whose outcome is kept for the next session, which repeats those that were not committed.
+const REMEMBERED: usize = 2 * rhio_core::apply::MAX_STAGED;
+/// Up to this `max_msgs_per_subject`, which is the longest history of a KV bucket, subjects count as keys.
+const MAX_KEY_HISTORY: u64 = 64;
+
+/// One log, and the destination that it is compared with.
+pub struct Target<'a> {
+    pub cx: &'a Context,
+    pub subscription: &'a Subscription,
+    pub log: &'a LogDescriptor,
+    /// The source is a queue, which no longer has what was committed.
+    pub is_consumed: bool,
+    pub connection: &'a Connection,
+    /// The id of the destination stream.
+    pub destination: u64,
+    /// What the subscription never wants.
+    pub floors: Vec<Floor>,
+    /// Messages that the destination has dropped from its start are wanted again.
+    pub is_resync: bool,
+}
+
+/// Where the destination has copies.
+#[derive(Clone, Copy, Debug)]
+struct Extent {
+    first: LocalSeq,
+    last: LocalSeq,
+    count: u64,
+    horizon: Horizon,
+}
+
+#[derive(Debug)]
+struct Matching {
+    matcher: Matcher,
+    /// The next sequence of the destination to read.
+    unread: LocalSeq,
+    /// The last operation that was matched.
+    head: Option<Head>,
+    /// The indexes of the skipped records of the latest operations.
+    recent: VecDeque<(OpSeq, Vec<usize>)>,
+}
+
+/// The state of the comparison. It outlives sessions, and an interrupted step resumes.
+#[derive(Debug, Default)]
+pub struct Delivered {
+    /// The log and the destination's `Created` time that were looked at, and the copies that were found.
+    surveyed: Option<((LogId, u64), Option<Extent>)>,
+    matching: Option<Matching>,
+}
+
+impl Delivered {
+    /// Removes the records that the original has delivered. They have their local subjects.
+    ///
+    /// # Errors
+    /// When NATS or the provider does not reply.
+    pub async fn remove_from(&mut self, write: &mut Write, target: &Target<'_>, sink: &Sink) -> Result<(), ApplyError> {
+        let (key, seq) = ((write.operation.log(), sink.created()), write.operation.seq());
+        if self.surveyed.is_some_and(|(of, _)| of != key) {
+            *self = Self::default();
+        }
+        if let Some(matching) = &self.matching
+            && matching.head.is_some_and(|head| head.seq >= seq)
+        {
+            match matching.recent.iter().find(|(of, _)| *of == seq) {
+                Some((_, skipped)) => {
+                    write.records.retain(|record| skipped.binary_search(&record.index).is_err());
+                    return Ok(());
+                }
+                None => self.matching = None,
+            }
+        }
+        let oldest = write.records.iter().map(|record| record.position.time).min();
+        let is_within = |horizon: Horizon| oldest.is_some_and(|oldest| horizon.includes(oldest));
+        if self.surveyed.is_none() && is_within(target.horizon(u64::MAX)) {
+            self.surveyed = Some((key, Box::pin(target.survey(sink)).await?));
+        }
+        let Some((_, Some(extent))) = self.surveyed else { return Ok(()) };
+        if self.matching.is_none() && is_within(extent.horizon) {
+            self.matching = Some(Matching::new(target, sink, extent));
+        }
+        let Some(matching) = &mut self.matching else { return Ok(()) };
+        Box::pin(matching.replay(seq, target, (sink, extent))).await?;
+        let skipped = Box::pin(matching.next(&write.operation, &write.records, target, (sink, extent))).await?;
+        write.records.retain(|record| skipped.binary_search(&record.index).is_err());
+        Ok(())
+    }
+
+    /// Reports the outcome and frees the window, once the log has caught up or is committed past the last copy.
+    pub fn finish(&mut self, subscription: &Subscription, committed: u64, has_caught_up: bool) {
+        let Some((_, Some(extent))) = self.surveyed else { return };
+        let Some(matching) = self.matching.take_if(|_| has_caught_up || !extent.horizon.includes(committed)) else {
+            return;
+        };
+        let Counts { recognized, expired, missing, unverified } = matching.matcher.counts();
+        info!(
+            parent: subscription.status.span(),
+            code = "original_messages_recognized",
+            messages = recognized,
+            expired,
+            missing,
+            "skipped the messages that the original rhio has delivered, and replicated those that were missing"
+        );
+        if unverified > 0 {
+            warn!(
+                parent: subscription.status.span(),
+                code = "original_messages_unverified",
+                at_most = unverified,
+                "replicated messages that the original rhio may have delivered too far out of order to be recognized; \
+                 none is lost, but consumers may see these twice"
+            );
+        }
+    }
+}
+
+impl Target<'_> {
+    fn horizon(&self, newest: u64) -> Horizon {
+        let epochs = self.subscription.held.all().into_iter().map(|held| held.descriptor.epoch);
+        Horizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
+    }
+
+    fn local_filter(&self) -> Filter {
+        let filter = self.log.filter().and_then(|filter| self.subscription.to_local(filter));
+        filter.unwrap_or_else(|| self.subscription.local_filter.clone())
+    }
+
+    fn copy_test(&self) -> impl Fn(&Scanned) -> bool + use<> {
+        let author = self.subscription.author.to_string();
+        move |message| original::author(&message.headers) == Some(author.as_bytes())
+    }
+
+    /// Scans the destination's headers, if it is marked as having copies.
+    async fn survey(&self, sink: &Sink) -> Result<Option<Extent>, ApplyError> {
+        let marker = records::original(&self.subscription.stream, self.destination, self.subscription.author);
+        if self.cx.state.inherited_record::<bool>(&marker).await?.is_none() {
+            return Ok(None);
+        }
+        let (is_copy, mut found) = (self.copy_test(), None);
+        let mut walk = sink.walk(&self.local_filter(), LocalSeq(1), sink.end_when_opened());
+        while let Some(message) = walk.next().await.map_err(SinkError::from)? {
+            if is_copy(&message) {
+                let last = LocalSeq(message.seq);
+                let extent =
+                    found.get_or_insert_with(|| Extent { first: last, last, count: 0, horizon: self.horizon(0) });
+                (extent.last, extent.count) = (last, extent.count + 1);
+                extent.horizon.newest = extent.horizon.newest.max(message.time);
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Matching {
+    fn new(target: &Target<'_>, sink: &Sink, extent: Extent) -> Self {
+        info!(
+            parent: target.subscription.status.span(),
+            code = "original_messages_found",
+            messages = extent.count,
+            "destination stream contains messages that the original rhio delivered; comparing them with the author's"
+        );
+        let (first, oldest) = sink.oldest().filter(|_| !target.is_resync).unwrap_or_default();
+        let streams = Streams {
+            horizon: extent.horizon,
+            source_created: target.log.source().map_or(0, |source| source.created),
+            dropped: first.0.saturating_sub(sink.first_ever().0),
+            oldest,
+            keeps_last: sink.info().max_messages_per_subject.is_some_and(|most| most <= MAX_KEY_HISTORY),
+        };
+        let share = (SHARED_WINDOW / target.cx.registry.subscriptions().len().max(1)).clamp(MIN_WINDOW, MAX_WINDOW);
+        let window = failpoint::setting("RHIO_TEST_ORIGINAL_WINDOW").map_or(share, |window| window as usize);
+        Self { matcher: Matcher::new(streams, window), unread: extent.first, head: None, recent: VecDeque::new() }
+    }
+
+    /// Matches the operations before `end` that it has not seen.
+    async fn replay(&mut self, end: OpSeq, target: &Target<'_>, copies: (&Sink, Extent)) -> Result<(), ApplyError> {
+        let subscription = target.subscription;
+        let mut reader = Manifests::new(target.connection, target.log, &subscription.filter, self.head)
+            .with_payloads_above(target.floors.clone());
+        while !target.is_consumed && self.head.map_or(OpSeq(0), |head| head.seq.next()) < end {
+            // The author may have pruned the operations.
+            let Some((operation, slots)) = reader.next_with_slots(None).await?.filter(|(next, _)| next.seq() < end)
+            else {
+                break;
+            };
+            let verified = |(index, (entry, slot)): (usize, (&ManifestEntry, Slot))| match slot {
+                Slot::Present(record, parts) if record.digest() == entry.digest => {
+                    Some(Outgoing { index, position: entry.position, parts })
+                }
+                _ => None,
+            };
+            let mut records: Vec<_> = operation.records().iter().zip(slots).enumerate().filter_map(verified).collect();
+            subscription.map_records(&mut records);
+            self.next(&operation, &records, target, copies).await?;
+        }
+        Ok(())
+    }
+
+    /// Matches the next operation. Returns the indexes of the records to skip.
+    async fn next(
+        &mut self,
+        operation: &Operation,
+        records: &[Outgoing],
+        target: &Target<'_>,
+        (sink, extent): (&Sink, Extent),
+    ) -> Result<Vec<usize>, SinkError> {
+        while records.first().is_some_and(|first| self.matcher.slide(first.position.time)) {
+            let (is_copy, mut walk) = (target.copy_test(), sink.read(&target.local_filter(), self.unread, extent.last));
+            while self.matcher.has_room()
+                && let Some(message) = walk.next().await?
+            {
+                self.unread = LocalSeq(message.seq).next();
+                if is_copy(&message) {
+                    let fingerprint = original::fingerprint(&message.subject, &message.headers, &message.payload);
+                    self.matcher.add(fingerprint, message.time);
+                }
+            }
+            self.matcher.seal();
+        }
+        let before = operation.before().items;
+        let described = records.iter().map(|Outgoing { index, position, parts }| Record {
+            subject: &parts.subject,
+            fingerprint: original::fingerprint(&parts.subject, &parts.headers, &parts.payload),
+            time: position.time,
+            follows_all: position.seq.0 == before.saturating_add(*index as u64 + 1),
+        });
+        let skips = self.matcher.skips(&described.collect::<Vec<_>>());
+        let skipped: Vec<_> =
+            records.iter().zip(skips).filter(|(_, skips)| *skips).map(|(record, _)| record.index).collect();
+        if self.recent.len() == REMEMBERED {
+            self.recent.pop_front();
+        }
+        self.recent.push_back((operation.seq(), skipped.clone()));
+        self.head = Some(operation.head());
+        Ok(skipped)
+    }
+}

@@ -1,0 +1,83 @@
+//! Holds a batch back until the subscriptions that write a part of it have committed it. See [`rhio_policy::overlap`].
+
+use std::time::Duration;
+
+use rhio_core::id::{LogId, OpSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::seal::Tail;
+use rhio_core::subject::Filter;
+use rhio_core::wire::Batch;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::messages::context::Context;
+use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscription::Subscription;
+
+/// How long a batch waits before the subscription reports that. It is less than the stall timeout, which blames the provider.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a primary is looked up again. A reload may replace it, and it may not have opened the log yet.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A batch that waits.
+#[derive(Clone, Copy)]
+pub(super) struct Turn {
+    seq: OpSeq,
+    deadline: Instant,
+}
+
+impl Turn {
+    /// The applier rejects an operation that does not decode.
+    pub fn of(batch: &Batch) -> Self {
+        let seq = Operation::read_stored(batch.operation.clone()).map_or(OpSeq(0), |operation| operation.seq());
+        Self { seq, deadline: Instant::now() + WAIT_TIMEOUT }
+    }
+}
+
+/// A subscription's primaries in one log.
+pub(super) struct Primaries<'a> {
+    cx: &'a Context,
+    subscription: &'a Subscription,
+    log: LogId,
+    filters: Vec<&'a Filter>,
+}
+
+impl<'a> Primaries<'a> {
+    /// `None` when it has none.
+    pub fn of(cx: &'a Context, subscription: &'a Subscription, log: &'a LogDescriptor) -> Option<Self> {
+        let filters: Vec<_> = subscription.scope.primaries_in(log.filter()?).collect();
+        (!filters.is_empty()).then(|| Self { cx, subscription, log: log.id(), filters })
+    }
+
+    fn checkpoint(&self, filter: &Filter) -> Option<watch::Receiver<Tail>> {
+        let (all, ours) = (self.cx.registry.subscriptions(), self.subscription);
+        let primary = all.iter().find(|other| {
+            (other.author, &other.stream, &other.filter) == (ours.author, &ours.stream, filter)
+                && !other.stop.is_cancelled()
+        });
+        Some(primary?.held.find(self.log)?.end())
+    }
+
+    /// Waits until all have committed the operation. Cancel-safe.
+    pub async fn committed(&self, Turn { seq, deadline }: Turn) -> Result<(), ApplyError> {
+        let has_passed = |end: &Tail| end.head.is_some_and(|head| head.seq >= seq);
+        for &filter in &self.filters {
+            loop {
+                match self.checkpoint(filter) {
+                    Some(mut end) => {
+                        let waiting = async { end.wait_for(has_passed).await.is_ok() };
+                        if timeout(LOOKUP_INTERVAL, waiting).await == Ok(true) {
+                            break;
+                        }
+                    }
+                    None => sleep(LOOKUP_INTERVAL).await,
+                }
+                if Instant::now() >= deadline {
+                    return Err(ApplyError::PrimaryBehind(filter.clone()));
+                }
+            }
+        }
+        Ok(())
+    }
+}
