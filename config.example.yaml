@@ -2,7 +2,7 @@
 # Full reference: docs/reference/configuration.md
 #
 # rhio reads the file given with --config, else ./config.yaml, else $XDG_CONFIG_HOME/rhio/config.yaml
-# (~/.config/rhio/config.yaml). Without a file it uses the defaults.
+# (~/.config/rhio/config.yaml), else rhio/config.yaml in $XDG_CONFIG_DIRS. Without a file it uses the defaults.
 #
 # Precedence: command-line option, environment variable, this file. A variable is RHIO_ plus the key, with two underscores
 # between levels: RHIO_BIND_PORT=9103, RHIO_NATS__CREDENTIALS__PASSWORD=secret. Lists and sections are YAML or JSON:
@@ -35,6 +35,9 @@
 # network, use "127.0.0.1", or restrict access with a NetworkPolicy or firewall.
 #http_bind_address: "127.0.0.1"
 
+# Format of /health: "rhio", or "original" for clients of the original rhio. ?format= overrides it.
+#health_format: "rhio"
+
 # Bearer token of the HTTP routes that change something or return content. Without it they are disabled.
 #api:
 #  token: 'secret'
@@ -48,7 +51,8 @@
 #network_id: "rhio-default-network-1"
 
 # File with the node's Ed25519 private key (64 hex digits), generated with mode 0600 if missing. The key is the node's
-# identity: back it up and keep it secret. `rhio id` prints the public key.
+# identity: back it up and keep it secret. `rhio id` prints the public key. Where this file is missing, the original rhio's
+# PRIVATE_KEY variable applies, or its ./private.key if no path is set.
 #private_key_path: "private-key.txt"
 
 # ERROR, WARN, INFO, DEBUG or TRACE for rhio; "=TRACE" to include libraries; or a per-module filter such as

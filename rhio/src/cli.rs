@@ -1,6 +1,7 @@
 //! The command line.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -394,7 +395,7 @@ impl StatusArgs {
 
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
-    Cli::try_parse().unwrap_or_else(|mut error| {
+    without_program(std::env::args_os().collect()).and_then(Cli::try_parse_from).unwrap_or_else(|mut error| {
         // In other errors, `InvalidArg` is the name of one of our own options.
         let typed = match error.kind() {
             ErrorKind::UnknownArgument => ContextKind::InvalidArg,
@@ -415,6 +416,21 @@ pub fn parse() -> Cli {
         }
         error.exit()
     })
+}
+
+/// The original rhio's image has no entry point, so its pods pass the program as their first argument.
+fn without_program(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
+    let first = arguments.get(1).and_then(|first| first.to_str()).filter(|first| !first.starts_with('-'));
+    match first.and_then(|first| Path::new(first).file_name()?.to_str()) {
+        Some("rhio") => drop(arguments.remove(1)),
+        Some("rhio-operator") => {
+            let message = "rhio-operator is a separate program, and the image's entry point is rhio; in a pod, move \
+                           /usr/local/bin/rhio-operator from 'args' to 'command'\n";
+            return Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message));
+        }
+        _ => {}
+    }
+    Ok(arguments)
 }
 
 /// A path, which may begin with `~/` and is not a key.

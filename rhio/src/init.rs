@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rhio_key::Identity;
 use rhio_router::settings::check_name;
 use serde_json::json;
 
-use crate::config::{self, DEFAULT_BIND_PORT, DEFAULT_HTTP_BIND_PORT, DEFAULT_PRIVATE_KEY_PATH, Overrides};
+use crate::config::{self, Config, DEFAULT_BIND_PORT, DEFAULT_HTTP_BIND_PORT, Overrides};
 use crate::control::output::{print, print_error, print_json};
+use crate::node_key::{self, NodeKey, Source};
 use crate::terminal;
 
 /// The part of the file that no option changes. Every key is commented out.
@@ -66,14 +66,13 @@ pub fn run(overrides: &Overrides, name: Option<String>, json: bool) -> ExitCode 
             return ExitCode::from(status);
         }
     };
-    if let Some(warning) = &identity.warning {
-        terminal::report("warning", warning);
-    }
+    identity.warnings().for_each(|warning| terminal::report("warning", warning));
     if json {
         let result = json!({
             "config": file.to_string_lossy(),
             "name": name,
-            "private_key_path": identity.path.to_string_lossy(),
+            "private_key_path": identity.source.path(),
+            "private_key_source": identity.source.kind(),
             "key_generated": identity.generated,
             "public_key": identity.public_key().to_string(),
         });
@@ -85,7 +84,7 @@ pub fn run(overrides: &Overrides, name: Option<String>, json: bool) -> ExitCode 
 }
 
 /// Validates everything, then writes the key, then the file. After a failure or a crash in between, a second run keeps the key.
-fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<Identity, Failure> {
+fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<NodeKey, Failure> {
     let invalid = |error: String| Failure::Invalid(vec![error]);
     if let Some(Err(why)) = name.map(check_name) {
         return Err(invalid(format!("--name: the name {why}")));
@@ -93,15 +92,18 @@ fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<Iden
     if file.symlink_metadata().is_ok() {
         return Err(exists(file));
     }
-    let beside = text(name, &file.with_file_name(DEFAULT_PRIVATE_KEY_PATH), overrides);
-    let loaded = config::load_text(&beside, Some(file.to_owned()), overrides, &config::environment(), Path::new(""))
+    let environment = config::environment();
+    let key_file = config::default_key_file(file.parent().unwrap_or(Path::new("")), &environment);
+    let beside = text(name, &file.with_file_name(key_file), overrides);
+    let loaded = config::load_text(&beside, Some(file.to_owned()), overrides, &environment, Path::new(""))
         .map_err(|error| Failure::Invalid(error.problems().iter().map(ToString::to_string).collect()))?;
     // rhio would generate a second identity if a relative path were resolved from another working directory.
     let key = absolute(&loaded.config.private_key_path)?;
     if key == absolute(file)? {
         return Err(invalid("the private key and the configuration need different paths".into()));
     }
-    let identity = rhio_key::load_or_generate(&key).map_err(|error| Failure::File(error.to_string()))?;
+    let config = Config { private_key_path: key.clone(), ..loaded.config };
+    let identity = node_key::load_or_generate(&config).map_err(|error| Failure::File(error.to_string()))?;
     write_new(file, &text(name, &key, overrides)).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists if file.exists() => exists(file),
         _ => Failure::File(format!("cannot write {}: {error}", file.display())),
@@ -168,14 +170,18 @@ fn text(name: Option<&str>, key: &Path, overrides: &Overrides) -> String {
     .concat()
 }
 
-fn summary(file: &Path, identity: &Identity, needs_option: bool) -> String {
+fn summary(file: &Path, identity: &NodeKey, needs_option: bool) -> String {
     let shown = |path: &Path| terminal::line(&path.to_string_lossy());
-    let (file, key, public_key) = (shown(file), shown(&identity.path), identity.public_key());
-    let action = if identity.generated { "Generated the private key" } else { "Kept the existing private key" };
+    let (file, public_key) = (shown(file), identity.public_key());
+    let key = match &identity.source {
+        Source::File(path) if identity.generated => format!("Generated the private key {}; back it up", shown(path)),
+        Source::File(path) => format!("Kept the existing private key {}; back it up", shown(path)),
+        variable @ Source::Variable => format!("Kept the private key in {variable}; set it whenever rhio runs"),
+    };
     let rhio = if needs_option { format!("rhio -c '{}'", file.replace('\'', r"'\''")) } else { "rhio".to_owned() };
     format!(
         "Wrote {file}\n\
-         {action} {key}; back it up\n\
+         {key}\n\
          Public key: {public_key}\n\n\
          Next steps:\n  \
          1. Edit {file}: set the NATS endpoint, and what to publish and subscribe to.\n  \

@@ -12,6 +12,7 @@ pub mod datasets;
 pub mod init;
 pub mod kubernetes;
 pub mod logging;
+pub mod node_key;
 pub mod otlp;
 pub mod proof;
 pub mod relay;

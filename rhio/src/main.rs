@@ -11,8 +11,9 @@ use rhio::control::output::{self, failed};
 use rhio::control::request::{Request, Verb};
 use rhio::control::{operate, receipts, show};
 use rhio::logging::{self, LogFilter};
+use rhio::node_key::{self, KeyError, NodeKey};
 use rhio::{app, check, datasets, init, kubernetes, proof, relaying, terminal};
-use rhio_key::{Identity, IdentityError};
+use rhio_key::IdentityError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The configuration is wrong, nothing was started. Also what clap uses for a wrong command line.
@@ -24,7 +25,9 @@ fn main() -> ExitCode {
     let cli = cli::parse();
     let (overrides, json) = (cli.options.overrides(), cli.options.json);
     match &cli.command {
-        Some(Command::Keygen { path: Some(path), .. }) => return show_key(rhio_key::generate(path), json),
+        Some(Command::Keygen { path: Some(path), .. }) => {
+            return show_key(rhio_key::generate(path).map(NodeKey::from).map_err(KeyError::from), json);
+        }
         Some(Command::Keygen { kubernetes_secret: Some(name), kubernetes_secret_key: key, .. }) => {
             return wait_for(kubernetes::keygen(name.clone(), key.clone(), json), json);
         }
@@ -50,8 +53,8 @@ fn main() -> ExitCode {
         None => return run(loaded, overrides, json),
         Some(Command::Relay) => return run_relay(loaded, overrides, json),
         Some(Command::Init { name }) => return init::run(&overrides, name, json),
-        Some(Command::Keygen { .. }) => return show_key(rhio_key::generate(&loaded.config.private_key_path), json),
-        Some(Command::Id) => return show_key(rhio_key::load(&loaded.config.private_key_path), json),
+        Some(Command::Keygen { .. }) => return show_key(node_key::generate(&loaded.config), json),
+        Some(Command::Id) => return show_key(node_key::load(&loaded.config), json),
         Some(Command::Check { offline: true }) => return check::run_offline(loaded, json),
         Some(Command::Check { offline: false }) => return wait_for(check::run(loaded, json), json),
         Some(Command::Status(args)) => return wait_for(show::run(loaded.config, args.wish(json)), json),
@@ -122,22 +125,23 @@ fn wait_for(command: impl Future<Output = ExitCode>, json: bool) -> ExitCode {
     code
 }
 
-fn show_key(identity: Result<Identity, IdentityError>, json: bool) -> ExitCode {
+fn show_key(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
     match identity {
         Ok(identity) => {
-            if let Some(warning) = &identity.warning {
-                terminal::report("warning", warning);
-            }
-            let (key, path) = (identity.public_key().to_string(), identity.path.to_string_lossy());
+            identity.warnings().for_each(|warning| terminal::report("warning", warning));
+            let (key, path, source) =
+                (identity.public_key().to_string(), identity.source.path(), identity.source.kind());
             if json {
-                output::print_json(&serde_json::json!({ "public_key": key, "private_key_path": path }));
+                output::print_json(
+                    &serde_json::json!({ "public_key": key, "private_key_path": path, "private_key_source": source }),
+                );
             } else {
                 output::print(&key);
             }
             ExitCode::SUCCESS
         }
         Err(error) => match &error {
-            IdentityError::Missing(path) => {
+            KeyError::File(IdentityError::Missing(path)) => {
                 failed(&format!("{error}; generate one with `rhio keygen {}`", path.display()), json)
             }
             _ => failed(&error, json),
@@ -167,16 +171,21 @@ fn run(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {
     if let Err(code) = begin_log(&loaded.config, json) {
         return code;
     }
-    let identity = match rhio_key::load_or_generate(&loaded.config.private_key_path) {
+    let identity = match node_key::load_or_generate(&loaded.config) {
         Ok(identity) => identity,
         Err(error) => return failed(&error, json),
     };
     loaded.warnings.iter().for_each(|warning| tracing::warn!(code = "config_warning", "{warning}"));
-    if let Some(warning) = &identity.warning {
+    if let Some(warning) = &identity.permissions {
         tracing::warn!(code = "key_file_permissions", "{warning}");
     }
+    for warning in &identity.ignored {
+        tracing::warn!(code = "key_source_ignored", "{warning}");
+    }
     if identity.generated {
-        tracing::info!(code = "key_generated", path = %identity.path.display(), "generated a new private key");
+        tracing::info!(code = "key_generated", path = %identity.source, "generated a new private key");
+    } else {
+        tracing::info!(code = "key_loaded", source = %identity.source, "loaded the private key");
     }
     tracing::info!(code = "starting", version = env!("CARGO_PKG_VERSION"), "starting rhio");
     block_on(app::run(loaded, overrides, identity.signing_key().clone()), json)

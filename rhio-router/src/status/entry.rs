@@ -157,6 +157,9 @@ impl EntryStatus {
             troubles: ErrorCounts::default(),
             refused: [0; Rejection::ALL.len()],
             restarts: 0,
+            announced: 0,
+            writes: 0,
+            failed_writes: 0,
         };
         let made = Instant::now();
         let inner = Inner {
@@ -392,6 +395,16 @@ impl EntryStatus {
             inner.report.done += done;
             inner.report.last_progress = Some(SystemTime::now());
         });
+    }
+
+    /// Counts object versions in received catalog entries.
+    pub fn count_announced(&self, objects: u64) {
+        self.with(|inner| inner.report.announced += objects);
+    }
+
+    /// Counts an attempt to fetch and write an object.
+    pub fn count_write(&self, is_written: bool) {
+        self.with(|inner| if is_written { inner.report.writes += 1 } else { inner.report.failed_writes += 1 });
     }
 
     /// Counts a signed operation.

@@ -165,6 +165,12 @@ pub struct Report {
     pub refused: [u64; Rejection::ALL.len()],
     /// Restarts after a stall.
     pub restarts: u64,
+    /// Object versions in the catalog entries that a subscription has received.
+    pub announced: u64,
+    /// Objects that it has written.
+    pub writes: u64,
+    /// Its failed attempts to fetch and write one.
+    pub failed_writes: u64,
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::config::Config;
+use crate::node_key::{KeyError, Source};
 use rhio_key::IdentityError;
 
 use super::world::World;
@@ -15,8 +16,11 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, war
     for (item, seen) in configuration(&world.config, file, warnings) {
         plan.known(item, seen);
     }
-    let path = world.config.private_key_path.display().to_string();
-    plan.known(Item::single("private_key", "private key", path), key(world));
+    let item = Item::single("private_key", "private key", Source::of(&world.config).to_string());
+    plan.known(item.clone(), key(world));
+    for warning in world.identity.iter().flat_map(|key| &key.ignored) {
+        plan.known(item.clone(), CheckResult::warn(warning, "remove the key that this node must not use"));
+    }
 }
 
 /// A summary of the configuration, and its warnings.
@@ -48,22 +52,23 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
 }
 
 fn key(world: &World) -> CheckResult {
-    let path = world.config.private_key_path.display();
+    let path = Source::of(&world.config);
     match &world.identity {
-        Ok(identity) => match &identity.warning {
+        Ok(identity) => match &identity.permissions {
             None => CheckResult::ok(format!("{path}: the public key is {}", identity.public_key())),
             Some(_) => CheckResult::warn(
                 format!("{path}: accessible to other users; the public key is {}", identity.public_key()),
                 format!("chmod 600 {path}"),
             ),
         },
-        Err(IdentityError::Missing(_)) => CheckResult::ok(format!(
+        Err(KeyError::File(IdentityError::Missing(_))) => CheckResult::ok(format!(
             "{path} does not exist; it is generated on first start (run `rhio keygen` to get the public key now)"
         )),
-        Err(error @ IdentityError::Content { .. }) => CheckResult::fail(
+        Err(error @ KeyError::File(IdentityError::Content { .. })) => CheckResult::fail(
             error.to_string(),
             "restore the key file from a backup; a new key must be added to every peer's configuration",
         ),
+        Err(error @ KeyError::Malformed) => CheckResult::fail(error.to_string(), "set it to the node's key in hex"),
         Err(error) => CheckResult::fail(error.to_string(), "grant rhio's user read access"),
     }
 }

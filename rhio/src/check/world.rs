@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use crate::config::Config;
 use crate::control::ask::{Answer, AskError, HANDOVER, Http, leader_over_nats};
 use crate::control::model::NodeStatus;
+use crate::node_key::{self, KeyError, NodeKey};
 use crate::relay;
-use rhio_key::{Identity, IdentityError};
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
 use rhio_net::endpoint::Network;
 
@@ -38,7 +38,7 @@ pub struct World {
     /// What is looked at.
     pub config: Config,
     /// This node's key.
-    pub identity: Result<Identity, IdentityError>,
+    pub identity: Result<NodeKey, KeyError>,
     http: OnceCell<Result<Answer, AskError>>,
     nats: OnceCell<Result<Client, NoNats>>,
     daemon: OnceCell<Option<NodeStatus>>,
@@ -48,7 +48,7 @@ pub struct World {
 impl World {
     /// Nothing is looked at but the key.
     pub fn new(config: Config) -> Self {
-        let identity = rhio_key::load(&config.private_key_path);
+        let identity = node_key::load(&config);
         Self {
             config,
             identity,
@@ -61,7 +61,7 @@ impl World {
 
     /// This node's public key, if there is a key.
     pub fn me(&self) -> Option<PublicKey> {
-        self.identity.as_ref().ok().map(Identity::public_key)
+        self.identity.as_ref().ok().map(NodeKey::public_key)
     }
 
     fn daemon_timeout(&self) -> Duration {

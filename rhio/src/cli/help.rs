@@ -11,7 +11,8 @@ Signals:
 
 Configuration:
   rhio reads the file given with --config, else ./config.yaml, else
-  $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml), else uses the defaults.
+  $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml), else rhio/config.yaml in
+  $XDG_CONFIG_DIRS (/etc in the image), else uses the defaults.
   Options override environment variables, which override the file.
   Variables are named RHIO_<KEY>, with __ between levels; lists and sections are YAML or JSON:
   RHIO_BIND_PORT=9103, RHIO_NATS__ENDPOINT=nats.example.org:4222,
@@ -50,7 +51,8 @@ remedy (or null).
 
 Checks, by their name in --json:
   configuration          the file is valid; lists warnings
-  private_key            the file is a key that only its owner can read; a missing file passes
+  private_key            the file is a key that only its owner can read; a missing file passes;
+                         or PRIVATE_KEY is a key
   udp_port, http_port    the port is free or used by this node
   udp_buffers            the socket buffer limits
   nats, jetstream        connection, login, server version and account limits

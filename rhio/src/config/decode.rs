@@ -26,8 +26,9 @@ const TEXT: &str = "text";
 const REVISION: &str = "one line of text, such as a commit or a checksum";
 const MAX_REVISION_LEN: usize = 256;
 
-pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
-    let mut config = Config::default();
+/// `defaults` has the values of the keys that the tree lacks.
+pub(super) fn config(notes: &Notes, root: &Tree, defaults: Config) -> Config {
+    let mut config = defaults;
     let Some(table) = Table::root(notes, root) else { return config };
     config.name = name(&table);
     config.revision = table.get("config_revision").and_then(|item| item.parse(REVISION, revision));
@@ -40,6 +41,8 @@ pub(super) fn config(notes: &Notes, root: &Tree) -> Config {
     let address = "an IP address such as \"127.0.0.1\" or \"::\"";
     config.http_bind_address =
         table.get("http_bind_address").and_then(|item| item.parse(address, str::parse::<std::net::IpAddr>));
+    let formats = [("rhio", HealthFormat::Rhio), ("original", HealthFormat::Original)];
+    set(&mut config.health_format, table.get("health_format").and_then(|item| choice(&item, &formats)));
     config.api_token = section(&table, "api").and_then(api_token);
     if let Some(section) = section(&table, "ha") {
         set(&mut config.ha_enabled, section.get("enabled").and_then(|item| switch(&item)));
@@ -501,7 +504,7 @@ mod tests {
                     Some(list) => format!("{{{list}: [{inner}]}}"),
                     None => format!("{{{name}: {inner}}}"),
                 });
-                config(&notes, &tree::parse(&text, Origin::File).unwrap());
+                config(&notes, &tree::parse(&text, Origin::File).unwrap(), Config::default());
             }
         }
         let read: BTreeSet<String> = notes.asked.take().iter().map(|path| path.replace("[0]", "[]")).collect();

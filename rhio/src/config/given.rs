@@ -21,6 +21,9 @@ pub struct Overrides {
     pub log_level: Option<String>,
 }
 
+/// The variable in which the original rhio takes its key.
+pub const PRIVATE_KEY: &str = "PRIVATE_KEY";
+
 /// Environment variables.
 pub type Environment = BTreeMap<String, String>;
 
@@ -28,8 +31,8 @@ pub type Environment = BTreeMap<String, String>;
 pub fn environment() -> Environment {
     let variable = |(name, text): (OsString, OsString)| {
         let name = name.into_string().ok()?;
-        let text =
-            if name.starts_with("RHIO_") { text.to_string_lossy().into_owned() } else { text.into_string().ok()? };
+        let is_ours = name.starts_with("RHIO_") || name == PRIVATE_KEY;
+        let text = if is_ours { text.to_string_lossy().into_owned() } else { text.into_string().ok()? };
         Some((name, text))
     };
     std::env::vars_os().filter_map(variable).collect()

@@ -4,7 +4,7 @@
 const TYPOGRAPHIC_QUOTES: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];
 
 /// Where the conversion of the original rhio's configuration is described.
-pub(super) const MIGRATION: &str = "to migrate a config.toml, see docs/operations/upgrade.md";
+pub(super) const MIGRATION: &str = "to migrate a config.toml, see docs/guides/migration.md";
 
 /// The name of a character that cannot be seen, or looks like a space.
 fn invisible(c: char) -> Option<&'static str> {

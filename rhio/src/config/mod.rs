@@ -15,6 +15,7 @@ mod keys;
 mod mistakes;
 mod names;
 mod network;
+mod original;
 mod reader;
 mod s3;
 mod secrets;
@@ -34,9 +35,11 @@ pub use crate::logging::LogFormat;
 pub use crate::otlp::Tracing;
 pub use collections::{Collection, Validation};
 pub use error::{ConfigError, Problem};
-pub use given::{Environment, Overrides, environment};
+pub use given::{Environment, Overrides, PRIVATE_KEY, environment};
 pub use keys::{KEYS, KeyInfo, KeyKind};
 pub(crate) use network::parse_node_endpoint;
+pub use original::KeyVariable;
+pub(crate) use original::{ORIGINAL_KEY_FILE, default_key_file};
 pub use rhio_core::secret::Secret;
 pub use rhio_core::signed::Signatures;
 pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};
@@ -75,6 +78,8 @@ pub struct Config {
     pub http_bind_port: u16,
     /// Address that HTTP listens on. Default: all of them.
     pub http_bind_address: Option<IpAddr>,
+    /// The format of `/health` for a request that names none.
+    pub health_format: HealthFormat,
     /// Bearer token of the HTTP routes that change something. Default: none, and those routes are disabled.
     pub api_token: Option<Secret>,
     /// `ha.enabled`: processes with this key elect a leader.
@@ -83,6 +88,8 @@ pub struct Config {
     pub network_id: String,
     /// File with the node's private key: 64 hex digits. Default `private-key.txt`.
     pub private_key_path: PathBuf,
+    /// Whether `PRIVATE_KEY` holds the key instead. [`crate::node_key`] reads either.
+    pub key_variable: KeyVariable,
     /// What is logged: a level, `=LEVEL` or a filter, as [`crate::logging::LogFilter`] reads it. Default `INFO`.
     pub log_level: String,
     /// How a log line looks. Default text.
@@ -198,6 +205,17 @@ impl Default for Relay {
     }
 }
 
+/// The shape of the response of `/health`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HealthFormat {
+    /// Problems and checks.
+    #[default]
+    Rhio,
+    /// That of the original rhio.
+    Original,
+}
+
 /// Who may read what has no `allow` list of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
@@ -216,10 +234,12 @@ impl Default for Config {
             bind_port: DEFAULT_BIND_PORT,
             http_bind_port: DEFAULT_HTTP_BIND_PORT,
             http_bind_address: None,
+            health_format: HealthFormat::default(),
             api_token: None,
             ha_enabled: false,
             network_id: DEFAULT_NETWORK_ID.into(),
             private_key_path: DEFAULT_PRIVATE_KEY_PATH.into(),
+            key_variable: KeyVariable::Unset,
             log_level: crate::logging::DEFAULT_LEVEL.into(),
             log_format: LogFormat::default(),
             access: Access::default(),
@@ -323,6 +343,8 @@ impl Config {
             name: _,
             revision: _,
             log_level: _,
+            key_variable: _,
+            health_format: _,
             api_token: _,
             access: _,
             forwarding: _,

@@ -10,7 +10,7 @@ use super::error::{ConfigError, Problem};
 use super::given::{Environment, Overrides};
 use super::reader::Notes;
 use super::tree::{self, Origin};
-use super::{Config, decode, mistakes};
+use super::{Config, decode, mistakes, original};
 
 /// Name of the file, where no path is given.
 pub(crate) const FILE_NAME: &str = "config.yaml";
@@ -36,7 +36,7 @@ pub struct Loaded {
     pub warnings: Vec<String>,
 }
 
-/// Reads the configuration, looking for the file in the working directory and in the user's configuration folder.
+/// Reads the configuration, looking for the file in the working directory and in the XDG configuration folders.
 ///
 /// # Errors
 /// Everything that is wrong with it.
@@ -88,7 +88,11 @@ pub(crate) fn load_text(
     })?;
     overlay_environment(&notes, &mut root, environment);
     overlay_options(&mut root, overrides);
-    let config = decode::config(&notes, &root);
+    let defaults =
+        Config { private_key_path: original::default_key_file(folder, environment).into(), ..Config::default() };
+    let mut config = decode::config(&notes, &root, defaults);
+    config.key_variable = original::key_variable(&folder.join(&config.private_key_path), overrides, environment);
+    original::warn_of_ignored(&notes, overrides, environment);
     let problems = notes.problems.into_inner().into_vec();
     if problems.is_empty() {
         let mut warnings = notes.warnings.into_inner().into_vec();
@@ -134,8 +138,10 @@ fn places(environment: &Environment, folder: &Path) -> impl Iterator<Item = Path
     let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // The XDG specification: a path that is not absolute is to be ignored.
     let config_home = absolute("XDG_CONFIG_HOME").or_else(|| absolute("HOME").map(|home| home.join(".config")));
-    let places = [Some(folder.join(FILE_NAME)), config_home.map(|home| home.join("rhio").join(FILE_NAME))];
-    places.into_iter().flatten()
+    // The image sets it to /etc, where the original rhio's image has its file.
+    let shared = environment.get("XDG_CONFIG_DIRS").into_iter().flat_map(std::env::split_paths);
+    let folders = config_home.into_iter().chain(shared.filter(|path| path.is_absolute()));
+    std::iter::once(folder.join(FILE_NAME)).chain(folders.map(|folder| folder.join("rhio").join(FILE_NAME)))
 }
 
 /// The content of a configuration file; of one that is too large, only enough to tell that it is.

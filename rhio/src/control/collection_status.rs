@@ -70,3 +70,8 @@ pub fn conditions(collection: &CollectionStatus) -> impl Iterator<Item = (String
         Some((format!("collection '{}'", collection.name), problem))
     })
 }
+
+/// Whether rhio replicates this stream for a collection.
+pub fn is_delta_stream(stream: &str) -> bool {
+    stream.starts_with(&rhio_collections::store::deltas_stream(""))
+}

@@ -9,9 +9,10 @@ use prometheus::core::Collector;
 use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
 
 use super::model::{self, CheckState, CollectionState, EntryState, Kind, Verdict};
+use super::original_metrics;
 use super::overview::Overview;
 use super::role::{Role, RoleState};
-use super::times::epoch_seconds;
+use super::times::{epoch_millis, epoch_seconds};
 use rhio_router::ErrorCode;
 use rhio_router::Rejection;
 
@@ -75,12 +76,14 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     lost(&page, &publications, &subscriptions)?;
     peers(&page, &known)?;
     names(&page, &publications, &subscriptions, &known)?;
-    objects(&page, overview)?;
+    let snapshot = overview.snapshot();
+    objects(&page, &snapshot)?;
     s3(&page, overview)?;
     collections(&page, &overview.collections())?;
     overview.validation().map_or(Ok(()), |status| validation(&page, &status))?;
     let mut families = page.registry.gather();
     families.extend(overview.metrics.registry.gather());
+    families.extend(original_metrics::gather(&snapshot)?);
     families.sort_by(|a, b| a.name().cmp(b.name()));
     TextEncoder::new().encode_to_string(&families)
 }
@@ -432,14 +435,13 @@ fn names(
     Ok(())
 }
 
-fn objects(page: &Page, overview: &Overview) -> prometheus::Result<()> {
+fn objects(page: &Page, status: &rhio_router::Status) -> prometheus::Result<()> {
     let objects = page.gauge("rhio_bucket_objects", "Objects of a published bucket with a known hash", &["local"])?;
     let bytes = page.gauge("rhio_bucket_bytes", "Total size of a published bucket's hashed objects", &["local"])?;
     let running = page.gauge("rhio_transfers_running", "Object transfers in progress", &["direction"])?;
     for direction in ["import", "send", "receive"] {
         running.with_label_values(&[direction]).set(0.0);
     }
-    let status = overview.snapshot();
     for publication in status.publications.iter().filter(|entry| entry.kind == rhio_router::Kind::Objects) {
         let name = &publication.local;
         objects.with_label_values(&[name]).set(publication.objects.messages as f64);
@@ -517,9 +519,7 @@ fn validation(page: &Page, status: &model::ValidationStatus) -> prometheus::Resu
 }
 
 fn set_time(gauge: &GaugeVec, labels: &[&str], at: Option<&str>) {
-    use time::OffsetDateTime;
-    use time::format_description::well_known::Rfc3339;
-    if let Some(at) = at.and_then(|at| OffsetDateTime::parse(at, &Rfc3339).ok()) {
-        gauge.with_label_values(labels).set(at.unix_timestamp_nanos() as f64 / 1e9);
+    if let Some(millis) = at.and_then(epoch_millis) {
+        gauge.with_label_values(labels).set(millis as f64 / 1e3);
     }
 }

@@ -28,6 +28,8 @@ pub mod history;
 pub mod http;
 pub mod model;
 pub mod operate;
+mod original_health;
+mod original_metrics;
 pub mod output;
 pub mod overview;
 pub mod progress;

@@ -12,6 +12,7 @@ mod commands;
 mod content;
 mod entries;
 mod operations;
+pub mod original;
 mod peers;
 mod receipts;
 mod votes;

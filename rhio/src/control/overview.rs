@@ -25,7 +25,7 @@ use super::progress::Progress;
 use super::role::{Role, RoleStatus};
 use super::running::Running;
 use super::times::rfc3339;
-use crate::config::{Config, PeerRef, Secret, SubscribeSubject};
+use crate::config::{Config, HealthFormat, PeerRef, Secret, SubscribeSubject};
 use crate::validation;
 
 /// How long the state stream may take to answer what an answer needs.
@@ -65,6 +65,7 @@ pub struct Overview {
 struct Configured {
     name: Option<String>,
     api_token: Option<Secret>,
+    health_format: HealthFormat,
     /// The subscriptions that have a `local_subject`.
     mapped: Vec<SubscribeSubject>,
 }
@@ -112,11 +113,16 @@ impl Overview {
         }
     }
 
-    /// Applies the node's name and API token, at startup and after each reload.
+    /// Applies the node's name and HTTP settings, at startup and after each reload.
     pub fn configure(&self, config: &Config) {
         let subjects = config.subscribe.nats_subjects.iter();
         let mapped = subjects.filter(|entry| entry.local_subject() != entry.subject).cloned().collect();
-        let configured = Configured { name: config.name.clone(), api_token: config.api_token.clone(), mapped };
+        let configured = Configured {
+            name: config.name.clone(),
+            api_token: config.api_token.clone(),
+            health_format: config.health_format,
+            mapped,
+        };
         *self.configured.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configured);
     }
 
@@ -132,6 +138,11 @@ impl Overview {
     /// The bearer token of the HTTP routes for commands; without one they are disabled.
     pub fn api_token(&self) -> Option<Secret> {
         self.configured().api_token.clone()
+    }
+
+    /// The format of `/health` for a request that names none.
+    pub fn health_format(&self) -> HealthFormat {
+        self.configured().health_format
     }
 
     /// Records the subjects for commands that the NATS user may not subscribe to.

@@ -13,6 +13,7 @@ use super::command;
 use super::model::{CommandResult, NodeStatus, Outcome};
 use super::request::{Request, node_subject};
 use crate::config::Config;
+use crate::node_key;
 
 /// How long a reply may take.
 const REPLY_TIMEOUT: Duration = command::TIMEOUT.saturating_add(Duration::from_secs(5));
@@ -104,7 +105,7 @@ pub(super) async fn local(config: &Config) -> Option<(Http, Answer)> {
     let port = Some(config.http_bind_port).filter(|port| *port != 0)?;
     let http = Http::local(config.http_bind_address, port).ok()?;
     let answer = http.ask().await.ok()?;
-    let is_ours = match rhio_key::load(&config.private_key_path) {
+    let is_ours = match node_key::load(config) {
         Ok(identity) => answer.is_of(identity.public_key()),
         Err(_) => matches(config, &answer.status),
     };
@@ -121,7 +122,7 @@ fn matches(config: &Config, status: &NodeStatus) -> bool {
 /// The node's public key. If the key file is not readable from here, that of the only running node that matches the
 /// configuration.
 async fn public_key(config: &Config, client: &Client) -> Result<String, String> {
-    let unreadable = match rhio_key::load(&config.private_key_path) {
+    let unreadable = match node_key::load(config) {
         Ok(identity) => return Ok(identity.public_key().to_string()),
         Err(error) => error,
     };

@@ -9,6 +9,7 @@ use rhio_nats::client::Client;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::{self, Config};
+use crate::node_key;
 use crate::shutdown::Signals;
 use crate::terminal;
 use rhio_nats::connect::{ConnectSettings, connect};
@@ -51,7 +52,7 @@ pub async fn run(config: Config, wish: ShowOptions) -> ExitCode {
     // The node that was meant is known only when it was not named by its address.
     let wanted = match wish.url {
         Some(_) => None,
-        None => rhio_key::load(&config.private_key_path).ok().map(|identity| identity.public_key()),
+        None => node_key::load(&config).ok().map(|identity| identity.public_key()),
     };
     let mut source = match Source::new(&config, &wish) {
         Ok(source) => source,

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The last instant of the year 9999, where RFC 3339 ends.
 const MAX_TIME: Duration = Duration::from_millis(253_402_300_799_999);
@@ -19,6 +20,11 @@ pub fn rfc3339(at: SystemTime) -> String {
 /// Seconds since the Unix epoch.
 pub fn epoch_seconds(at: SystemTime) -> f64 {
     at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+/// Reads what [`rfc3339`] wrote, as milliseconds since the Unix epoch.
+pub fn epoch_millis(text: &str) -> Option<u64> {
+    u64::try_from(OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
 #[cfg(test)]

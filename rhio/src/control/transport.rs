@@ -20,6 +20,7 @@ use super::model::Failure;
 use super::remote::{self, Target};
 use super::tunnel::call::Call;
 use crate::config::{Config, Secret};
+use crate::node_key;
 
 /// How long the daemon may take to accept a request over NATS. It covers a handover.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,7 +92,7 @@ struct Tunnel {
 
 impl Tunnel {
     async fn connect(config: &Config) -> Result<Self, String> {
-        let identity = rhio_key::load(&config.private_key_path);
+        let identity = node_key::load(config);
         let identity = identity.map_err(|error| format!("{error}; pass the node's key with --private-key-path"))?;
         let client = connect::connect(&config.nats, "cli", ConnectSettings::default()).await;
         let tunnel = Self { client: client.map_err(|error| error.to_string())?, key: identity.signing_key().clone() };

@@ -7,7 +7,8 @@ use crate::examples::load;
 const INTRODUCTION: &str = r#"# Configuration
 
 rhio reads one YAML file: `--config`, else `./config.yaml`, else `$XDG_CONFIG_HOME/rhio/config.yaml`
-(`~/.config/rhio/config.yaml`). Without one it uses the defaults. [`config.example.yaml`](../../config.example.yaml) shows every
+(`~/.config/rhio/config.yaml`), else `rhio/config.yaml` in a folder of `$XDG_CONFIG_DIRS`, which the image sets to `/etc`.
+Without one it uses the defaults. [`config.example.yaml`](../../config.example.yaml) shows every
 key. Paths may start with `~/`. Anchors and merge keys (`<<`) are supported.
 
 Precedence is option, environment variable, file, default. An invalid configuration exits with status 2 and lists each error with
@@ -15,7 +16,19 @@ its file, line and key.
 
 A variable is `RHIO_` plus the key in capitals, with `__` between levels: `RHIO_NATS__CREDENTIALS__PASSWORD=secret`. Lists and
 sections are YAML or JSON: `RHIO_NODES='[{public_key: "…"}]'`. An empty variable is unset. A variable that sets a NATS login
-method replaces the file's method.
+method replaces the file's method. The original rhio's variables without the prefix, such as `BIND_PORT`, are ignored with a warning.
+
+## Private key
+
+The first of these applies. The log event `key_loaded`, `rhio check` and `rhio id --json` name the source.
+
+1. An existing file at `private_key_path`.
+2. A path from `--private-key-path` or `RHIO_PRIVATE_KEY_PATH`, where the key is then generated.
+3. The variable `PRIVATE_KEY`, with 64 hex digits. No file is written, and a malformed value is an error.
+4. `private.key` in the working directory, unless `private_key_path` is set.
+5. A new key at `private_key_path`.
+
+`PRIVATE_KEY` and `private.key` are the original rhio's sources. rhio warns if it ignores one that holds another key.
 
 ## Notations
 
@@ -59,7 +72,7 @@ polls them every two seconds and waits until they have been stable for half a se
 
 | Change | Effect |
 | --- | --- |
-| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `config_revision`, `log_level`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
+| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `config_revision`, `health_format`, `log_level`, `network.max_rate` | Applied in place. Unchanged entries are not disturbed. |
 | `nats.credentials`, `s3.credentials`, the content of `creds_file` and the `nats.tls` files | Tested, then applied in place. |
 | The rest of `nats`, `s3` and `network`; `import`, `forwarding`, `tracing` | Replication restarts inside the process. HTTP stays up and peers reconnect. |
 | `bind_port`, `http_bind_port`, `http_bind_address`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression` | Needs a restart (`config-restart-required`). |

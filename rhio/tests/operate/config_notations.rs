@@ -200,13 +200,13 @@ fn other_formats_are_named() {
         ["# rhio\nbind_port = 9102\n", "[nats]\nendpoint = \"a:4222\"\n", "[[nodes]]\n", "token = \"open: sesame\"\n"]
     {
         let error = load_file("config.toml", text.as_bytes()).unwrap_err().to_string();
-        assert!(["TOML", "YAML", "docs/operations/upgrade.md"].iter().all(|part| error.contains(part)), "{error}");
+        assert!(["TOML", "YAML", "docs/guides/migration.md"].iter().all(|part| error.contains(part)), "{error}");
     }
     refused("nats {\n  token = \"sesame\"\n}\n", "HCL or a nats-server configuration");
     refused("port: 4222\njetstream {\n  store_dir: /data\n}\n", "HCL or a nats-server configuration");
     refused("RHIO_NATS__CREDENTIALS__TOKEN=sesame\n", "environment variables");
     assert_eq!(load_file("config.json", b"{\n  \"bind_port\": 1\n}\n").unwrap().config.bind_port, 1);
-    for (name, fix) in [("config.toml", "upgrade.md"), ("config.yml", "--config")] {
+    for (name, fix) in [("config.toml", "migration.md"), ("config.yml", "--config")] {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(name), "").unwrap();
         let said =

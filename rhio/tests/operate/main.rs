@@ -24,6 +24,7 @@ mod http;
 mod init;
 mod lifecycle;
 mod names;
+mod original;
 mod panics;
 mod relay;
 mod relay_logins;

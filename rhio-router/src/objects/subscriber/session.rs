@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use rhio_core::catalog::CatalogEntry;
 use rhio_core::catalog::followed::{Append, CatalogCopies, Outlook};
 use rhio_core::charter::Offer;
 use rhio_core::log::descriptor::LogDescriptor;
@@ -242,8 +243,10 @@ impl<'a> Session<'a> {
             return Err(SubscribeError::Violation(Rejection::Protocol, "messages in a bucket catalog".to_owned()));
         }
         let received = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
+        let puts = operation.entries().iter().filter(|entry| matches!(entry, CatalogEntry::Put(_))).count();
         self.catalog.receive(operation)?;
         self.subscription.status.verified(received);
+        self.subscription.status.count_announced(puts as u64);
         self.last_progress = Instant::now();
         Ok(())
     }

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Query, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use rhio_core::id::{LogId, OpSeq};
 use rhio_router::CommandError;
 use serde::{Deserialize, Serialize};
 
+use crate::config::HealthFormat;
 use crate::control::overview::Overview;
 use crate::control::request::encoded;
-use crate::control::{exposition, health, model};
+use crate::control::{exposition, health, model, original_health};
 
 /// Objects or operations in one answer, unless asked otherwise, and at most.
 const PAGE: (usize, usize) = (1000, 10_000);
@@ -70,9 +71,29 @@ pub async fn readyz(State(overview): Shared) -> Response {
     (status, Json(readiness)).into_response()
 }
 
+/// Other parameters are ignored, because probes add their own.
+#[derive(Deserialize)]
+struct HealthQuery {
+    format: Option<HealthFormat>,
+}
+
+/// The format that a request for `/health` asks for, else the configured one.
+pub fn health_format(overview: &Overview, uri: &Uri) -> Result<HealthFormat, ErrorAnswer> {
+    let Query(HealthQuery { format }) = Query::try_from_uri(uri)?;
+    Ok(format.unwrap_or_else(|| overview.health_format()))
+}
+
 /// How the node is.
-pub async fn health(State(overview): Shared) -> Json<model::Health> {
-    Json(overview.health())
+pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, ErrorAnswer> {
+    let format = health_format(&overview, &uri)?;
+    let (publications, subscriptions) = (overview.publications(), overview.subscriptions());
+    let health = overview.judge(&publications, &subscriptions, &overview.peers());
+    Ok(match format {
+        HealthFormat::Rhio => Json(health).into_response(),
+        HealthFormat::Original => {
+            Json(original_health::translate(&health, &publications, &subscriptions)).into_response()
+        }
+    })
 }
 
 /// For Prometheus.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, Method, StatusCode, header, request::Parts};
+use axum::http::{HeaderName, Method, StatusCode, Uri, header, request::Parts};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -16,17 +16,20 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
+use super::answers;
 use super::collections::IDEMPOTENCY_KEY;
 use super::commands::{read_body_up_to, refusal};
 use super::limits::BodyRead;
 use super::objects::HASH_HEADER;
+use crate::config::HealthFormat;
 use crate::control::access::Access;
 use crate::control::class::{COLLECTION_TIMEOUT, Class, MAX_LONG_POLL};
+use crate::control::model::NodeStatus;
 use crate::control::overview::{MAX_COMMANDS, Overview};
 use crate::control::request::MAX_REQUEST_LEN;
 use crate::control::role::Role;
 use crate::control::tunnel::call::{Call, Connection};
-use crate::control::{collections, command, standby};
+use crate::control::{collections, command, original_health, standby};
 
 const STATUS: &str = "/api/v1/status";
 const HEALTH: &str = "/health";
@@ -80,6 +83,34 @@ pub struct Forwarding {
     collections: Semaphore,
 }
 
+/// A response that combines the leader's state with the standby's.
+#[derive(Clone, Copy)]
+enum Report {
+    Status,
+    Health(HealthFormat),
+}
+
+impl Report {
+    /// What to request from the leader, whatever its own `health_format` is. The original format needs the entries.
+    fn source(self) -> Uri {
+        Uri::from_static(match self {
+            Self::Health(HealthFormat::Rhio) => "/health?format=rhio",
+            Self::Status | Self::Health(HealthFormat::Original) => STATUS,
+        })
+    }
+
+    fn of(self, status: NodeStatus) -> Response {
+        match self {
+            Self::Status => Json(status).into_response(),
+            Self::Health(HealthFormat::Rhio) => Json(status.health).into_response(),
+            Self::Health(HealthFormat::Original) => {
+                Json(original_health::translate(&status.health, &status.publications, &status.subscriptions))
+                    .into_response()
+            }
+        }
+    }
+}
+
 /// Where a request ended up.
 enum Outcome {
     /// This replica has become the leader.
@@ -131,6 +162,15 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
     if matches!(class, Class::Command | Class::Transfer | Class::Collection) && access != Access::Granted {
         return next.run(request).await;
     }
+    let report = match path {
+        _ if !request.method().is_safe() => None,
+        STATUS => Some(Report::Status),
+        HEALTH => match answers::health_format(overview, request.uri()) {
+            Ok(format) => Some(Report::Health(format)),
+            Err(error) => return error.into_response(),
+        },
+        _ => None,
+    };
     let (parts, body) = request.into_parts();
     let max_len = if class == Class::Collection { collections::MAX_REQUEST_LEN } else { MAX_REQUEST_LEN };
     let mut payload = match class {
@@ -140,20 +180,29 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
             Err(error) => return refusal(error),
         },
     };
-    let outcome = forwarding.forward(&parts, access, class, &mut payload).await;
+    let mut forwarded = parts.clone();
+    forwarded.uri = report.map_or(forwarded.uri, Report::source);
+    let outcome = forwarding.forward(&forwarded, access, class, &mut payload).await;
     let (is_command, path) = (!parts.method.is_safe(), parts.uri.path());
-    match outcome {
-        Outcome::Buffered(response) if parts.method == Method::GET && response.status() == StatusCode::OK => {
-            forwarding.combine(path, response.body()).await.unwrap_or_else(|| response.map(Body::from))
+    match (outcome, report) {
+        (Outcome::Buffered(response), Some(report))
+            if parts.method == Method::GET && response.status() == StatusCode::OK =>
+        {
+            forwarding.combine(report, response.body()).await.unwrap_or_else(|| match report {
+                Report::Health(HealthFormat::Original) => {
+                    refusal(CommandError::new(502, "failed to decode the leader's status"))
+                }
+                _ => response.map(Body::from),
+            })
         }
-        Outcome::Buffered(response) => (Extension(BodyRead), response.map(Body::from)).into_response(),
-        Outcome::Streamed(response) => response,
-        Outcome::Failed(_) if !is_command && matches!(path, STATUS | HEALTH) => forwarding.without_leader(path).await,
-        Outcome::Failed(failure) if path != OPENAPI => refusal(forwarding.explain(failure, class, is_command)),
-        Outcome::Busy => {
+        (Outcome::Buffered(response), _) => (Extension(BodyRead), response.map(Body::from)).into_response(),
+        (Outcome::Streamed(response), _) => response,
+        (Outcome::Failed(_), Some(report)) => forwarding.without_leader(report).await,
+        (Outcome::Failed(failure), None) if path != OPENAPI => refusal(forwarding.explain(failure, class, is_command)),
+        (Outcome::Busy, _) => {
             refusal(CommandError::new(503, "too many requests are waiting for the leader; try again later"))
         }
-        Outcome::Local | Outcome::Failed(_) => next.run(Request::from_parts(parts, payload.take())).await,
+        (Outcome::Local | Outcome::Failed(_), _) => next.run(Request::from_parts(parts, payload.take())).await,
     }
 }
 
@@ -207,28 +256,27 @@ impl Forwarding {
         if overview.is_active() { Outcome::Local } else { Outcome::Failed(Failure::NotRun) }
     }
 
-    /// The leader's status or health with this standby's part. `None` for other responses.
-    async fn combine(&self, path: &str, body: &[u8]) -> Option<Response> {
+    /// The leader's response with this standby's part. `None` if it cannot be decoded.
+    async fn combine(&self, report: Report, body: &[u8]) -> Option<Response> {
         let overview = &self.overview;
-        Some(match path {
-            STATUS => {
-                Json(standby::status(serde_json::from_slice(body).ok()?, &overview.status().await)?).into_response()
-            }
-            HEALTH => {
+        let status = async || standby::status(serde_json::from_slice(body).ok()?, &overview.status().await);
+        Some(match report {
+            Report::Status => Json(status().await?).into_response(),
+            Report::Health(HealthFormat::Original) => report.of(serde_json::from_value(status().await?).ok()?),
+            Report::Health(HealthFormat::Rhio) => {
                 let (leader, replica) = (serde_json::from_slice(body).ok()?, overview.role.get().replica);
                 Json(standby::health(leader, &overview.health(), &replica)).into_response()
             }
-            _ => return None,
         })
     }
 
-    async fn without_leader(&self, path: &str) -> Response {
+    async fn without_leader(&self, report: Report) -> Response {
         let mut status = self.overview.status().await;
         standby::add_no_leader(&mut status.health, self.no_leader());
         if let Some(ha) = &mut status.ha {
             ha.leader = None;
         }
-        if path == HEALTH { Json(status.health).into_response() } else { Json(status).into_response() }
+        report.of(status)
     }
 
     fn no_leader(&self) -> String {

@@ -141,7 +141,23 @@ fn paths(generator: &mut SchemaGenerator) -> Vec<Path> {
     paths
 }
 
-/// Whatever is asked without parameters.
+fn health(generator: &mut SchemaGenerator) -> Path {
+    let formats =
+        [generator.subschema_for::<model::Health>(), generator.subschema_for::<model::original::OriginalHealth>()];
+    let content = json!({ "application/json": { "schema": { "oneOf": formats } } });
+    let format = json!({ "type": "string", "enum": ["rhio", "original"] });
+    Path {
+        path: "/health",
+        summary: "Node health",
+        answers: vec![
+            (200, "Status, problems and checks; or the format of the original rhio.", content),
+            (400, "The format is unknown.", of::<model::Failure>(generator)),
+        ],
+        parameters: vec![("format", "Default: the configured `health_format`, which is `rhio` unless set.", format)],
+    }
+}
+
+/// Probes, metrics and lists without paging.
 fn about_the_node(generator: &mut SchemaGenerator) -> Vec<Path> {
     let readiness = of::<model::Readiness>(generator);
     vec![
@@ -153,7 +169,7 @@ fn about_the_node(generator: &mut SchemaGenerator) -> Vec<Path> {
             answers: vec![(200, "Ready.", readiness.clone()), (503, "Not ready, with reasons.", readiness)],
             parameters: Vec::new(),
         },
-        simple("/health", "Node health", "Status, problems and checks.", of::<model::Health>(generator)),
+        health(generator),
         simple("/metrics", "Metrics for Prometheus", "Prometheus's text format.", text("text/plain")),
         simple("/api/v1/status", "Full node status", "The status.", of::<model::NodeStatus>(generator)),
         simple("/api/v1/peers", "List peers", "The peers.", of::<Vec<model::Peer>>(generator)),
