@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use glob::{MatchOptions, Pattern};
+use rhio_core::object::is_side_file;
 use thiserror::Error;
 
 /// The most patterns of one list. Each is tried on every key.
@@ -102,7 +103,7 @@ impl KeyPatterns {
     }
 }
 
-/// The keys of a bucket that are published. The default admits all.
+/// The keys of a bucket that are published. The default admits all but the side files of the original rhio.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyFilter {
     /// Every key starts with it.
@@ -114,7 +115,7 @@ pub struct KeyFilter {
 impl KeyFilter {
     /// Whether the key is published.
     pub fn admits(&self, key: &str) -> bool {
-        key.starts_with(&self.prefix) && !self.exclude.matches(key)
+        key.starts_with(&self.prefix) && !is_side_file(key) && !self.exclude.matches(key)
     }
 }
 
@@ -156,5 +157,12 @@ mod tests {
     fn a_filter_needs_the_prefix_and_no_excluded_pattern() {
         let filter = KeyFilter { prefix: "team/".into(), exclude: patterns("*.tmp").unwrap() };
         assert_eq!(["team/a", "team/a.tmp", "teams/a"].map(|key| filter.admits(key)), [true, false, false]);
+    }
+
+    #[test]
+    fn only_side_files_in_their_own_folder_are_left_out() {
+        let admits = |key| KeyFilter::default().admits(key);
+        assert!(![".rhio/a.rhio.json", ".rhio/d/a.rhio.bao4"].into_iter().any(admits));
+        assert!(["a.rhio.json", "d/.rhio/a.rhio.bao4", ".rhio/a.json", ".rhio/"].into_iter().all(admits));
     }
 }

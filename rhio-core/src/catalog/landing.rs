@@ -25,7 +25,7 @@ use super::keyed::Keyed;
 use super::known::Pool;
 use super::progress::Progress;
 use crate::id::BlobHash;
-use crate::object::ObjectKey;
+use crate::object::{ObjectKey, is_side_file};
 use check::Check;
 #[doc(hidden)]
 pub use listing::LiveObject;
@@ -312,6 +312,11 @@ impl Plan {
 
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
+    }
+
+    /// Authors of earlier releases publish side files. They are skipped like keys outside the prefix.
+    fn wants(&self, key: &ObjectKey) -> bool {
+        key.as_str().starts_with(&self.prefix) && !is_side_file(key.as_str())
     }
 
     /// A new epoch begins: nothing is said, what is here stays known. What the new log has not said again at its mark is

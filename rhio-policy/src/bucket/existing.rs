@@ -1,6 +1,7 @@
 //! Decides whether an object that exists at the destination is kept, adopted, overwritten or deleted.
 //!
 //! - A replica, which rhio wrote and nobody has overwritten since, follows the source.
+//! - So does one that the original rhio fetched from the same source. It has a side file in place of metadata.
 //! - An application's object with other content is never touched.
 //! - One with the same content is adopted and becomes a replica, except in a bucket that this node publishes. There, two nodes
 //!   that subscribe to each other would both adopt theirs, publish its deletion, and delete it.
@@ -24,6 +25,9 @@ pub enum Check {
     MatchesOrigin,
     /// Does the content have the hash of the source's object? Reads the whole object.
     MatchesSource,
+    /// Does a [side file](super::SideFile) name the subscription's source, and does the content have its hash? May read the whole
+    /// object.
+    MatchesSideFile,
 }
 
 /// The results of the checks so far.
@@ -82,7 +86,7 @@ pub enum PutAction {
     Keep,
     /// An unconfirmed earlier attempt wrote it correctly. It stays, and its arrival is announced.
     Confirm,
-    /// It is an application's with the same content. It becomes a replica without being transferred.
+    /// It has the same content and no metadata of rhio's. It becomes a replica without being transferred.
     Adopt,
     /// It is a replica with the same content. It gets the source's metadata; if that fails it is overwritten.
     UpdateMetadata,
@@ -130,6 +134,11 @@ impl Existing {
                 || evidence.get(Check::MatchesOrigin)?))
     }
 
+    /// Whether the original rhio fetched it from this source, and nobody has changed it since.
+    fn is_inherited(&self, evidence: &Evidence) -> Result<bool, Check> {
+        Ok(self.origin == Origin::None && evidence.get(Check::MatchesSideFile)?)
+    }
+
     /// The source has put an object of this size under the key.
     pub fn on_put(&self, size: u64, before: Before, evidence: &Evidence) -> Result<PutAction, Check> {
         let matches_source = || evidence.get(Check::MatchesSource);
@@ -154,8 +163,8 @@ impl Existing {
         }
         // If it claims the content and is no replica, it has just been found to differ.
         Ok(if self.size != size || self.claims_content(size) || !matches_source()? {
-            PutAction::Conflict
-        } else if self.is_published {
+            if self.is_inherited(evidence)? { PutAction::Overwrite } else { PutAction::Conflict }
+        } else if self.is_published && !self.is_inherited(evidence)? {
             PutAction::Keep
         } else {
             PutAction::Adopt
@@ -185,7 +194,8 @@ impl Existing {
     pub fn on_delete(&self, key: &ObjectKey, evidence: &Evidence) -> Result<bool, Check> {
         Ok(match self.origin {
             Origin::ThisKey { same_author, .. } => same_author && self.is_replica(evidence)?,
-            Origin::None => is_folder_marker(key, self.size) && !self.is_published,
+            Origin::None if is_folder_marker(key, self.size) => !self.is_published,
+            Origin::None => self.is_inherited(evidence)?,
             Origin::OtherKey => false,
         })
     }
@@ -264,7 +274,19 @@ mod tests {
     #[test]
     fn an_equal_object_in_a_published_bucket_stays_local() {
         assert_eq!(put(Existing { is_published: true, ..FOREIGN }, Before::Nothing, &[MatchesSource]).0, Keep);
-        assert_eq!(put(Existing { size: 6, ..FOREIGN }, Before::Nothing, &CHECKS), (Conflict, vec![]));
+        assert_eq!(put(Existing { size: 6, ..FOREIGN }, Before::Nothing, &CHECKS), (Conflict, vec![MatchesSideFile]));
+    }
+
+    #[test]
+    fn an_object_that_the_original_rhio_fetched_is_a_replica() {
+        for existing in [FOREIGN, Existing { is_published: true, ..FOREIGN }] {
+            assert_eq!(put(existing, Before::Nothing, &[MatchesSideFile, MatchesSource]).0, Adopt);
+            assert_eq!(put(existing, Before::Nothing, &[MatchesSideFile]).0, Overwrite);
+            assert!(deletes(existing, "k", &[MatchesSideFile]));
+        }
+        assert_eq!(put(FOREIGN, Before::Nothing, &[MatchesSource]), (Adopt, vec![MatchesSource]));
+        let copy = Existing { origin: Origin::OtherKey, ..FOREIGN };
+        assert_eq!(put(copy, Before::Nothing, &[IsListed, MatchesSideFile]).0, Conflict);
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub mod receipts;
 pub mod registry;
 pub mod shard_copies;
 pub mod shards;
+pub mod side_files;
 pub mod store;
 pub mod subscriber;
 pub mod subscription;

@@ -182,7 +182,7 @@ impl BucketSubscription {
 
     /// Whether it replicates this key of the author's.
     pub fn selects(&self, key: &str) -> bool {
-        key.starts_with(&self.keys.prefix) && (self.configured.selects(key) || self.pins.covers(key))
+        self.keys.covers(key) && (self.configured.selects(key) || self.pins.covers(key))
     }
 
     /// Whether the pins have changed since this plan was made.

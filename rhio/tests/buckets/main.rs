@@ -17,6 +17,7 @@ mod folders;
 mod formats;
 mod idle;
 mod imports;
+mod migration;
 mod named;
 mod pairs;
 mod passing;

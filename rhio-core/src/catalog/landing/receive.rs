@@ -25,7 +25,7 @@ impl Plan {
                 continue;
             }
             match entry {
-                CatalogEntry::Put(put) if !put.key.as_str().starts_with(&self.prefix) => self.progress.insert(index),
+                CatalogEntry::Put(put) if !self.wants(&put.key) => self.progress.insert(index),
                 CatalogEntry::Put(put) => self.receive_put(index, put),
                 CatalogEntry::Delete(key) => self.receive_delete(index, key, now_ms),
                 CatalogEntry::Unread(unread) => match ScopeMark::of(entry) {
@@ -34,7 +34,7 @@ impl Plan {
                         self.progress.insert(index);
                     }
                     Some(ScopeMark::End(scope)) => self.receive_complete(index, Some(scope), now_ms),
-                    None if unread.key.as_str().starts_with(&self.prefix) => self.receive_unread(index, unread),
+                    None if self.wants(&unread.key) => self.receive_unread(index, unread),
                     None => {
                         self.hidden.extend(unread.place().map(str::to_owned));
                         self.progress.insert(index);

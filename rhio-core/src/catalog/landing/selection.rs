@@ -199,7 +199,7 @@ impl Plan {
             return false;
         }
         let is_place = matches!(entry, CatalogEntry::Unread(unread) if unread.place().is_some());
-        let Some(key) = entry.key().filter(|key| !is_place && key.as_str().starts_with(&self.prefix)) else {
+        let Some(key) = entry.key().filter(|key| !is_place && self.wants(key)) else {
             return false;
         };
         let is_selected = self.selection.selects(key);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rhio_blobs::bucket::{Bucket, Condition, Labels};
 use rhio_blobs::hashing::Hashed;
 use rhio_core::catalog::Put;
-use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
+use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey, is_side_file};
 
 use super::source::{Source, cache_error};
 use super::upload;
@@ -55,6 +55,7 @@ pub(crate) async fn keep(
     let catalog = place.publication.as_ref().filter(|_| labels.origin.is_none());
     if let Some(filter) = catalog.map(|publication| &publication.filter).filter(|filter| !filter.admits(key.as_str())) {
         let reason = match key.as_str().starts_with(&filter.prefix) {
+            _ if is_side_file(key.as_str()) => "is reserved for a side file of the original rhio".to_owned(),
             true => "matches the publication's 'exclude'".to_owned(),
             false => format!("is outside the published prefix '{}'", filter.prefix),
         };

@@ -1,6 +1,7 @@
 //! Finds this node's catalogs of a bucket in the state stream, and starts new epochs.
 //!
-//! An epoch is written under one filter. A catalog that was written under another one is never continued.
+//! An epoch is written under one filter. A catalog that was written under another one is never continued, nor is one in which
+//! an earlier release published side files.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -46,12 +47,12 @@ pub(super) async fn recover(
         resumed = resume(&catalogs, WantedCatalog { doubted: true, ..wanted }).await?;
     }
     let History { scope, other_scope, tombstones, .. } = history.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let Some(scope) = scope else { return Ok(Recovered { resumed, marks: None, oldest_epoch: 0 }) };
-
     let Resumed { descriptor, end, inventory, remembered, older, .. } = &mut resumed;
     let outside: Vec<_> = remembered.keys().filter(|key| !filter::may_name(filter, key.as_str())).cloned().collect();
     outside.into_iter().for_each(|key| remembered.apply(&CatalogEntry::Delete(key)));
     inventory.expect(remembered.len());
+    let Some(scope) = scope else { return Ok(Recovered { resumed, marks: None, oldest_epoch: 0 }) };
+
     let same_scope = older.iter().rev().take_while(|log| !other_scope.contains(&log.epoch));
     let oldest_epoch = same_scope.last().unwrap_or(descriptor).epoch;
     let tombstones = if end.complete { Tombstones::default() } else { tombstones };

@@ -1,6 +1,7 @@
-//! Applies a publication's `prefix` and `exclude`.
+//! Applies a publication's `prefix` and `exclude`, and leaves out the side files of the original rhio.
 
 use rhio_blobs::bucket::{Listed, Page};
+use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
 use rhio_policy::keys::KeyFilter;
 
 /// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
@@ -16,14 +17,24 @@ pub(super) fn witness(filter: &KeyFilter, page: &Page) -> Option<Listed> {
     page.objects.first().filter(|_| !has_published).cloned()
 }
 
+/// Whether a listing page has a side file.
+pub(super) fn has_side_files(page: &Page) -> bool {
+    page.objects.iter().any(|listed| is_side_file(listed.key.as_str()))
+}
+
 /// Removes what is not published from a listing page.
 pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
+    // Earlier releases published side files. Their subscribers delete what a new epoch omits, unless its folder is hidden.
+    if has_side_files(&page) {
+        page.hidden.push(SIDE_FILE_FOLDER.trim_end_matches('/').to_owned());
+    }
     page.objects.retain(|listed| filter.admits(listed.key.as_str()));
     let (hidden, unpublished): (Vec<_>, Vec<_>) =
         page.hidden.into_iter().partition(|name| may_name(filter, &format!("{name}/")));
     page.hidden = hidden;
     // These names may be abbreviated, so the prefix is left to the bucket. They never leave the node.
     page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));
+    page.skipped.retain(|skipped| !is_side_file(&skipped.name));
     page
 }
 

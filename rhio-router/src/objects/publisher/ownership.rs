@@ -2,10 +2,13 @@
 //!
 //! The invariant: content that was fetched from another node is never published as this node's own. rhio writes an origin
 //! mark with everything that it fetches, and that mark alone decides. The configuration and the state stream do not: the
-//! subscription that fetched an object may have been removed since, and the state may be lost.
+//! subscription that fetched an object may have been removed since, and the state may be lost. The original rhio wrote
+//! a side file in place of the mark.
 
 use rhio_blobs::bucket::Object;
+use rhio_core::catalog::Put;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_policy::bucket::SideFile;
 
 /// Whose an object is, by its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,4 +39,9 @@ impl Ownership {
             Self::ForeignIf(hash) => *hash == content.to_string(),
         }
     }
+}
+
+/// Whether the original rhio fetched this content from another node.
+pub(super) fn is_inherited(side_file: &SideFile, put: &Put, me: PublicKey) -> bool {
+    side_file.source(&put.key, put.size).is_some_and(|(author, _)| author != me) && side_file.has_hash(&put.hash)
 }

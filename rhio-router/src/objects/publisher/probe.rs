@@ -7,7 +7,8 @@ use rhio_core::id::PublicKey;
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 
 use super::hashing::{self, ImportError, Imported};
-use super::ownership::Ownership;
+use super::ownership::{Ownership, is_inherited};
+use crate::objects::side_files::SideFiles;
 use crate::objects::store::ObjectStore;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
@@ -27,7 +28,7 @@ pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
 /// Runs a request. `tagged`: the catalog says that the object has tags.
 pub(super) async fn run(
     (store, me): (&ObjectStore, PublicKey),
-    bucket: &dyn Bucket,
+    (bucket, side_files): (&dyn Bucket, &SideFiles),
     request: &Look,
     tagged: bool,
 ) -> Result<LookResult, ImportError> {
@@ -61,8 +62,13 @@ pub(super) async fn run(
         Look::Read { seen, exact } => (seen.size, exact.then_some(seen)),
         Look::Find(_) | Look::Glance(_) | Look::Witness(_) => (0, None),
     };
+    // It is read first, so that a failure does not waste the hashing.
+    let side_file = side_files.read(key).await?;
     match hashing::import(store, bucket, key, size, wanted, Some(me)).await {
         Ok(Imported::Foreign(etag)) => Ok(LookResult::Foreign(etag.0)),
+        Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, me)) => {
+            Ok(LookResult::Foreign(put.etag))
+        }
         Ok(Imported::Put(put)) => {
             failpoint::hit("object-hashed");
             Ok(LookResult::Put(put))

@@ -21,6 +21,7 @@ use super::{filter, probe};
 use crate::objects::context::Context;
 use crate::objects::markers::commit_markers;
 use crate::objects::publication::BucketPublication;
+use crate::objects::side_files::SideFiles;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use table_listing::TableListing;
@@ -38,6 +39,7 @@ struct Skipped {
     reasons: BTreeMap<String, Diagnostic>,
     /// How many of them count as lag.
     missing: u64,
+    has_side_files: bool,
 }
 
 pub struct Scanner<'a> {
@@ -51,6 +53,7 @@ pub struct Scanner<'a> {
     /// Requests in flight, each with its start time.
     requests: JoinSet<(Look, Result<LookResult, ImportError>, u64)>,
     rescan: MetadataRescan,
+    side_files: Arc<SideFiles>,
     /// Of the running listing.
     skipped: Skipped,
     /// [`Skipped::missing`] of the last complete listing.
@@ -72,6 +75,7 @@ impl<'a> Scanner<'a> {
             lanes,
             requests,
             rescan,
+            side_files: Arc::new(SideFiles::new(&cx.store, publication.bucket.name(), &publication.filter.prefix)),
             skipped,
             unreplicable: 0,
             has_logged_replicas: false,
@@ -110,6 +114,7 @@ impl<'a> Scanner<'a> {
         while let Some((request, slot)) = self.lanes.next() {
             let (bucket, store) = (Arc::clone(&self.publication.bucket), Arc::clone(&self.cx.store));
             let (me, is_tagged) = (self.cx.me, probe::is_tagged(&self.publication.inventory(), request.key()));
+            let side_files = Arc::clone(&self.side_files);
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
@@ -117,7 +122,7 @@ impl<'a> Scanner<'a> {
                     Look::Find(_) | Look::Glance(_) | Look::Witness(_) => None,
                 };
                 let started = now_millis();
-                let result = probe::run((&store, me), &*bucket, &request, is_tagged).await;
+                let result = probe::run((&store, me), (&*bucket, &side_files), &request, is_tagged).await;
                 (request, result, started)
             });
         }
@@ -208,6 +213,10 @@ impl<'a> Scanner<'a> {
             // Counted as held, so that it is never read or announced.
             self.census.see(&mut publication.inventory_mut(), probe::listed(listed), true, now);
         }
+        self.skipped.has_side_files |= filter::has_side_files(&page);
+        if publication.filter.prefix.is_empty() && (self.skipped.has_side_files || page.next.is_none()) {
+            self.side_files.set_listed(self.skipped.has_side_files);
+        }
         let page = filter::page(&publication.filter, page);
         for skipped in &page.skipped {
             let (diagnostic, is_missing) = probe::skip_reason(skipped);
@@ -240,7 +249,7 @@ impl<'a> Scanner<'a> {
             );
             return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }
-        let Skipped { mut reasons, missing } = std::mem::take(&mut self.skipped);
+        let Skipped { mut reasons, missing, .. } = std::mem::take(&mut self.skipped);
         self.unreplicable = missing;
         // In a watched folder, every change of metadata makes a new version.
         self.rescan.is_due = !self.listings.is_watched();

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, anyhow};
 use rhio_blobs::bucket::{Listed, Page, Unfit};
 use rhio_core::catalog::inventory::Observed;
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::object::is_side_file;
 use rhio_policy::receipts::missing::{Reason, Tally};
 use rhio_policy::receipts::objects::{ObjectBarrier, Signed};
 use rhio_proof::Receipt;
@@ -120,7 +121,8 @@ impl BucketWait {
             page.hidden.iter().for_each(|name| rejected.add(None, Reason::Unreadable, 1, || named(name)));
         }
         let inventory = publication.inventory();
-        for object in page.objects.into_iter().filter(|object| object.key.as_str().starts_with(prefix)) {
+        let is_awaited = |key: &str| key.starts_with(prefix) && !is_side_file(key);
+        for object in page.objects.into_iter().filter(|object| is_awaited(object.key.as_str())) {
             if !filter.admits(object.key.as_str()) {
                 self.barrier.rejected.add(None, Reason::Unpublished, 1, || named(object.key.as_str()));
                 continue;

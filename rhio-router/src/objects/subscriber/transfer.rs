@@ -121,7 +121,13 @@ impl Transfer {
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(WriteError::Superseded)?;
         }
         let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
-        let etag = match writer.store(*before).await? {
+        let stored = writer.store(*before).await;
+        match &stored {
+            Ok(Stored::Written(_)) => destination.subscription.status.count_write(true),
+            Err(_) if !stop.is_cancelled() => destination.subscription.status.count_write(false),
+            _ => {}
+        }
+        let etag = match stored? {
             Stored::Conflict => return Ok(Outcome::Kept),
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,

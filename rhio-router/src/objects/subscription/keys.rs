@@ -1,7 +1,7 @@
 //! Maps the author's keys to local ones.
 
 use rhio_blobs::bucket::BucketError;
-use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
+use rhio_core::object::{MAX_KEY_LEN, ObjectKey, is_side_file};
 
 use crate::settings::SubscribeBucket;
 
@@ -19,7 +19,12 @@ impl KeyMap {
     }
 
     pub fn wants(&self, key: &ObjectKey) -> bool {
-        key.as_str().starts_with(&self.prefix)
+        self.covers(key.as_str())
+    }
+
+    /// Authors of earlier releases publish side files, which no subscription wants.
+    pub fn covers(&self, key: &str) -> bool {
+        key.starts_with(&self.prefix) && !is_side_file(key)
     }
 
     /// What all of its local keys start with.

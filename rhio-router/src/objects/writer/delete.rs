@@ -26,7 +26,8 @@ pub async fn delete(destination: &Destination, key: &ObjectKey, stop: &Cancellat
     let mut inspection = Inspection::new(destination, key, &object, None);
     if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
         // Reading the object takes time, and some servers ignore `If-Match` on a DELETE.
-        let was_read = inspection.evidence.get(Check::MatchesOrigin).is_ok();
+        let was_read =
+            [Check::MatchesOrigin, Check::MatchesSideFile].iter().any(|check| inspection.evidence.get(*check).is_ok());
         if was_read && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(WriteError::CONCURRENT);
         }

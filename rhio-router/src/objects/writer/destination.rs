@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use crate::objects::context::Context;
 use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
+use crate::objects::side_files::SideFiles;
 use crate::objects::store::RESERVED_LANDINGS;
 use crate::objects::subscription::BucketSubscription;
 
@@ -26,6 +27,7 @@ pub struct Destination {
     /// `None` without high availability.
     pub fence: Option<Fence>,
     pub hashes: HashCache,
+    pub side_files: SideFiles,
     pub quota: Quota,
     /// Held by the write that probes `If-None-Match`.
     pub put_probe: tokio::sync::Mutex<()>,
@@ -49,7 +51,24 @@ impl Destination {
             .then(|| Fence::new(Arc::clone(&cx.state), cx.lease.clone(), subscription.keys.local_prefix.clone()));
         let journal = fence.as_ref().map(|fence| Arc::clone(&fence.journal));
         let bucket = fenced(Arc::clone(&subscription.bucket), &cx.lease, journal);
-        Self { cx, subscription, bucket, fence, hashes, quota, put_probe, reserved, reserved_live, missing_at }
+        // The original rhio stores objects under the author's keys, so none below a local prefix is this subscription's.
+        let side_files = match subscription.keys.local_prefix.is_empty() {
+            true => SideFiles::new(&cx.store, bucket.name(), &subscription.keys.prefix),
+            false => SideFiles::default(),
+        };
+        Self {
+            cx,
+            subscription,
+            bucket,
+            fence,
+            hashes,
+            side_files,
+            quota,
+            put_probe,
+            reserved,
+            reserved_live,
+            missing_at,
+        }
     }
 
     pub fn bucket(&self) -> &dyn Bucket {
@@ -64,6 +83,11 @@ pub struct HashCache(Mutex<HashMap<ObjectKey, (Etag, BlobHash, bool)>>);
 impl HashCache {
     pub fn get(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash) -> Option<bool> {
         lock(&self.0).get(key).filter(|cached| cached.0 == *etag && cached.1 == *hash).map(|cached| cached.2)
+    }
+
+    /// The hash that this version is known to have.
+    pub fn content(&self, key: &ObjectKey, etag: &Etag) -> Option<BlobHash> {
+        lock(&self.0).get(key).filter(|cached| cached.0 == *etag && cached.2).map(|cached| cached.1)
     }
 
     pub fn insert(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash, matches: bool) {

@@ -26,6 +26,8 @@ pub struct Inspection<'a> {
     object: &'a Object,
     /// The source's object. `None` for a delete.
     source: Option<&'a Put>,
+    /// The content's hash, once a check has read it.
+    content: Option<BlobHash>,
     pub existing: Existing,
     pub evidence: Evidence,
 }
@@ -43,7 +45,7 @@ impl<'a> Inspection<'a> {
         };
         let is_published = destination.cx.registry.publishes(destination.bucket().name(), key);
         let existing = Existing { origin, size: object.size, has_written_etag: object.is_as_written, is_published };
-        Self { destination, key, object, source, existing, evidence: Evidence::default() }
+        Self { destination, key, object, source, content: None, existing, evidence: Evidence::default() }
     }
 
     /// Runs checks until `rule` has a result. A read may take hours, so `stop` ends it.
@@ -62,7 +64,7 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    async fn run(&self, check: Check, stop: &CancellationToken) -> Result<bool, WriteError> {
+    async fn run(&mut self, check: Check, stop: &CancellationToken) -> Result<bool, WriteError> {
         let Self { destination, key, object, .. } = *self;
         let bucket = destination.bucket();
         match check {
@@ -82,15 +84,36 @@ impl<'a> Inspection<'a> {
                 Ok(matches)
             }
             Check::MatchesSource => {
-                let Some(put) = self.source else { return Ok(false) };
-                let reading = has_content(bucket, key, object, (&put.hash, put.size));
+                let Some(put) = self.source.filter(|put| put.size == object.size) else { return Ok(false) };
+                let reading = read_hash(bucket, key, object);
                 // An earlier attempt's write is visible already, so it is verified even if it is superseded.
-                if self.existing.is_same_version(put.size) {
-                    return reading.await;
-                }
-                stop.run_until_cancelled(reading).await.ok_or(WriteError::Superseded)?
+                self.content = match self.existing.is_same_version(put.size) {
+                    true => reading.await?,
+                    false => stop.run_until_cancelled(reading).await.ok_or(WriteError::Superseded)??,
+                };
+                Ok(self.content == Some(put.hash))
+            }
+            Check::MatchesSideFile => {
+                stop.run_until_cancelled(self.matches_side_file()).await.ok_or(WriteError::Superseded)?
             }
         }
+    }
+
+    async fn matches_side_file(&self) -> Result<bool, WriteError> {
+        let Self { destination, key, object, .. } = *self;
+        let source = (destination.subscription.author, destination.subscription.remote.as_str());
+        let side_file = destination.side_files.read(key).await?;
+        let Some(side_file) = side_file.filter(|file| file.source(key, object.size) == Some(source)) else {
+            return Ok(false);
+        };
+        let content = match self.content.or_else(|| destination.hashes.content(key, &object.etag)) {
+            None => read_hash(destination.bucket(), key, object).await?,
+            known => known,
+        };
+        let Some(hash) = content else { return Ok(false) };
+        // A conflict is retried, and must not be read each time.
+        destination.hashes.insert(key, &object.etag, &hash, true);
+        Ok(side_file.has_hash(&hash))
     }
 }
 
@@ -101,9 +124,12 @@ pub async fn has_content(
     object: &Object,
     (hash, size): (&BlobHash, u64),
 ) -> Result<bool, WriteError> {
-    if object.size != size {
-        return Ok(false);
-    }
+    Ok(object.size == size && read_hash(bucket, key, object).await? == Some(*hash))
+}
+
+/// Reads an object, and returns its hash. `None` if the content cannot be hashed.
+async fn read_hash(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Result<Option<BlobHash>, WriteError> {
+    let size = object.size;
     if size >= LOGGED_SIZE {
         info!(
             code = "object_verifying",
@@ -118,7 +144,7 @@ pub async fn has_content(
     let mut failure = String::new();
     for _ in 0..READ_ATTEMPTS {
         match hash_of(bucket, key, object).await {
-            Ok(found) => return Ok(found == Some(*hash)),
+            Ok(found) => return Ok(found),
             Err(BucketError::Changed) => {
                 return Err(WriteError::Retry("the object changed while it was being verified"));
             }
@@ -131,7 +157,6 @@ pub async fn has_content(
     Err(BucketError::Unavailable { bucket: bucket.name().to_owned(), reason }.into())
 }
 
-/// `None` if the content cannot be hashed.
 async fn hash_of(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Result<Option<BlobHash>, BucketError> {
     let mut content = bucket.read(key, &object.etag, 0..object.size).await?;
     let mut hasher = Hasher::new(std::io::sink());

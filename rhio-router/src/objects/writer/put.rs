@@ -202,7 +202,10 @@ impl<'a> ObjectWriter<'a> {
             Err(BucketError::Changed) => return Err(WriteError::CONCURRENT),
             Err(error) => return Err(error.into()),
         };
-        if let (None, Some(origin)) = (&marked, &self.labels.origin) {
+        // Under a published key a record would be ignored. The object's side file stands in for it.
+        if let (None, Some(origin)) = (&marked, &self.labels.origin)
+            && !destination.cx.registry.publishes(bucket.name(), &put.key)
+        {
             adoption::record(&destination.cx, bucket, &put.key, &object, origin).await?;
         }
         info!(

@@ -33,7 +33,7 @@ fn decide<T>(object: &Object, source: Option<BlobHash>, decision: impl Fn(&Evide
         };
         let result = match check {
             Check::IsListed => true,
-            Check::KeepsStaleMetadata | Check::HasUploadCheckpoint => false,
+            Check::KeepsStaleMetadata | Check::HasUploadCheckpoint | Check::MatchesSideFile => false,
             Check::MatchesOrigin => object.origin.is_some_and(|(origin, _)| origin == hash),
             Check::MatchesSource => source == Some(hash),
         };

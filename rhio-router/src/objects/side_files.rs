@@ -1,0 +1,76 @@
+//! Reads the [side files](SideFile) that the original rhio has left in a bucket. They are never written or deleted.
+//!
+//! One listing finds out whether there are any, so other buckets cost no request per object.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rhio_blobs::bucket::{Bucket, BucketError, Denied};
+use rhio_core::object::{ObjectKey, SIDE_FILE_FOLDER, is_side_file};
+use rhio_policy::bucket::SideFile;
+use tokio::sync::OnceCell;
+use tracing::debug;
+
+use super::store::ObjectStore;
+
+/// The side files of one bucket's objects. The default has none.
+#[derive(Default)]
+pub struct SideFiles {
+    /// Lists only their folder.
+    bucket: Option<Arc<dyn Bucket>>,
+    /// Whether there are any, according to the publisher's listings.
+    listed: Mutex<Option<bool>>,
+    /// The same according to a listing of their folder, which runs at most once.
+    probed: OnceCell<bool>,
+}
+
+impl SideFiles {
+    /// For the objects whose keys start with `prefix`. Sends no request.
+    pub fn new(store: &ObjectStore, bucket: &str, prefix: &str) -> Self {
+        Self { bucket: store.buckets().find_in(bucket, &format!("{SIDE_FILE_FOLDER}{prefix}")).ok(), ..Self::default() }
+    }
+
+    /// Records what a listing of the whole bucket has found.
+    pub fn set_listed(&self, exist: bool) {
+        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = Some(exist);
+    }
+
+    /// An object's side file. `None` if it is missing, invalid, oversized or permanently unreadable.
+    pub async fn read(&self, key: &ObjectKey) -> Result<Option<SideFile>, BucketError> {
+        let (Some(bucket), Some(key)) = (self.bucket.as_deref(), SideFile::key_for(key)) else { return Ok(None) };
+        if !self.exist(bucket).await? {
+            return Ok(None);
+        }
+        let content = match bucket.open(&key).await {
+            Ok(Some((_, content))) if content.len <= SideFile::MAX_LEN => content.collect().await?,
+            Err(error) if !is_permanent(&error) => return Err(error),
+            Ok(_) | Err(_) => return Ok(None),
+        };
+        let invalid = |_| debug!(bucket = bucket.name(), %key, "ignoring an invalid side file");
+        Ok(serde_json::from_slice(&content).map_err(invalid).ok())
+    }
+
+    async fn exist(&self, bucket: &dyn Bucket) -> Result<bool, BucketError> {
+        if let Some(exist) = *self.listed.lock().unwrap_or_else(PoisonError::into_inner) {
+            return Ok(exist);
+        }
+        let probe = || async {
+            match bucket.list(None).await {
+                Ok(page) => Ok(page.next.is_some() || page.objects.iter().any(|one| is_side_file(one.key.as_str()))),
+                // A policy for a prefix denies it.
+                Err(error) if is_permanent(&error) => Ok(false),
+                Err(error) => Err(error),
+            }
+        };
+        self.probed.get_or_try_init(probe).await.copied()
+    }
+}
+
+/// Whether a retry would fail too.
+fn is_permanent(error: &BucketError) -> bool {
+    matches!(
+        error,
+        BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }
+            | BucketError::Archived(_)
+            | BucketError::Unsuitable(_)
+    )
+}
