@@ -764,6 +764,10 @@ spec:
                   - type
                   type: object
                 type: array
+              conflictsWith:
+                description: The resource that it has lost a conflict with.
+                nullable: true
+                type: string
               lag:
                 description: Messages and objects that are not replicated yet. It is absent while unknown.
                 format: int64
@@ -1029,6 +1033,10 @@ spec:
                   - type
                   type: object
                 type: array
+              conflictsWith:
+                description: The resource that it has lost a conflict with.
+                nullable: true
+                type: string
               lag:
                 description: Messages and objects that are not replicated yet. It is absent while unknown.
                 format: int64
@@ -1276,6 +1284,10 @@ spec:
                   - type
                   type: object
                 type: array
+              conflictsWith:
+                description: The resource that it has lost a conflict with.
+                nullable: true
+                type: string
               lag:
                 description: Messages and objects that are not replicated yet. It is absent while unknown.
                 format: int64
@@ -1551,6 +1563,10 @@ spec:
                   - type
                   type: object
                 type: array
+              conflictsWith:
+                description: The resource that it has lost a conflict with.
+                nullable: true
+                type: string
               lag:
                 description: Messages and objects that are not replicated yet. It is absent while unknown.
                 format: int64

@@ -75,6 +75,9 @@ pub struct ReplicationStatus {
     /// The RhioService that it belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
+    /// The resource that it has lost a conflict with.
+    #[serde(rename = "conflictsWith", skip_serializing_if = "Option::is_none")]
+    pub conflicts_with: Option<String>,
     /// One entry per subject of the spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subjects: Option<Vec<EntryStatus>>,

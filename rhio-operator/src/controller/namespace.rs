@@ -42,7 +42,8 @@ impl Worker {
         default_image: Option<String>,
     ) -> Self {
         let objects = Objects::new(cluster.clone(), name.clone(), cache.clone());
-        let shared = Shared { cache, objects, statuses: Statuses::new(cluster.clone()), default_image };
+        let shared =
+            Shared { cache, objects, statuses: Statuses::new(cluster.clone()), default_image, unassigned: Vec::new() };
         Self { name, cluster, daemons, shared, services: HashMap::new() }
     }
 
@@ -71,11 +72,15 @@ impl Worker {
             resources.iter().partition(|resource| resource.kind == Kind::Service);
         let names: Vec<_> = services.iter().map(|service| service.name.as_str()).collect();
         let mut members: HashMap<_, Vec<_>> = HashMap::new();
+        self.shared.unassigned.clear();
         for resource in others {
             let previous = self.shared.statuses.previous::<ReplicationStatus>(resource).service;
             match service_of(resource.service_name(), previous.as_deref(), &names) {
                 Ok(service) => members.entry(service).or_default().push(resource.clone()),
-                Err(problem) => self.shared.statuses.queue(resource, |_| replication::unassigned(resource, &problem)),
+                Err(problem) => {
+                    self.shared.unassigned.push(resource.to_string());
+                    self.shared.statuses.queue(resource, |_| replication::unassigned(resource, &problem));
+                }
             }
         }
         self.services.retain(|uid, _| services.iter().any(|service| service.uid == *uid));

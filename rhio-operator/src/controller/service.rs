@@ -24,13 +24,15 @@ pub struct Shared {
     pub objects: Objects,
     pub statuses: Statuses,
     pub default_image: Option<String>,
+    /// The resources that belong to no service, as `Kind/name`.
+    pub unassigned: Vec<String>,
 }
 
 pub struct Service {
     replicas: Replicas,
     members: Vec<Member>,
-    /// The UIDs and generations that `members` was decided on.
-    admitted: Vec<(String, i64)>,
+    /// What `members` was decided on: UIDs with generations, and the unassigned resources.
+    admitted: (Vec<(String, i64)>, Vec<String>),
     revision: Option<String>,
     /// Passes in a row that ended in a transient error.
     failures: u32,
@@ -41,14 +43,14 @@ const MAX_SILENT_FAILURES: u32 = 10;
 
 impl Service {
     pub fn new(replicas: Replicas) -> Self {
-        Self { replicas, members: Vec::new(), admitted: Vec::new(), revision: None, failures: 0 }
+        Self { replicas, members: Vec::new(), admitted: Default::default(), revision: None, failures: 0 }
     }
 
     /// Applies the objects, polls the pods, and queues the statuses.
     pub async fn reconcile(&mut self, shared: &mut Shared, resource: &Arc<Resource>, resources: Vec<Arc<Resource>>) {
         let spec = resource.spec::<ServiceSpec>().map_err(Problem::from);
         let operation = spec.as_ref().map(|spec| spec.cluster_operation).unwrap_or_default();
-        self.admit(&shared.statuses, resource, spec.as_ref().ok(), resources);
+        self.admit(shared, resource, spec.as_ref().ok(), resources);
         let applied = match &spec {
             Ok(_) if operation.reconciliation_paused => {
                 Err(Problem::new("ReconciliationPaused", "spec.clusterOperation.reconciliationPaused is set").into())
@@ -79,25 +81,23 @@ impl Service {
     /// Decides again only if a spec has changed.
     fn admit(
         &mut self,
-        statuses: &Statuses,
+        shared: &Shared,
         service: &Resource,
         spec: Option<&ServiceSpec>,
         resources: Vec<Arc<Resource>>,
     ) {
+        let Shared { statuses, unassigned, .. } = shared;
         let all = resources.iter().map(|resource| &**resource).chain([service]);
-        let input: Vec<_> = all.map(|resource| (resource.uid.clone(), resource.generation)).collect();
+        let input = (all.map(|resource| (resource.uid.clone(), resource.generation)).collect(), unassigned.clone());
         if input == self.admitted {
             // Both are ordered by kind and name. The resources have newer statuses.
             return self.members.iter_mut().zip(resources).for_each(|(member, resource)| member.resource = resource);
         }
         self.admitted = input;
-        let is_running =
-            |resource: &Resource| replication::was_applied(resource, &statuses.previous(resource), &service.name);
+        let standing = |it: &Resource| replication::standing(it, &statuses.previous(it), &service.name);
         self.members = match spec {
-            Some(spec) => tokio::task::block_in_place(|| admit(&spec.configuration, resources, is_running)),
-            None => {
-                resources.into_iter().map(|resource| Member { resource, entries: Vec::new(), refusal: None }).collect()
-            }
+            Some(spec) => tokio::task::block_in_place(|| admit(&spec.configuration, resources, unassigned, standing)),
+            None => resources.into_iter().map(Member::new).collect(),
         };
     }
 

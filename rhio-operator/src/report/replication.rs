@@ -5,7 +5,7 @@ use super::entries;
 use super::history::{READY, condition};
 use crate::api::{Kind, ReplicationStatus, Resource, State, Summary};
 use crate::plan::Problem;
-use crate::plan::admission::Member;
+use crate::plan::admission::{Member, Standing};
 use crate::plan::entries::Entry;
 
 /// What is known of the service that a resource belongs to.
@@ -19,9 +19,14 @@ pub struct Context<'a> {
     pub report: Result<&'a Report, &'a Problem>,
 }
 
-/// Whether the service's daemon has loaded this generation of the resource before.
-pub fn was_applied(resource: &Resource, previous: &ReplicationStatus, service: &str) -> bool {
-    previous.summary.applied_generation == Some(resource.generation) && previous.service.as_deref() == Some(service)
+/// What a resource's previous status says about its current generation in this service.
+pub fn standing(resource: &Resource, previous: &ReplicationStatus, service: &str) -> Standing {
+    let is_current =
+        |generation| generation == Some(resource.generation) && previous.service.as_deref() == Some(service);
+    Standing {
+        is_running: is_current(previous.summary.applied_generation),
+        rival: previous.conflicts_with.clone().filter(|_| is_current(previous.summary.observed_generation)),
+    }
 }
 
 /// The status of a resource that belongs to no service.
@@ -36,11 +41,12 @@ pub fn assigned(member: &Member, context: Context<'_>, previous: &ReplicationSta
     let (resource, service) = (&*member.resource, Some(context.service.to_owned()));
     if let Some(refusal) = &member.refusal {
         let summary = unassigned(resource, refusal).summary;
-        return ReplicationStatus { service, ..status(resource, summary, &member.entries, None) };
+        let conflicts_with = member.rival.clone();
+        return ReplicationStatus { service, conflicts_with, ..status(resource, summary, &member.entries, None) };
     }
     let is_loaded = matches!((context.revision, context.report), (Ok(revision), Ok(report)) if report.revision.as_deref() == Some(revision));
     // Another resource's change makes a new revision, which must not make this one unready.
-    let is_applied = is_loaded || was_applied(resource, previous, context.service);
+    let is_applied = is_loaded || standing(resource, previous, context.service).is_running;
     let of_service =
         |problem: &Problem| Problem::new("ServiceNotReady", format!("RhioService \"{}\": {problem}", context.service));
     let (state, why) = match (context.revision, context.report) {
@@ -71,7 +77,7 @@ fn status(resource: &Resource, summary: Summary, entries: &[Entry], report: Opti
         _ => (list, None),
     };
     let summary = Summary { observed_generation: Some(resource.generation), ..summary };
-    ReplicationStatus { summary, service: None, subjects, buckets }
+    ReplicationStatus { summary, subjects, buckets, ..ReplicationStatus::default() }
 }
 
 /// The state of the entry that is worst off.

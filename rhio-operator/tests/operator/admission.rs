@@ -1,7 +1,7 @@
 //! Which resources enter the configuration, and what it then says.
 
-use rhio_operator::api::Kind;
-use rhio_operator::plan::admission::{Member, accepted, admit};
+use rhio_operator::api::{Kind, Resource, ServiceSpec};
+use rhio_operator::plan::admission::{Member, Standing, accepted, admit};
 use rhio_operator::plan::config;
 use rhio_operator::plan::credentials::{Credentials, Purpose, SecretData};
 use rhio_operator::plan::membership::service_of;
@@ -13,6 +13,10 @@ fn refusals(members: &[Member]) -> Vec<String> {
     let line =
         |member: &Member| member.refusal.as_ref().map(|it| format!("{} {}: {it}", member.resource.name, it.reason));
     members.iter().filter_map(line).collect()
+}
+
+fn running(name: &str) -> impl Fn(&Resource) -> Standing {
+    move |resource| Standing { is_running: resource.name == name, rival: None }
 }
 
 fn secret(entries: &[(&str, &str)]) -> SecretData {
@@ -55,6 +59,20 @@ fn every_optional_field_reaches_a_configuration_that_the_daemon_accepts() {
 }
 
 #[test]
+fn the_example_in_the_guide_is_accepted() {
+    let guide = include_str!("../../../docs/guides/operator.md").replace("<public key of lisbon>", PEER);
+    let example = guide.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+    let mut resources = example.split("---\n").map(|document| {
+        let manifest: Value = serde_saphyr::from_str(document).unwrap();
+        let kind = Kind::ALL.into_iter().find(|kind| manifest["kind"] == kind.api_resource().kind).unwrap();
+        resource(kind, manifest["metadata"]["name"].as_str().unwrap(), 0, manifest["spec"].clone())
+    });
+    let service = resources.next().unwrap().spec::<ServiceSpec>().unwrap().configuration;
+    config::check(&service, &Credentials::default()).unwrap();
+    assert_eq!(accepted(&admit(&service, resources.collect(), &[], running(""))).count(), 2);
+}
+
+#[test]
 fn invalid_resources_fail_alone_among_many() {
     let mut resources: Vec<_> = (0..100).map(|n| stream(&format!("ok-{n}"), n, &[&format!("s.{n}")])).collect();
     resources.extend([
@@ -86,8 +104,28 @@ fn invalid_resources_fail_alone_among_many() {
 fn a_running_resource_wins_a_conflict_with_an_older_one_that_was_edited() {
     let resources = vec![stream("edited", 0, &["s.a"]), stream("running", 1, &["s.a"])];
     assert!(refusals(&members(&resources))[0].starts_with("running Conflict"));
-    let members = admit(&service().configuration, resources, |resource| resource.name == "running");
+    let members = admit(&service().configuration, resources, &[], running("running"));
     assert!(refusals(&members)[0].starts_with("edited Conflict"));
+}
+
+#[test]
+fn the_loser_of_a_conflict_stays_out_until_the_winner_is_deleted_or_gives_way() {
+    let (loser, winner) = (stream("loser", 0, &["s.a"]), |subject| stream("winner", 1, &[subject]));
+    let service = service().configuration;
+    let rival = admit(&service, vec![loser.clone(), winner("s.a")], &[], running("winner"))[0].rival.clone();
+    assert_eq!(rival.as_deref(), Some("ReplicatedMessageStream/winner"));
+    let admitted = |winner: Option<_>, unassigned: &[String]| {
+        let standing =
+            |it: &Resource| Standing { is_running: false, rival: rival.clone().filter(|_| it.name == "loser") };
+        let members = admit(&service, winner.into_iter().chain([loser.clone()]).collect(), unassigned, standing);
+        assert_eq!(members[0].rival, rival.clone().filter(|_| members[0].refusal.is_some()));
+        members.iter().filter(|it| it.refusal.is_none()).map(|it| it.resource.name.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(admitted(Some(winner("s..typo")), &[]), [""; 0]);
+    assert_eq!(admitted(None, rival.as_slice()), [""; 0]);
+    assert_eq!(admitted(Some(winner("s.a")), &[]), ["winner"]);
+    assert_eq!(admitted(Some(winner("s.b")), &[]), ["loser", "winner"]);
+    assert_eq!(admitted(None, &[]), ["loser"]);
 }
 
 #[test]
@@ -97,7 +135,7 @@ fn the_revision_follows_entries_and_credentials_but_not_priority() {
         config::render(&service, accepted(members), &Credentials::default(), version).revision
     };
     let first = revision(&members(&resources), "1");
-    assert_eq!(first, revision(&admit(&service, resources.clone(), |resource| resource.name == "b"), "1"));
+    assert_eq!(first, revision(&admit(&service, resources.clone(), &[], running("b")), "1"));
     assert_ne!(first, revision(&members(&resources), "2"));
     assert_ne!(first, revision(&members(&resources[..1]), "1"));
 }
@@ -139,7 +177,7 @@ fn an_invalid_service_is_not_blamed_on_its_resources() {
     service.log_level = Some("rhio=loud".into());
     let problem = config::check(&service, &Credentials::default()).unwrap_err();
     assert!(problem.message.starts_with("spec.configuration.logLevel: "), "{problem}");
-    assert_eq!(refusals(&admit(&service, vec![stream("a", 0, &["s.a"])], |_| false)), [""; 0]);
+    assert_eq!(refusals(&admit(&service, vec![stream("a", 0, &["s.a"])], &[], running(""))), [""; 0]);
 }
 
 #[test]

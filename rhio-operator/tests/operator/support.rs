@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rhio_operator::api::{Kind, Resource, ServiceSpec};
-use rhio_operator::plan::admission::{Member, admit};
+use rhio_operator::plan::admission::{Member, Standing, admit};
 use serde_json::{Value, json};
 
 pub const PEER: &str = "88b4134c3e90ceb44245e54909e0012824f35cf70e3cf1802491317823222577";
@@ -40,5 +40,5 @@ pub fn service() -> ServiceSpec {
 }
 
 pub fn members(resources: &[Arc<Resource>]) -> Vec<Member> {
-    admit(&service().configuration, resources.to_vec(), |_| false)
+    admit(&service().configuration, resources.to_vec(), &[], |_| Standing::default())
 }

@@ -109,7 +109,8 @@ fn every_yaml_example_loads() {
     let (mut checked, mut failures) = (0, Vec::new());
     for path in ["README.md", "docs", "charts/rhio/README.md"].into_iter().flat_map(|path| pages(root().join(path))) {
         let page = std::fs::read_to_string(&path).unwrap();
-        for (line, block) in blocks(&page) {
+        // The operator's tests check custom resources.
+        for (line, block) in blocks(&page).into_iter().filter(|(_, block)| !block.starts_with("apiVersion: rhio.")) {
             checked += 1;
             if let Err(error) = check(&substituted(&block), page.to_lowercase().contains("helm")) {
                 failures.push(format!("{}:{line}: {error}", path.display()));
