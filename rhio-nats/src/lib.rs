@@ -13,6 +13,7 @@ pub mod fence;
 mod home;
 pub mod idle;
 mod inbound;
+mod leader;
 pub mod lease;
 pub mod listener;
 pub mod managed;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_nats::jetstream::stream::{RetentionPolicy, Stream};
 
 use super::client::Client;
+use super::leader;
 use super::raw::js::GetRequest;
 use super::reader::single::glance;
 use super::reader::{ReadError, Scanned, Start, StreamReader};
@@ -67,7 +68,8 @@ impl Scan {
         headers_only: bool,
     ) -> Result<Self, ReadError> {
         let leader = if stream.cached_info().config.num_replicas > 1 {
-            let info = stream.get_info().await.map_err(|error| ReadError::Nats(client.explained(error)))?;
+            let info =
+                Box::pin(leader::info(stream)).await.map_err(|error| ReadError::Nats(client.explained(error)))?;
             let (client, name, filter) = (client.clone(), info.config.name, filter.to_owned());
             Some(Leader { client, name, filter, last: info.state.last_sequence })
         } else {

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::Client;
 use super::connect::ConnectError;
 use super::fault::{Complaint, Limit, ServerFault};
+use super::leader;
 use super::raw::connect::Needs;
 use super::raw::connection::{Denied, Lost, WriteError};
 use super::raw::encode::Publish;
@@ -272,13 +273,15 @@ impl Sink {
             Err(_) => return Err(AskError::TimedOut(OPEN).into()),
         };
         client.look_home().await;
-        let stream = client.jetstream().get_stream(name).await.map_err(|error| {
+        let mut stream = client.jetstream().get_stream(name).await.map_err(|error| {
             if is_missing(&error) {
                 SinkError::Missing(name.to_owned())
             } else {
                 SinkError::Nats { stream: name.to_owned(), source: client.explained(error) }
             }
         })?;
+        let confirmed = Box::pin(leader::confirm(&mut stream)).await;
+        confirmed.map_err(|error| SinkError::Nats { stream: name.to_owned(), source: client.explained(error) })?;
         let info = stream.cached_info();
         let subjects: Vec<Filter> = info.config.subjects.iter().filter_map(|s| Filter::parse(s).ok()).collect();
         if !subjects.iter().any(|s| s.overlaps(filter)) {
@@ -358,7 +361,7 @@ impl Sink {
     /// # Errors
     /// When NATS does not answer.
     pub async fn is_whole(&self) -> Result<bool, SinkError> {
-        let state = self.stream.get_info().await.map_err(|error| self.failed(error))?.state;
+        let state = Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))?.state;
         Ok(state.messages == state.last_sequence)
     }
 
@@ -530,7 +533,7 @@ impl Sink {
     /// # Errors
     /// When NATS does not answer.
     pub async fn last(&self) -> Result<LocalSeq, SinkError> {
-        let info = self.stream.get_info().await.map_err(|e| self.failed(e))?;
+        let info = Box::pin(leader::info(&self.stream)).await.map_err(|e| self.failed(e))?;
         Ok(LocalSeq(info.state.last_sequence))
     }
 
@@ -539,7 +542,7 @@ impl Sink {
     /// # Errors
     /// When NATS does not answer.
     pub async fn first(&self) -> Result<LocalSeq, SinkError> {
-        let info = self.stream.get_info().await.map_err(|e| self.failed(e))?;
+        let info = Box::pin(leader::info(&self.stream)).await.map_err(|e| self.failed(e))?;
         Ok(LocalSeq(info.state.first_sequence))
     }
 
