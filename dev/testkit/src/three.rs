@@ -98,6 +98,21 @@ impl Cluster {
         }
     }
 
+    /// Makes the leader of a stream snapshot its Raft log, without changing the stream. A replica that is behind then catches
+    /// up from the snapshot.
+    ///
+    /// Call it when a leader was cut off under load. nats-server 2.15 truncates that server's uncommitted entries one at a
+    /// time, and waits 2 s for a stalled catch-up after each. Only the next snapshot, up to 3 minutes later, ends that.
+    pub async fn snapshot_raft_log(&self, client: &Client, stream: &str) {
+        // The leader snapshots after 8 MiB of entries. These are 10 MiB of purges that match no subject.
+        let purge = serde_json::json!({"filter": "x".repeat(512 * 1024)}).to_string();
+        for _ in 0..20 {
+            eventually!(SETTLED, format!("{stream} to commit a request"), {
+                three::ask(client, &format!("STREAM.PURGE.{stream}"), purge.clone()).await.is_some()
+            });
+        }
+    }
+
     /// Cuts one server off from the others, of a cluster [with gates](Cluster::of_three_with_gates). Its clients stay.
     pub fn isolate(&self, server: usize) {
         self.ways.as_ref().expect("a cluster with gates").of(server).for_each(crate::gate::Gate::shut);

@@ -1,7 +1,5 @@
 //! Servers of a cluster go and come back, one after the other, while messages flow.
 
-use std::time::Duration;
-
 use common::{SOON, expect_outages, start};
 use serde_json::json;
 use testkit::checker::Witness;
@@ -172,9 +170,16 @@ async fn a_leader_that_is_cut_off_from_the_others_keeps_nothing_to_itself() {
     wait_for_some(&b).await;
     b.until_replicated(&client, &["S"]).await;
     let leader = eventually!(SETTLED, "a leader", b.leader(&client, "S").await);
+    let majority = async_nats::connect(b.server((leader + 1) % 3).url()).await.expect("the server is up");
+    let log = b.server(leader).log_path();
+    let lost_quorum = || std::fs::read_to_string(&log).expect("a log").matches("> S' has NO quorum").count();
+    let before = lost_quorum();
     b.isolate(leader);
-    // Long enough for the others to elect one, and for the one that is alone to notice.
-    tokio::time::sleep(Duration::from_secs(12)).await;
+    eventually!(SETTLED, "another leader", b.leader(&majority, "S").await.is_some_and(|now| now != leader));
+    // The rest takes up to 20 s. A lower rate keeps writes in flight without a large backlog.
+    let running = running.stop().await.run(20);
+    eventually!(SETTLED, "the isolated leader to step down", lost_quorum() > before);
+    b.snapshot_raft_log(&majority, "S").await;
     b.rejoin(leader);
     let publisher = running.stop().await;
     everything_arrives(&a, &b, &publisher, &witness).await;

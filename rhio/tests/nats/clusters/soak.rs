@@ -128,7 +128,11 @@ impl World {
     async fn settle(&self) -> usize {
         let [a, b] = &self.clusters;
         for cluster in [a, b] {
-            cluster.until_replicated(&cluster.client().await, &STREAMS).await;
+            let client = cluster.client().await;
+            for stream in STREAMS {
+                cluster.snapshot_raft_log(&client, stream).await;
+            }
+            cluster.until_replicated(&client, &STREAMS).await;
         }
         let (there, back) = (a.check("S", "s.>", b, "S").await, b.check("S", "s.>", a, "S").await);
         let (there, back) = tokio::join!(there.until_clean(SETTLED), back.until_clean(SETTLED));
