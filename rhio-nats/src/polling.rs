@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Info, InfoError, Stream};
+use async_nats::jetstream::stream::{Info, Stream};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::idle::MAX_IDLE_INTERVAL;
+use crate::leader;
 
 /// The polls of each configured stream, by its name.
 #[derive(Debug, Default)]
@@ -17,7 +18,7 @@ pub(crate) struct Polls(Mutex<HashMap<String, StreamPolls>>);
 #[derive(Debug, Default)]
 struct StreamPolls {
     /// The callers whose request is not sent yet.
-    waiting: Vec<oneshot::Sender<Result<Arc<Info>, InfoError>>>,
+    waiting: Vec<oneshot::Sender<Result<Arc<Info>, async_nats::Error>>>,
     /// When the last request succeeded, unless it failed.
     found_at: Option<Instant>,
     /// The stream's first sequence in the last response.
@@ -54,8 +55,8 @@ impl Polls {
         self.streams().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
     }
 
-    /// A stream's info, from a request that is sent after this call. Cancel-safe.
-    pub async fn info(self: &Arc<Self>, stream: &Stream) -> Result<Arc<Info>, InfoError> {
+    /// A stream's info, from its leader and a request that is sent after this call. Cancel-safe.
+    pub async fn info(self: &Arc<Self>, stream: &Stream) -> Result<Arc<Info>, async_nats::Error> {
         let (sender, response) = oneshot::channel();
         let is_first = self.with(&stream.cached_info().config.name, |polls| {
             polls.waiting.push(sender);
@@ -68,7 +69,7 @@ impl Polls {
         match response.await {
             Ok(info) => info,
             // An error cannot be cloned, so only one caller gets it.
-            Err(_) => stream.get_info().await.map(Arc::new),
+            Err(_) => Box::pin(leader::info(stream)).await.map(Arc::new),
         }
     }
 
@@ -77,7 +78,7 @@ impl Polls {
         tokio::task::yield_now().await;
         let name = &stream.cached_info().config.name;
         let mut waiting = self.with(name, |polls| std::mem::take(&mut polls.waiting));
-        let response = stream.get_info().await.map(Arc::new);
+        let response = leader::info(&stream).await.map(Arc::new);
         self.record(name, response.is_ok());
         self.with(name, |polls| polls.first = response.as_ref().ok().map(|info| info.state.first_sequence));
         match response {

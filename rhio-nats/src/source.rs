@@ -14,6 +14,7 @@ use thiserror::Error;
 
 use super::client::{Ack, Client};
 use super::fault::ServerFault;
+use super::leader;
 use super::raw::js::GetRequest;
 use super::reader::puller::{Puller, SILENCE};
 use super::reader::single::{get, get_all, glance};
@@ -136,13 +137,15 @@ impl SourceStream {
     /// When it has not, or NATS does not answer.
     pub async fn open(client: &Client, name: &str, filter: &Filter) -> Result<Self, SourceError> {
         let context = client.jetstream();
-        let stream = context.get_stream(name).await.map_err(|error| {
+        let mut stream = context.get_stream(name).await.map_err(|error| {
             if is_missing(&error) {
                 SourceError::Missing(name.to_owned())
             } else {
                 SourceError::Nats { stream: name.to_owned(), source: client.explained(error) }
             }
         })?;
+        let confirmed = Box::pin(leader::confirm(&mut stream)).await;
+        confirmed.map_err(|error| SourceError::Nats { stream: name.to_owned(), source: client.explained(error) })?;
         let info = stream.cached_info();
         // What it captured once, and holds still, counts as well.
         let held = GetRequest { seq: 1, filter: Some(filter.as_str()) };

@@ -10,6 +10,7 @@ use rhio_core::subject::Filter;
 use tokio::time::Instant;
 
 use super::super::fault::ServerFault;
+use super::super::leader;
 use super::super::raw::exchange::AskError;
 use super::super::raw::js::PubReply;
 use super::super::raw::parse::Message;
@@ -163,7 +164,7 @@ impl Sink {
         if config.discard_new_per_subject {
             return Ok(Room { records: 1, bytes: 0 });
         }
-        let state = self.stream.get_info().await.map_err(|error| self.failed(error))?.state;
+        let state = Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))?.state;
         let left = |limit: i64, used: u64| match u64::try_from(limit) {
             // Others may write at the same time, and what is stored is larger than what is sent.
             Ok(limit) if limit > 0 => usize::try_from(limit.saturating_sub(used) / 4).unwrap_or(usize::MAX),

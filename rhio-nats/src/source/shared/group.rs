@@ -336,7 +336,7 @@ impl Group {
 
     /// Takes the accepted offers out of `offers`.
     async fn replace_consumer(&mut self, source: &SourceStream, offers: &mut Vec<Offer>) -> Result<(), SourceError> {
-        let state = source.stream.get_info().await.map_err(|error| source.failed(error))?.state;
+        let state = Box::pin(crate::leader::info(&source.stream)).await.map_err(|error| source.failed(error))?.state;
         let end = state.last_sequence.saturating_add(1);
         let readers = offers.iter().map(|offer| &*offer.reader).chain(self.shared.iter().map(|(reader, _)| reader));
         let mut offered =
