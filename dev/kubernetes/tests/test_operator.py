@@ -263,8 +263,17 @@ def test_foreign_objects_are_left_alone_and_a_refused_resource_recovers(cluster)
     namespace.apply({**publication(STREAM), "metadata": {"name": "twice"}})
     wait_for_status(namespace, "rms", "twice", state="Invalid", reason="Conflict")
     wait_for_status(namespace, "rms", STREAM, Ready=True)
+    namespace.apply(resource("rms", STREAM, streamName=STREAM, subjects=["typo.>.x"]))
+    wait_for_status(namespace, "rms", STREAM, reason="InvalidSpec")
+    namespace.apply(publication(STREAM))
+    wait_for_status(namespace, "rms", STREAM, Ready=True)
+    wait_for_status(namespace, "rms", "twice", conflictsWith=f"ReplicatedMessageStream/{STREAM}")
     namespace.kubectl("delete", "rms", STREAM)
     wait_for_status(namespace, "rms", "twice", Ready=True)
+
+    namespace.apply({**service(site), "metadata": {"name": "copy"}})
+    wait_for_status(namespace, "rhio", "copy", state="Invalid", reason="KeyInUse")
+    assert len(namespace.get("statefulsets")["items"]) == 1
 
 
 def test_an_operator_for_one_namespace_has_no_access_to_others(cluster):

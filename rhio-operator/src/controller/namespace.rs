@@ -12,7 +12,8 @@ use super::objects::Objects;
 use super::replicas::{Daemons, Replicas};
 use super::service::{Service, Shared};
 use super::statuses::Statuses;
-use crate::api::{Kind, ReplicationStatus, Resource};
+use crate::api::{Kind, ReplicationStatus, Resource, ServiceStatus};
+use crate::plan::identities::Identities;
 use crate::plan::membership::service_of;
 use crate::report::replication;
 
@@ -42,8 +43,14 @@ impl Worker {
         default_image: Option<String>,
     ) -> Self {
         let objects = Objects::new(cluster.clone(), name.clone(), cache.clone());
-        let shared =
-            Shared { cache, objects, statuses: Statuses::new(cluster.clone()), default_image, unassigned: Vec::new() };
+        let shared = Shared {
+            cache,
+            objects,
+            statuses: Statuses::new(cluster.clone()),
+            default_image,
+            identities: Identities::default(),
+            unassigned: Vec::new(),
+        };
         Self { name, cluster, daemons, shared, services: HashMap::new() }
     }
 
@@ -68,7 +75,7 @@ impl Worker {
     }
 
     async fn reconcile(&mut self, resources: &[Arc<Resource>]) {
-        let (services, others): (Vec<_>, Vec<_>) =
+        let (mut services, others): (Vec<_>, Vec<_>) =
             resources.iter().partition(|resource| resource.kind == Kind::Service);
         let names: Vec<_> = services.iter().map(|service| service.name.as_str()).collect();
         let mut members: HashMap<_, Vec<_>> = HashMap::new();
@@ -84,6 +91,15 @@ impl Worker {
             }
         }
         self.services.retain(|uid, _| services.iter().any(|service| service.uid == *uid));
+        // Keys that are in use stay with their services. Others go to the oldest.
+        services.sort_by_key(|service| service.created);
+        self.shared.identities = Identities::default();
+        for service in &services {
+            if let Some(key) = self.shared.statuses.previous::<ServiceStatus>(service).public_key {
+                // A refusal is reported when that service is reconciled.
+                let _ = self.shared.identities.claim(&key, &service.name);
+            }
+        }
         for resource in &services {
             let new = || Service::new(Replicas::new(self.cluster.clone(), self.daemons.clone(), self.name.clone()));
             let members = members.remove(resource.name.as_str()).unwrap_or_default();

@@ -12,6 +12,7 @@ use super::statuses::Statuses;
 use crate::api::{Resource, ServiceSpec};
 use crate::plan::admission::{Member, accepted, admit};
 use crate::plan::credentials::{self, Credentials};
+use crate::plan::identities::Identities;
 use crate::plan::workload::{Workload, stateful_set_name};
 use crate::plan::{Problem, config};
 use crate::report::daemon::Report;
@@ -23,6 +24,7 @@ pub struct Shared {
     pub cache: Arc<Cache>,
     pub objects: Objects,
     pub statuses: Statuses,
+    pub identities: Identities,
     pub default_image: Option<String>,
     /// The resources that belong to no service, as `Kind/name`.
     pub unassigned: Vec<String>,
@@ -107,6 +109,7 @@ impl Service {
         let workload = Workload::new(resource, spec, shared.default_image.as_deref())?;
         let key_secret = &settings.private_key_secret;
         let public_key = credentials::public_key(key_secret, &objects.secret(key_secret).await?)?;
+        shared.identities.claim(&public_key, &resource.name)?;
         let mut credentials = Credentials::default();
         for (purpose, name) in credentials::references(settings) {
             credentials.add(purpose, name, &objects.secret(name).await?)?;

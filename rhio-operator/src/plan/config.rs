@@ -60,6 +60,12 @@ pub(super) fn document<'a>(service: &Configuration, entries: impl Iterator<Item 
 /// # Errors
 /// What the daemon would refuse.
 pub fn check(service: &Configuration, credentials: &Credentials) -> Result<(), Problem> {
+    let endpoints = [("nats", Some(&service.nats.endpoint)), ("s3", service.s3.as_ref().map(|s3| &s3.endpoint))];
+    if let Some((section, _)) = endpoints.iter().find(|(_, url)| url.is_some_and(|url| url.contains('@'))) {
+        return Err(Problem::invalid(format!(
+            "spec.configuration.{section}.endpoint: credentials in the URL would end up in a ConfigMap; use credentialsSecret"
+        )));
+    }
     let mut config = document(service, [].into_iter());
     // The files exist only in the pods, so secrets are checked in their inline form, where they have one.
     for (key, content) in credentials.files() {

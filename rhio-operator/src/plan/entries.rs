@@ -15,6 +15,8 @@ pub struct Entry {
     pub id: EntryId,
     /// The item of `config.yaml`.
     pub config: Value,
+    /// A likely mistake that does not keep it from running.
+    pub warning: Option<Problem>,
 }
 
 /// The fields that tell the daemon's entries apart.
@@ -81,6 +83,7 @@ pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry
             let entry = |subject: &String| Entry {
                 id: EntryId::new(kind, subject, &spec.stream_name, ""),
                 config: json!({"subject": subject, "stream": spec.stream_name, "allow": spec.allow}),
+                warning: unknown_reader(spec.allow.as_deref(), service),
             };
             Ok(spec.subjects.iter().map(entry).collect())
         }
@@ -89,6 +92,7 @@ pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry
             let entry = |bucket: &String| Entry {
                 id: EntryId::new(kind, bucket, bucket, ""),
                 config: json!({"bucket": bucket, "prefix": spec.prefix, "exclude": spec.exclude, "allow": spec.allow}),
+                warning: unknown_reader(spec.allow.as_deref(), service),
             };
             Ok(spec.buckets.iter().map(entry).collect())
         }
@@ -106,6 +110,7 @@ pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry
                     "start": item.start,
                     "paused": common.paused,
                 }),
+                warning: None,
             });
             Ok(entries.collect())
         }
@@ -127,10 +132,19 @@ pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry
                     "deletes": item.deletes,
                     "paused": common.paused,
                 }),
+                warning: None,
             });
             Ok(entries.collect())
         }
     }
+}
+
+/// No refusal, because removing one node must not stop a publication for the others.
+fn unknown_reader(allow: Option<&[String]>, service: &Configuration) -> Option<Problem> {
+    let is_key = |reader: &str| reader.len() == 64;
+    let is_named = |reader: &str| service.nodes.iter().any(|node| node.name.as_deref() == Some(reader));
+    let name = allow?.iter().find(|reader| !is_key(reader) && !is_named(reader))?;
+    Some(Problem::new("UnknownReader", format!("spec.allow: the RhioService has no node named \"{name}\"")))
 }
 
 fn author(spec: &SubscriptionSpec, service: &Configuration) -> Result<String, Problem> {

@@ -4,6 +4,7 @@ pub mod admission;
 pub mod config;
 pub mod credentials;
 pub mod entries;
+pub mod identities;
 pub mod membership;
 pub mod pods;
 mod problem;

@@ -36,12 +36,21 @@ pub(super) struct Progress {
     lag: Lag,
     #[serde(default)]
     pub obstacle_count: u64,
+    /// The peer that serves a subscription.
+    provider: Option<String>,
+    provider_name: Option<String>,
 }
 
 impl Progress {
     /// The error that blocks it.
     pub fn problem(&self) -> Option<Problem> {
         Some(problem(self.code.as_deref().unwrap_or("waiting"), self.waits_for.as_ref()?, self.remedy.as_deref()))
+    }
+
+    /// The replica that serves it in place of its author.
+    pub fn replica(&self, author: &str) -> Option<&str> {
+        let key = self.provider.as_deref().filter(|key| *key != author)?;
+        Some(self.provider_name.as_deref().unwrap_or(key))
     }
 
     pub fn lag(&self) -> Option<i64> {
@@ -111,12 +120,15 @@ impl From<Response> for Report {
             (EntryId { kind, name: item.name, local, author: item.author.unwrap_or_default(), scope }, item.progress)
         };
         let health = |it: &HealthProblem| problem(&it.code, &format!("{}: {}", it.what, it.problem), Some(&it.remedy));
+        // A stream or bucket that has not been checked yet is no problem, and its own resource waits for it.
+        let is_failing = response.health.status == "Error";
+        let known = response.health.problems.iter().filter(|it| is_failing || it.code != "not-known-yet");
         Self {
             revision: response.config_revision,
             public_key: response.public_key,
             leader: response.ha.and_then(|ha| ha.leader),
-            is_failing: response.health.status == "Error",
-            problems: response.health.problems.iter().map(health).collect(),
+            is_failing,
+            problems: known.map(health).collect(),
             entries: response.publications.into_iter().chain(response.subscriptions).map(entry).collect(),
         }
     }
@@ -124,6 +136,8 @@ impl From<Response> for Report {
 
 /// The error code `stream-missing` becomes the reason `StreamMissing`.
 fn problem(code: &str, text: &str, remedy: Option<&str>) -> Problem {
+    // A text with a semicolon has its own advice.
+    let remedy = remedy.filter(|_| !text.contains("; "));
     let message = remedy.map_or_else(|| text.to_owned(), |remedy| format!("{text}; {remedy}"));
     Problem::new(camel_case(&format!("-{code}")), message)
 }

@@ -91,7 +91,12 @@ fn progress(entries: &[Entry], report: &Report) -> (State, Problem) {
             (_, Some(Problem { reason, message }), _) => {
                 Some((State::Waiting, Problem::new(reason, format!("\"{name}\": {message}"))))
             }
-            ("active", _, 0) => None,
+            ("active", _, 0) if entry.warning.is_some() => entry.warning.clone().map(|why| (State::Degraded, why)),
+            ("active", _, 0) => progress.replica(&entry.id.author).map(|replica| {
+                let message =
+                    format!("\"{name}\" is served by the replica {replica}; its author is unreachable or busy");
+                (State::Active, Problem::new("ServedByReplica", message))
+            }),
             ("active", _, count) => {
                 let message = format!("\"{name}\": {count} objects cannot be replicated; 'rhio status' lists them");
                 Some((State::Degraded, Problem::new("Obstacles", message)))
@@ -99,7 +104,9 @@ fn progress(entries: &[Entry], report: &Report) -> (State, Problem) {
             _ => Some(starting()),
         }
     };
-    let rank = |state| [State::Waiting, State::Pending, State::Degraded].iter().take_while(|it| **it != state).count();
+    let rank = |state| {
+        [State::Waiting, State::Pending, State::Degraded, State::Paused].iter().take_while(|it| **it != state).count()
+    };
     let worst = entries.iter().filter_map(of_entry).min_by_key(|(state, _)| rank(*state));
     worst.unwrap_or_else(|| (State::Active, Problem::new("Replicating", "")))
 }

@@ -114,7 +114,8 @@ fn state(observed: Observed<'_>, unfinished: Option<&Problem>) -> (State, bool, 
     };
     let refused = report.problems.iter().find(|problem| problem.reason == "ConfigReloadRefused");
     if let Some(problem) = report.problems.first().filter(|_| report.is_failing).or(refused) {
-        return (State::Degraded, false, problem.clone());
+        let is_starting = problem.reason == "NotKnownYet";
+        return (if is_starting { State::Pending } else { State::Degraded }, false, problem.clone());
     }
     if let Some(problem) = unfinished {
         return (State::Pending, false, problem.clone());

@@ -151,7 +151,7 @@ fn a_resource_that_would_overflow_the_config_map_is_refused() {
 
 #[test]
 fn secrets_are_checked_but_appear_in_no_configuration_or_message() {
-    let service = service().configuration;
+    let mut service = service().configuration;
     let mut credentials = Credentials::default();
     let login = secret(&[("access_key", "AK-hidden"), ("secret_key", "SK-hidden\n"), ("security_token", "")]);
     credentials.add(Purpose::S3Login, "s3", &login).unwrap();
@@ -169,6 +169,10 @@ fn secrets_are_checked_but_appear_in_no_configuration_or_message() {
 
     let problem = credentials.add(Purpose::S3Login, "s3", &secret(&[("accessKey", "hidden")])).unwrap_err();
     assert!(problem.message.contains("none of the entries access_key, secret_key"), "{problem}");
+
+    service.nats.endpoint = "nats://user:hidden@nats:4222".into();
+    let message = config::check(&service, &Credentials::default()).unwrap_err().message;
+    assert!(message.contains("nats.endpoint") && !message.contains("hidden"), "{message}");
 }
 
 #[test]

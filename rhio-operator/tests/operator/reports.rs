@@ -11,7 +11,7 @@ use rhio_operator::report::replication::{Context, assigned};
 use rhio_operator::report::service::{self, Applied, Observed, Replica};
 use serde_json::{Value, json};
 
-use crate::support::{members, resource, service_spec, stream};
+use crate::support::{PEER, members, resource, service_spec, stream};
 
 fn report(revision: &str, lag: u64, error: Option<&str>, problems: Value) -> Report {
     let publication = json!({
@@ -75,6 +75,31 @@ fn a_problem_is_written_at_once_with_one_event_and_its_details_later() {
 }
 
 #[test]
+fn an_unknown_reader_and_a_replica_as_provider_are_shown() {
+    let status = |resource, report: &Report| {
+        let context = Context { service: "site", revision: Ok("1"), report: Ok(report) };
+        assigned(&members(&[resource])[0], context, &ReplicationStatus::default()).summary
+    };
+    let spec = json!({"streamName": "S", "subjects": ["s.a"], "allow": ["berlin", PEER, "berlim"]});
+    let summary = status(resource(Kind::Stream, "a", 0, spec), &report("1", 0, None, json!([])));
+    assert_eq!(outline(&summary), (State::Degraded, true, "UnknownReader"));
+    assert!(summary.condition(READY).unwrap().message.as_ref().unwrap().contains("berlim"));
+
+    let spec = json!({"node": "berlin", "subscriptions": [{"subject": "s.a", "stream": "S"}]});
+    for (provider, reason) in [(PEER, "Replicating"), ("other", "ServedByReplica")] {
+        let entry =
+            json!({"name": "s.a", "stream": "S", "author": PEER, "provider": provider, "state": "active", "lag": {}});
+        let report = json!({
+            "config_revision": "1", "public_key": "key", "health": {"status": "Running", "problems": []},
+            "publications": [], "subscriptions": [entry],
+        });
+        let summary =
+            status(resource(Kind::StreamSubscription, "a", 0, spec.clone()), &serde_json::from_value(report).unwrap());
+        assert_eq!(outline(&summary), (State::Active, true, reason));
+    }
+}
+
+#[test]
 fn a_service_is_ready_when_its_pods_are_current_and_its_credentials_work() {
     let resource = resource(Kind::Service, "site", 0, service_spec());
     let rollout = Rollout { replicas: 1, template: Some("new".into()) };
@@ -94,6 +119,7 @@ fn a_service_is_ready_when_its_pods_are_current_and_its_credentials_work() {
     };
     assert_eq!(outline(&status("old", "1", None)), (State::Pending, false, "RollingOut"));
     assert_eq!(outline(&status("new", "0", None)), (State::Pending, false, "Reloading"));
+    assert_eq!(outline(&status("new", "1", Some("not-known-yet"))), (State::Running, true, "Running"));
     assert_eq!(outline(&status("new", "1", None)), (State::Running, true, "Running"));
     assert_eq!(outline(&status("new", "1", Some("stream-missing"))), (State::Degraded, true, "StreamMissing"));
     assert_eq!(
