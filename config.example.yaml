@@ -8,7 +8,7 @@
 # between levels: RHIO_BIND_PORT=9103, RHIO_NATS__CREDENTIALS__PASSWORD=secret. Lists and sections are YAML or JSON:
 # RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
 #
-# Changes apply within seconds or on SIGHUP. A restart is needed for ports, http_bind_address, network_id, private_key_path,
+# Changes apply within seconds or on SIGHUP. A restart is needed for ports, bind addresses, network_id, private_key_path,
 # blobs_dir, blobs_max_size, log_format, ha, and network.relays, relay_ca and compression.
 #
 # Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
@@ -27,6 +27,9 @@
 
 # UDP port for peers. 0 picks a free port. rhio fails to start if the port is in use.
 #bind_port: 9102
+
+# The only address that is bound and advertised for peers. Default: all IPv4 and IPv6 addresses.
+#bind_address: "10.0.0.5"
 
 # TCP port for health checks, metrics, status and the dashboard. 0 disables HTTP.
 #http_bind_port: 3000

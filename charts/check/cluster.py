@@ -225,6 +225,7 @@ class Pod:
             self.environment["RHIO_S3__ENDPOINT"] = f"file://{buckets}"
         self.udp_port = free_port(socket.SOCK_DGRAM)
         self.environment["RHIO_BIND_PORT"] = str(self.udp_port)
+        self.environment["RHIO_BIND_ADDRESS"] = "127.0.0.1"
         # 0 stays 0: HTTP is off.
         self.http_port = free_port() if self.config["http_bind_port"] else 0
         self.environment["RHIO_HTTP_BIND_PORT"] = str(self.http_port)

@@ -180,6 +180,7 @@ def restarts(chart, work):
     check(checksum({"log_level": "DEBUG"}) == before, "a change of log_level restarts rhio, which reloads it")
     changes = {
         "bind_port": 1,
+        "bind_address": "0.0.0.0",
         "http_bind_port": 1,
         "http_bind_address": "0.0.0.0",
         "network_id": "a",

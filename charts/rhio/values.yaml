@@ -3,7 +3,7 @@
 # ---- rhio's configuration ---------------------------------------------------------------------------------------------
 
 # The contents of config.yaml, rendered into a ConfigMap. See config.example.yaml in the rhio repository for the keys.
-# Changes are reloaded live. Only the ports, http_bind_address, network_id, log_format, and network.relays, relay_ca
+# Changes are reloaded live. Only the ports, bind addresses, network_id, log_format, and network.relays, relay_ca
 # and compression replace the pods.
 #
 # The chart manages private_key_path and blobs_dir: see privateKey and blobs. Values in nats.credentials, s3.credentials

@@ -3,7 +3,7 @@
 mod dial;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +51,14 @@ pub enum NetworkError {
         /// The system's words.
         reason: std::io::Error,
     },
+    /// The configured address is not one of this host.
+    #[error("cannot bind UDP address {address}: {reason}; set bind_address to an address of this host, or remove it")]
+    Address {
+        /// The address.
+        address: IpAddr,
+        /// The system's error.
+        reason: std::io::Error,
+    },
     /// The library failed.
     #[error("peer network error: {0}")]
     Library(String),
@@ -66,6 +74,17 @@ pub enum NetworkError {
     /// Anything else, in the library's words.
     #[error("QUIC connection failed: {0}")]
     Dial(String),
+}
+
+impl NetworkError {
+    /// Attributes a failed bind to the address or to the port.
+    pub(crate) fn bind(address: Option<IpAddr>, port: u16, reason: std::io::Error) -> Self {
+        let is_port = matches!(reason.kind(), std::io::ErrorKind::AddrInUse | std::io::ErrorKind::PermissionDenied);
+        match address {
+            Some(address) if !is_port => Self::Address { address, reason },
+            _ => Self::Port { port, reason },
+        }
+    }
 }
 
 impl From<ConnectingError> for NetworkError {
@@ -109,22 +128,23 @@ struct Shared {
 }
 
 impl Network {
-    /// Binds the port (0 picks one) and begins to accept. Connections that peers make come from the receiver.
+    /// As [`bind_as`](Self::bind_as), on 127.0.0.1 with default settings. For tests.
     ///
     /// # Errors
-    /// When the port is taken, for IPv4 or for IPv6. There is no other port instead: no firewall rule would follow.
+    /// When the port is taken.
     pub async fn bind(
         key: &SigningKey,
         network_id: &str,
         port: u16,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_as(key, network_id, port, &Transport::default()).await
+        Self::bind_up_to(key, network_id, port, Version::LATEST).await
     }
 
-    /// The same with settings.
+    /// Binds the port (0 picks one) and begins to accept. Connections that peers make come from the receiver.
     ///
     /// # Errors
-    /// As [`bind`](Self::bind), and when a relay's address is none.
+    /// When the address or a relay's URL is invalid, or the port is taken for IPv4 or IPv6. It does not fall back to another
+    /// port, because no firewall rule would follow.
     pub async fn bind_as(
         key: &SigningKey,
         network_id: &str,
@@ -144,7 +164,7 @@ impl Network {
         port: u16,
         latest: Version,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_with(key, Alpns::new(network_id, latest), port, &Transport::default(), Limits::default()).await
+        Self::bind_with(key, Alpns::new(network_id, latest), port, &Transport::loopback(), Limits::default()).await
     }
 
     pub(crate) async fn bind_with(
@@ -162,8 +182,10 @@ impl Network {
         };
         let mut picks = 1..PICKS;
         let inner = loop {
-            let opened =
-                async { open(key, &alpns, claim(port)?, &windows, (&relays, detour.as_ref(), transport)).await };
+            let opened = async {
+                open(key, &alpns, claim(transport.bind_address, port)?, &windows, (&relays, detour.as_ref(), transport))
+                    .await
+            };
             match opened.await {
                 // It was free for IPv4; another pick may be free for both.
                 Err(NetworkError::Port { .. }) if port == 0 && picks.next().is_some() => {}
@@ -175,7 +197,7 @@ impl Network {
         let registry = Arc::<Registry>::default();
         let shared = Shared {
             registry: Arc::clone(&registry),
-            ports: PortSearch::default(),
+            ports: PortSearch::new(transport.bind_address),
             ephemeral: Arc::new(Semaphore::new(dial::MAX_EPHEMERAL)),
             resolving: Semaphore::new(dial::MAX_RESOLVING),
             accepted: connections.downgrade(),
@@ -234,9 +256,15 @@ impl Network {
         self.relays.iter().map(|url| url.origin().ascii_serialization()).collect()
     }
 
-    /// The addresses of this machine, each with the port that is bound.
+    /// The addresses at which this endpoint listens, with wildcards expanded.
     pub fn own_addresses(&self) -> Vec<SocketAddr> {
         self.inner.addr().ip_addrs().copied().collect()
+    }
+
+    /// Whether a packet to this address would reach this very endpoint.
+    pub(crate) fn is_own(&self, address: SocketAddr) -> bool {
+        let is_wildcard = |socket: &SocketAddr| socket.ip().is_unspecified() && socket.port() == address.port();
+        self.own_addresses().contains(&address) || address.ip().is_loopback() && self.sockets().iter().any(is_wildcard)
     }
 
     /// The sockets.
@@ -290,28 +318,35 @@ async fn open(
     if let Some(detour) = detour {
         builder = builder.proxy_url(detour.address().clone().into());
     }
+    let builder = match transport.bind_address {
+        Some(address) => builder.clear_ip_transports().bind_addr((address, port)),
+        None => builder
+            .bind_addr((Ipv4Addr::UNSPECIFIED, port))
+            .and_then(|builder| builder.bind_addr_with_opts((Ipv6Addr::UNSPECIFIED, port), v6)),
+    };
     let bound = builder
+        .map_err(|e| library(&e))?
         .relay_mode(relay_mode)
         .ca_tls_config(CaTlsConfig::default().with_extra_roots(transport.relay_roots.iter().cloned()))
-        .bind_addr((Ipv4Addr::UNSPECIFIED, port))
-        .map_err(|e| library(&e))?
-        .bind_addr_with_opts((Ipv6Addr::UNSPECIFIED, port), v6)
-        .map_err(|e| library(&e))?
         .bind()
         .await;
     match bound {
         Ok(endpoint) => Ok(endpoint),
-        Err(BindError::Sockets { source, .. }) => Err(NetworkError::Port { port, reason: source }),
+        Err(BindError::Sockets { source, .. }) => Err(NetworkError::bind(transport.bind_address, port, source)),
         Err(error) => Err(library(&error)),
     }
 }
 
-/// Checks that the port is free for IPv4 and IPv6, and picks one when it is 0. It is free again when this returns.
+/// Checks that the port is free on `address`, or for IPv4 and IPv6, and picks one when it is 0. It is free again when
+/// this returns.
 ///
 /// # Errors
-/// [`NetworkError::Port`] when it can't be bound.
-pub fn claim(port: u16) -> Result<u16, NetworkError> {
-    let failed = |reason| NetworkError::Port { port, reason };
+/// When it can't be bound.
+pub fn claim(address: Option<IpAddr>, port: u16) -> Result<u16, NetworkError> {
+    let failed = |reason| NetworkError::bind(address, port, reason);
+    if let Some(address) = address {
+        return Ok(UdpSocket::bind((address, port)).and_then(|socket| socket.local_addr()).map_err(failed)?.port());
+    }
     let v4 = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(failed)?;
     let picked = v4.local_addr().map_err(failed)?.port();
     // On most systems the next socket would take IPv4 too.

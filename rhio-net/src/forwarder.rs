@@ -47,16 +47,19 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// Binds the port (0 picks one) for IPv4 and IPv6. Packets are dropped until a leader is set. Needs a Tokio runtime.
+    /// Binds the port (0 picks one) on `address`, or for IPv4 and IPv6. Packets are dropped until a leader is set.
+    /// Needs a Tokio runtime.
     ///
     /// # Errors
     /// When the port is taken.
-    pub fn bind(port: u16) -> Result<Self, NetworkError> {
-        let listeners = Listener::bind_all(port).map_err(|reason| NetworkError::Port { port, reason })?;
+    pub fn bind(address: Option<IpAddr>, port: u16) -> Result<Self, NetworkError> {
+        let listeners =
+            Listener::bind_all(address, port).map_err(|reason| NetworkError::bind(address, port, reason))?;
         let sockets = listeners.iter().map(Listener::address).collect();
         let (table, tasks, stop) = (Arc::<Mutex<Table>>::default(), TaskTracker::new(), CancellationToken::new());
         for listener in listeners {
             let proxy = Proxy {
+                local: address,
                 listener: Arc::new(listener),
                 table: Arc::clone(&table),
                 tasks: tasks.clone(),
@@ -73,7 +76,7 @@ impl Forwarder {
                     lock(&shared).expire();
                 }
             };
-            tokio::join!(leader::follow(addresses, |leader| lock(&shared).set_leader(leader)), expire)
+            tokio::join!(leader::follow(address, addresses, |leader| lock(&shared).set_leader(leader)), expire)
         }));
         Ok(Self { sockets, advertised, table, tasks, stop: stop.drop_guard() })
     }
@@ -155,6 +158,8 @@ fn lock(table: &Mutex<Table>) -> MutexGuard<'_, Table> {
 
 /// Forwards what arrives at one listener.
 struct Proxy {
+    /// The address of upstream sockets, if one is configured.
+    local: Option<IpAddr>,
     listener: Arc<Listener>,
     table: Arc<Mutex<Table>>,
     tasks: TaskTracker,
@@ -198,7 +203,9 @@ impl Proxy {
         if !table.admit(source) {
             return None;
         }
-        let upstream = connect(leader).inspect_err(|error| debug!(%error, "failed to open an upstream socket")).ok()?;
+        let upstream = connect(self.local, leader)
+            .inspect_err(|error| debug!(%error, "failed to open an upstream socket"))
+            .ok()?;
         let (upstream, stop) = (Arc::new(upstream), self.stop.child_token());
         let responses = return_responses(Arc::clone(&upstream), Arc::clone(&self.listener), source);
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(responses));
@@ -209,8 +216,8 @@ impl Proxy {
     }
 }
 
-fn connect(leader: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = udp::bind_for(leader)?;
+fn connect(local: Option<IpAddr>, leader: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = udp::bind_for(local, leader)?;
     rustix::net::connect(&socket, &leader)?;
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, buffers::ENOUGH);
     Ok(socket)

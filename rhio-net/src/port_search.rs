@@ -4,7 +4,7 @@
 //! standby. Another source port gets another backend. Each candidate port costs one socket and one small probe per address.
 
 use std::future::pending;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -61,18 +61,18 @@ pub(crate) struct Route {
 /// Limits the probe sockets of all dials. Each urgency has its own limit, so peers that stay down do not delay a failover.
 #[derive(Debug)]
 pub(crate) struct PortSearch {
+    local: Option<IpAddr>,
     failover: Semaphore,
     normal: Semaphore,
     background: Semaphore,
 }
 
-impl Default for PortSearch {
-    fn default() -> Self {
-        Self { failover: Semaphore::new(192), normal: Semaphore::new(64), background: Semaphore::new(16) }
-    }
-}
-
 impl PortSearch {
+    /// Probes from `local`, or from any address.
+    pub(crate) fn new(local: Option<IpAddr>) -> Self {
+        Self { local, failover: Semaphore::new(192), normal: Semaphore::new(64), background: Semaphore::new(16) }
+    }
+
     /// The first route that responds. Pending forever when none does.
     pub(crate) async fn find(&self, addresses: &[SocketAddr], urgency: Urgency) -> Route {
         let sockets = match urgency {
@@ -101,7 +101,7 @@ impl PortSearch {
                     }
                     for family in [&v4, &v6].into_iter().filter(|family| !family.is_empty()) {
                         // One port per round stays for a second probe, in case every port leads to a standby.
-                        probes.extend((0..PORTS_PER_ROUND).map(|n| probe(sockets, family, if n == 0 { 2 } else { 1 })));
+                        probes.extend((0..PORTS_PER_ROUND).map(|n| probe(sockets, self.local, family, if n == 0 { 2 } else { 1 })));
                     }
                 }
                 else => return pending().await,
@@ -111,9 +111,9 @@ impl PortSearch {
 }
 
 /// Probes addresses of one family from one new port.
-async fn probe(sockets: &Semaphore, addresses: &[SocketAddr], attempts: usize) -> Option<Route> {
+async fn probe(sockets: &Semaphore, local: Option<IpAddr>, addresses: &[SocketAddr], attempts: usize) -> Option<Route> {
     let _permit = sockets.acquire().await.ok()?;
-    let socket = udp::bind_for(*addresses.first()?).ok()?;
+    let socket = udp::bind_for(local, *addresses.first()?).ok()?;
     let probe = VersionProbe::for_dial();
     for _ in 0..attempts {
         let sent = Instant::now();

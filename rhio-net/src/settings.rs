@@ -1,7 +1,7 @@
 //! What can be set about the network.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use rustls_pki_types::CertificateDer;
 
@@ -11,12 +11,21 @@ pub const DEFAULT_BIND_PORT: u16 = 9102;
 /// How this node takes part in the network. The default is directly, as fast as it can.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transport {
+    /// The address of every UDP socket; `None` for all addresses of the host.
+    pub bind_address: Option<IpAddr>,
     /// Whether batches are made smaller before they are sent.
     pub compression: Compression,
     /// Addresses of relays, `https://…`, by which nodes reach each other that can't do so directly.
     pub relays: Vec<String>,
     /// Who vouches for the relays, besides the authorities that browsers know.
     pub relay_roots: Vec<CertificateDer<'static>>,
+}
+
+impl Transport {
+    /// The defaults, on 127.0.0.1 only.
+    pub fn loopback() -> Self {
+        Self { bind_address: Some(Ipv4Addr::LOCALHOST.into()), ..Self::default() }
+    }
 }
 
 /// When batches and object content are compressed before they are sent.

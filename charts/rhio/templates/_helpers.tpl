@@ -252,7 +252,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- if not .Values.restart.onEveryChange }}
 {{- $secrets = "{}" }}
 {{- $network := pick $config.network "relays" "relay_ca" "compression" }}
-{{- $config = pick $config "bind_port" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "log_format" }}
+{{- $config = pick $config "bind_port" "bind_address" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "log_format" }}
 {{- $_ := set $config "network" $network }}
 {{- end }}
 {{- printf "%s\n%s" (toYaml $config) $secrets | sha256sum }}

@@ -47,6 +47,7 @@ def node(tmp_path_factory):
     config = {
         "name": "berlin",
         "bind_port": 0,
+        "bind_address": "127.0.0.1",
         "http_bind_address": "127.0.0.1",
         "http_bind_port": http,
         "private_key_path": str(home / "key"),

@@ -105,6 +105,7 @@ def nodes(tmp_path_factory):
             config = {
                 "network_id": keys["berlin"],
                 "bind_port": udp[name],
+                "bind_address": "127.0.0.1",
                 "http_bind_address": "127.0.0.1",
                 "http_bind_port": http[name],
                 "private_key_path": str(home / f"{name}.key"),

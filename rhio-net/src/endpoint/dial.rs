@@ -151,12 +151,8 @@ impl Network {
 
     /// The addresses to probe. One that failed may belong to another node, so it is skipped while others remain.
     fn candidates(&self, addresses: &[SocketAddr], failed: &[SocketAddr]) -> Vec<SocketAddr> {
-        let (own, sockets) = (self.own_addresses(), self.sockets());
-        let is_own = |at: &SocketAddr| {
-            own.contains(at) || (at.ip().is_loopback() && sockets.iter().any(|socket| socket.port() == at.port()))
-        };
         let (retried, untried): (Vec<_>, Vec<_>) =
-            addresses.iter().copied().filter(|at| !is_own(at)).partition(|at| failed.contains(at));
+            addresses.iter().copied().filter(|at| !self.is_own(*at)).partition(|at| failed.contains(at));
         if untried.is_empty() { retried } else { untried }
     }
 

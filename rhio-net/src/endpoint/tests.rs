@@ -143,7 +143,7 @@ async fn who_answers_with_another_key_is_not_the_node() {
 
 #[tokio::test]
 async fn a_port_that_is_taken_is_an_error_for_either_family() {
-    let (a, _incoming) = node(1).await;
+    let (a, _incoming) = Network::bind_as(&key(1), NETWORK, 0, &Transport::default()).await.expect("a free port");
     let sockets = a.sockets();
     assert!(sockets.iter().all(|socket| socket.port() == sockets[0].port()), "{sockets:?}");
     let taken = Network::bind(&key(2), NETWORK, sockets[0].port()).await;
@@ -151,8 +151,8 @@ async fn a_port_that_is_taken_is_an_error_for_either_family() {
 
     let Ok(v6) = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)) else { return };
     let port = v6.local_addr().expect("an address").port();
-    assert!(matches!(claim(port), Err(NetworkError::Port { .. })));
-    let taken = Network::bind(&key(2), NETWORK, port).await;
+    assert!(matches!(claim(None, port), Err(NetworkError::Port { .. })));
+    let taken = Network::bind_as(&key(2), NETWORK, port, &Transport::default()).await;
     assert!(matches!(taken, Err(NetworkError::Port { .. })), "{taken:?}");
 }
 
@@ -162,7 +162,7 @@ async fn the_port_is_free_again_when_the_endpoint_is_dropped() {
     let port = a.sockets()[0].port();
     drop((a, incoming));
     let free = async {
-        while claim(port).is_err() {
+        while claim(None, port).is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -198,7 +198,7 @@ async fn a_flood_of_handshakes_from_many_addresses_disturbs_nobody() {
         let limits = Limits { handshakes, crowd: 4 };
         let alpns = Alpns::new(NETWORK, Version::LATEST);
         let (b, mut incoming) =
-            Network::bind_with(&key(2), alpns, 0, &Transport::default(), limits).await.expect("a free port");
+            Network::bind_with(&key(2), alpns, 0, &Transport::loopback(), limits).await.expect("a free port");
         let (a, _) = node(1).await;
         let dialled = a.dial(key(2).verifying_key().into(), &local(&b)).await.expect("a connection");
         let accepted = soon(incoming.recv()).await.expect("a connection");

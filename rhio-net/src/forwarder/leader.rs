@@ -1,7 +1,7 @@
 //! Picks the address at which this standby reaches the leader. The leader advertises all of its addresses, and some of them
 //! may be unreachable from here or lead to this host.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -24,7 +24,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// Reports the address to forward to whenever it may have changed. Ends when the sender is dropped.
-pub(super) async fn follow(mut advertised: watch::Receiver<Vec<SocketAddr>>, report: impl Fn(Option<SocketAddr>)) {
+pub(super) async fn follow(
+    local: Option<IpAddr>,
+    mut advertised: watch::Receiver<Vec<SocketAddr>>,
+    report: impl Fn(Option<SocketAddr>),
+) {
     let mut chosen = None;
     loop {
         let addresses = advertised.borrow_and_update().clone();
@@ -34,19 +38,24 @@ pub(super) async fn follow(mut advertised: watch::Receiver<Vec<SocketAddr>>, rep
             changed = advertised.changed() => if changed.is_err() {
                 return;
             },
-            () = track(&addresses, &mut chosen, &report), if !addresses.is_empty() => {}
+            () = track(local, &addresses, &mut chosen, &report), if !addresses.is_empty() => {}
         }
     }
 }
 
 /// Keeps `chosen` at an address that responds. A silent one stays until another responds.
-async fn track(addresses: &[SocketAddr], chosen: &mut Option<SocketAddr>, report: impl Fn(Option<SocketAddr>)) {
+async fn track(
+    local: Option<IpAddr>,
+    addresses: &[SocketAddr],
+    chosen: &mut Option<SocketAddr>,
+    report: impl Fn(Option<SocketAddr>),
+) {
     let (mut last_response, mut warned) = (Instant::now(), false);
     loop {
         let start = Instant::now();
-        let mut responding = first_response(chosen.as_slice()).await;
+        let mut responding = first_response(local, chosen.as_slice()).await;
         if responding.is_none() {
-            responding = first_response(addresses).await;
+            responding = first_response(local, addresses).await;
         }
         if responding.is_some() {
             *chosen = responding;
@@ -67,8 +76,8 @@ async fn track(addresses: &[SocketAddr], chosen: &mut Option<SocketAddr>, report
     }
 }
 
-async fn first_response(addresses: &[SocketAddr]) -> Option<SocketAddr> {
-    let mut probes: FuturesUnordered<_> = addresses.iter().copied().map(probe).collect();
+async fn first_response(local: Option<IpAddr>, addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    let mut probes: FuturesUnordered<_> = addresses.iter().map(|address| probe(local, *address)).collect();
     let first = async {
         loop {
             if let Some(address) = probes.next().await? {
@@ -80,8 +89,8 @@ async fn first_response(addresses: &[SocketAddr]) -> Option<SocketAddr> {
 }
 
 /// Probes until the address responds. `None` when it is unreachable from this host.
-async fn probe(address: SocketAddr) -> Option<SocketAddr> {
-    let (socket, probe) = (udp::bind_for(address).ok()?, VersionProbe::for_leader());
+async fn probe(local: Option<IpAddr>, address: SocketAddr) -> Option<SocketAddr> {
+    let (socket, probe) = (udp::bind_for(local, address).ok()?, VersionProbe::for_leader());
     let mut buffer = [0; 64];
     let mut retries = tokio::time::interval(RETRY_INTERVAL);
     retries.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

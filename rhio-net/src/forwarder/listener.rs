@@ -1,4 +1,4 @@
-//! A wildcard UDP socket that responds from the address to which the peer sent.
+//! A UDP socket that responds from the address to which the peer sent.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,8 +21,11 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// One listener per address family, on the same port.
-    pub(super) fn bind_all(port: u16) -> io::Result<Vec<Self>> {
+    /// One listener on `address`, or one per address family on the same port.
+    pub(super) fn bind_all(address: Option<IpAddr>, port: u16) -> io::Result<Vec<Self>> {
+        if let Some(address) = address {
+            return Ok(vec![Self::bind((address, port).into())?]);
+        }
         let mut picks = 1..MAX_PICKS;
         loop {
             let v4 = Self::bind((Ipv4Addr::UNSPECIFIED, port).into())?;

@@ -61,11 +61,13 @@ impl Links {
         let _ = self.inner.inviter.set(inviter);
     }
 
-    /// This host's addresses, with loopback last: as many as a token takes.
+    /// The bound addresses, with loopback last: as many as a token takes.
     pub fn own_endpoints(&self) -> Vec<NodeEndpoint> {
         let others = self.own_addresses().into_iter().filter(|own| is_usable(own) && !own.ip().is_loopback());
-        let port = self.sockets().into_iter().find(SocketAddr::is_ipv4).map(|socket| socket.port());
-        let loopback = port.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        let loopback = self.sockets().into_iter().find_map(|socket| match socket.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, socket.port()))),
+            ip => ip.is_loopback().then_some(socket),
+        });
         others.take(Token::MAX_ADDRESSES - 1).chain(loopback).map(NodeEndpoint::from).collect()
     }
 
@@ -82,9 +84,8 @@ impl Links {
         let own: Vec<IpAddr> = self.own_addresses().iter().map(SocketAddr::ip).collect();
         let is_local = |ip: IpAddr| ip.is_loopback() || own.contains(&ip);
         // Two hosts share loopback and bridge addresses, and often the port. This node would answer first, with the wrong key.
-        let ports: Vec<u16> = self.sockets().iter().map(SocketAddr::port).collect();
         let mut endpoints = token.endpoints.clone();
-        endpoints.retain(|at| !(ports.contains(&at.port) && at.host.parse().is_ok_and(is_local)));
+        endpoints.retain(|at| !at.host.parse().is_ok_and(|ip| self.inner.network.is_own(SocketAddr::new(ip, at.port))));
 
         let connection = self.inner.network.dial(token.inviter, &endpoints).await?;
         if connection.version() < Version::V2 {

@@ -23,6 +23,7 @@ use rhio_net::forwarder::Forwarder;
 use balancer::Balancer;
 use node::{Node, exchange, id, loopback};
 
+const LOOPBACK: Option<std::net::IpAddr> = Some(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The key of the replicas.
 const SITE: u8 = 1;
@@ -42,7 +43,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
 }
 
 fn standby() -> (Forwarder, SocketAddr) {
-    let forwarder = Forwarder::bind(0).unwrap();
+    let forwarder = Forwarder::bind(LOOPBACK, 0).unwrap();
     let address = loopback(forwarder.sockets()[0].port());
     (forwarder, address)
 }
@@ -64,7 +65,7 @@ async fn a_dial_gets_around_a_stale_entry_and_frees_its_ports() {
 
     connection.close(CloseCode::Done);
     drop(connection);
-    until(|| service.sources().iter().all(|source| *source == stale || claim(source.port()).is_ok())).await;
+    until(|| service.sources().iter().all(|source| *source == stale || claim(LOOPBACK, source.port()).is_ok())).await;
 }
 
 #[tokio::test]
@@ -138,7 +139,7 @@ async fn a_new_leader_that_dials_in_replaces_only_a_dead_connection() {
 async fn standbys_forward_to_the_address_that_responds_and_never_to_each_other() {
     let (leader, peer) = (Node::start(SITE, 0).await, Node::start(PEER, 0).await);
     let ((first, first_address), (second, second_address)) = (standby(), standby());
-    assert!(Forwarder::bind(first_address.port()).is_err());
+    assert!(Forwarder::bind(LOOPBACK, first_address.port()).is_err());
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let wrong = vec![first_address, second_address, silent.local_addr().unwrap()];
     first.set_leader([&wrong[..], &[leader.address]].concat());
@@ -183,7 +184,7 @@ async fn standbys_forward_to_the_address_that_responds_and_never_to_each_other()
     exchange(&direct, 100).await;
 
     first.close().await;
-    claim(first_address.port()).unwrap();
+    claim(LOOPBACK, first_address.port()).unwrap();
 }
 
 #[tokio::test]
@@ -211,6 +212,6 @@ async fn closing_frees_the_port_despite_dead_peers() {
     assert_eq!(connection.close_reason(), Some(Ended::ByUs));
     assert!(soon(dial).await.unwrap().is_err());
     drop((network, incoming, connection));
-    until(|| Forwarder::bind(port).is_ok()).await;
+    until(|| Forwarder::bind(LOOPBACK, port).is_ok()).await;
     println!("free after {:?}", start.elapsed());
 }

@@ -53,12 +53,12 @@ impl Port {
         let mut port = Self {
             key: key.clone(),
             network_id: config.network_id.clone(),
-            transport: relay::transport(&config.network)?,
+            transport: relay::transport(config)?,
             number: config.bind_port,
             owner: Owner::Nobody,
         };
         port.owner = if config.ha_enabled {
-            Owner::Forwarder(Forwarder::bind(port.number)?)
+            Owner::Forwarder(Forwarder::bind(config.bind_address, port.number)?)
         } else {
             Owner::Endpoint(port.bind_endpoint().await?)
         };
@@ -99,7 +99,8 @@ impl Port {
     pub async fn forward_to(&mut self, leader: Vec<SocketAddr>) -> Result<(), NetworkError> {
         if !matches!(self.owner, Owner::Forwarder(_)) {
             self.close().await;
-            self.owner = Owner::Forwarder(rebind(async || Forwarder::bind(self.number)).await?);
+            self.owner =
+                Owner::Forwarder(rebind(async || Forwarder::bind(self.transport.bind_address, self.number)).await?);
         }
         if let Owner::Forwarder(forwarder) = &self.owner {
             forwarder.set_leader(leader);

@@ -26,15 +26,15 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 
 async fn udp(world: &World) -> CheckResult {
     let port = world.config.bind_port;
-    if port == 0 {
-        return CheckResult::ok(
-            "0: a free port is picked at each start; set a fixed bind_port if peers dial this node",
-        );
-    }
-    let reason = match claim(port) {
+    let reason = match claim(world.config.bind_address, port) {
+        Ok(_) if port == 0 => {
+            return CheckResult::ok(
+                "0: a free port is picked at each start; set a fixed bind_port if peers dial this node",
+            );
+        }
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(NetworkError::Port { reason, .. }) => reason,
-        Err(error) => return CheckResult::fail(error.to_string(), "change bind_port"),
+        Err(error) => return CheckResult::fail(error.to_string(), "change bind_address"),
     };
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change bind_port");

@@ -114,7 +114,7 @@ impl World {
     pub async fn network(&self) -> Result<&Network, String> {
         let bind = async {
             let identity = self.identity.as_ref().map_err(ToString::to_string)?;
-            let transport = relay::transport(&self.config.network).map_err(|error| error.to_string())?;
+            let transport = relay::transport(&self.config).map_err(|error| error.to_string())?;
             let bound = Network::bind_as(identity.signing_key(), &self.config.network_id, 0, &transport).await;
             // Whoever connects to this port is turned away, since nobody takes over.
             bound.map(|(network, _)| network).map_err(|error| error.to_string())

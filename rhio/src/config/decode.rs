@@ -11,7 +11,7 @@ use rhio_nats::address;
 use crate::otlp;
 use rhio_router::traces::Sample;
 
-use super::network::parse_node_endpoint;
+use super::network::{bind_address, parse_node_endpoint};
 use super::reader::{Item, Notes, Table};
 use super::secrets::Given;
 use super::tree::Node as Tree;
@@ -39,6 +39,7 @@ pub(super) fn config(notes: &Notes, root: &Tree, defaults: Config) -> Config {
         config.http_bind_port = port as u16;
     }
     let address = "an IP address such as \"127.0.0.1\" or \"::\"";
+    config.bind_address = table.get("bind_address").and_then(|item| item.parse(address, bind_address)).flatten();
     config.http_bind_address =
         table.get("http_bind_address").and_then(|item| item.parse(address, str::parse::<std::net::IpAddr>));
     let formats = [("rhio", HealthFormat::Rhio), ("original", HealthFormat::Original)];

@@ -58,6 +58,7 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
         text("config_revision", "none",
             "An opaque label of up to 256 bytes, such as a commit. `/readyz` and the status [report it](#config-revision) once the file is in effect."),
         text("bind_port", "`9102`", "UDP port for peers. `0` picks a free one."),
+        text("bind_address", "all", "The only IP address that is bound and advertised for peers."),
         text("http_bind_port", "`3000`", "[HTTP](http-api.md) port. `0` disables HTTP."),
         text("http_bind_address", "all", "Address of the HTTP listener."),
         text("health_format", "`rhio`", "Default format of `/health`: `rhio`, or [`original`](http-api.md#health-in-the-original-format)."),

@@ -74,6 +74,8 @@ pub struct Config {
     pub revision: Option<String>,
     /// UDP port for other nodes. 0 picks a free one. Default 9102.
     pub bind_port: u16,
+    /// The only address that peer traffic uses. Default: all of them.
+    pub bind_address: Option<IpAddr>,
     /// TCP port for HTTP. 0 turns HTTP off. Default 3000.
     pub http_bind_port: u16,
     /// Address that HTTP listens on. Default: all of them.
@@ -232,6 +234,7 @@ impl Default for Config {
             name: None,
             revision: None,
             bind_port: DEFAULT_BIND_PORT,
+            bind_address: None,
             http_bind_port: DEFAULT_HTTP_BIND_PORT,
             http_bind_address: None,
             health_format: HealthFormat::default(),
@@ -330,6 +333,7 @@ impl Config {
         // Every field is named, so that a new key has to be classified here.
         let Self {
             bind_port,
+            bind_address,
             http_bind_port,
             http_bind_address,
             ha_enabled,
@@ -361,6 +365,7 @@ impl Config {
         } = self;
         let differs = [
             ("bind_port", *bind_port != new.bind_port),
+            ("bind_address", *bind_address != new.bind_address),
             ("http_bind_port", *http_bind_port != new.http_bind_port),
             ("http_bind_address", *http_bind_address != new.http_bind_address),
             ("ha.enabled", *ha_enabled != new.ha_enabled),

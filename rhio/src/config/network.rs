@@ -1,5 +1,7 @@
 //! Addresses as an operator writes them.
 
+use std::net::{IpAddr, Ipv6Addr};
+
 use rhio_nats::address::parse_host_port;
 use rhio_net::settings::{DEFAULT_BIND_PORT, NodeEndpoint};
 
@@ -10,6 +12,15 @@ pub(crate) fn parse_node_endpoint(text: &str) -> Result<NodeEndpoint, String> {
     }
     let (host, port) = parse_host_port(text, DEFAULT_BIND_PORT)?;
     Ok(NodeEndpoint { host, port })
+}
+
+/// Parses `bind_address`. `::` means all addresses of both families, as it does for HTTP.
+pub(super) fn bind_address(text: &str) -> Result<Option<IpAddr>, &'static str> {
+    let address = text.parse::<IpAddr>().map_err(|_| "is not an IP address without a port")?.to_canonical();
+    if address.is_multicast() || matches!(address, IpAddr::V4(v4) if v4.is_broadcast()) {
+        return Err("is not a unicast address");
+    }
+    Ok((address != Ipv6Addr::UNSPECIFIED).then_some(address))
 }
 
 #[cfg(test)]

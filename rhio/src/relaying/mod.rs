@@ -80,7 +80,7 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
     let counts = Counts::new()?;
     let house = Arc::new(House::new(config, counts.clone()));
     let relay = &config.relay;
-    let listener = http::bind(None, relay.bind_port).await;
+    let listener = http::bind(config.bind_address, relay.bind_port).await;
     let listener = listener.map_err(|error| {
         anyhow::anyhow!(
             "failed to bind relay address {}: {}; free the port or change relay.bind_port",
@@ -97,7 +97,7 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
         let settings = settings.with_no_client_auth().with_cert_resolver(Arc::<Certificate>::clone(&certificate));
         tls = Some(TlsAcceptor::from(Arc::new(settings)));
         if relay.address_port != 0 {
-            let observer = observe(relay.address_port, &certificate)?;
+            let observer = observe(config.bind_address, relay.address_port, &certificate)?;
             tasks.spawn(observer.run(stop.clone()));
         }
         let stop = stop.clone();
@@ -135,10 +135,13 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
     Ok(house)
 }
 
-/// IPv6 and IPv4 where the system has both.
-fn observe(port: u16, certificate: &Arc<Certificate>) -> Result<Observer> {
+/// Listens on `address`, or on IPv6 and IPv4 where the system has both.
+fn observe(address: Option<IpAddr>, port: u16, certificate: &Arc<Certificate>) -> Result<Observer> {
     let bind = |ip: IpAddr| Observer::bind(SocketAddr::new(ip, port), Arc::<Certificate>::clone(certificate));
-    let opened = bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into()));
+    let opened = match address {
+        Some(address) => bind(address),
+        None => bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into())),
+    };
     opened.context("failed to listen on relay.address_port")
 }
 

@@ -62,7 +62,10 @@ fn invalid_options_write_nothing() {
 #[tokio::test]
 async fn the_node_runs_from_another_directory_and_keeps_its_identity_after_a_kill() {
     let (a, folder) = (Cluster::new("a").await, tempfile::tempdir().unwrap());
-    let mut node = Rhio::builder("berlin").env("RHIO_NATS__ENDPOINT", &a.nats.address()).build();
+    let mut node = Rhio::builder("berlin")
+        .env("RHIO_HTTP_BIND_ADDRESS", "127.0.0.1")
+        .env("RHIO_NATS__ENDPOINT", &a.nats.address())
+        .build();
     let http = node.config.http_bind_port.to_string();
     let made = rhio(folder.path(), &["-p", "0", "--http-bind-port", &http, "init", "--name", "berlin", "--json"]);
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();

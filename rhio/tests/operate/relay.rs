@@ -70,7 +70,7 @@ pub async fn node_at(url: &str, key: &SigningKey, authority: Option<&Path>) -> (
     let transport = Transport {
         relays: vec![url.to_owned()],
         relay_roots: authority.map(|file| certificates(file).expect("a certificate")).unwrap_or_default(),
-        ..Transport::default()
+        ..Transport::loopback()
     };
     Network::bind_as(key, "network", 0, &transport).await.expect("a free port")
 }

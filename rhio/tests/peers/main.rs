@@ -9,6 +9,7 @@
 )]
 
 mod access;
+mod bind_address;
 mod bucket_holders;
 mod bucket_liars;
 mod bucket_providers;

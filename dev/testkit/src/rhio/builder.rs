@@ -19,6 +19,8 @@ use crate::wan::Site;
 
 /// Names the log level of every rhio that a test does not give one, to look at what a test does.
 const LOG_LEVEL: &str = "RHIO_TEST_LOG_LEVEL";
+/// Keeps peer traffic on loopback. A variable also applies where a test writes the whole configuration file.
+const BIND_ADDRESS: &str = "RHIO_BIND_ADDRESS";
 /// What the log says once a node does its work.
 const READY_LOG: &str = "rhio is running";
 
@@ -52,7 +54,7 @@ impl RhioBuilder {
             key: SigningKey::generate(),
             config,
             text: None,
-            env: BTreeMap::new(),
+            env: BTreeMap::from([(BIND_ADDRESS.into(), "127.0.0.1".into())]),
             arguments: Vec::new(),
             ready_log: READY_LOG.into(),
             // Any restart of a server can cause it, and the request has succeeded.
@@ -76,8 +78,10 @@ impl RhioBuilder {
         }
     }
 
-    /// Runs this executable, such as `env!("CARGO_BIN_EXE_rhio")`. Without it: [`find_rhio`].
+    /// Runs this executable instead of [`find_rhio`]'s. Released versions have no `bind_address`, so it listens on all
+    /// addresses, and belongs in a network namespace.
     pub fn binary(mut self, path: impl AsRef<Path>) -> Self {
+        self.env.remove(BIND_ADDRESS);
         self.binary = Some(path.as_ref().to_path_buf());
         self
     }
@@ -104,6 +108,7 @@ impl RhioBuilder {
 
     /// Runs at a site of the emulated internet.
     pub fn at(mut self, site: &Site) -> Self {
+        self.env.remove(BIND_ADDRESS);
         self.site = Some(site.clone());
         self
     }

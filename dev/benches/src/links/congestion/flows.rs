@@ -11,7 +11,7 @@ use p2panda_core::SigningKey;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
 use rhio_net::priority::Priority;
-use rhio_net::settings::LibraryController;
+use rhio_net::settings::{LibraryController, Transport};
 use testkit::wan::{Site, Wan};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
@@ -67,7 +67,7 @@ impl Bulk {
         let ((bound, is_bound), (connected, is_connected)) = (oneshot::channel(), oneshot::channel());
         // The receiver dials, because an accepted connection has a small receive window until it is admitted.
         let sending = End::spawn(wan.site(0), async move {
-            let (network, mut accepted) = Network::bind(&from, "bench", PORT).await?;
+            let (network, mut accepted) = Network::bind_as(&from, "bench", PORT, &Transport::default()).await?;
             match sender {
                 Sender::Bbr3 => network.use_controller(LibraryController::Bbr3),
                 Sender::Cubic => network.use_controller(LibraryController::Cubic),
@@ -79,7 +79,7 @@ impl Bulk {
         is_bound.await.context("cannot bind the sender")?;
         let counters = Arc::clone(&received);
         let receiving = End::spawn(wan.site(1), async move {
-            let (network, _accepted) = Network::bind(&to, "bench", PORT).await?;
+            let (network, _accepted) = Network::bind_as(&to, "bench", PORT, &Transport::default()).await?;
             let connection = network.dial(peer, &[address.into()]).await?;
             let _ = connected.send(());
             receive(&connection, epoch, &counters).await
