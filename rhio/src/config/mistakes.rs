@@ -92,9 +92,9 @@ pub(super) fn is_typo_of(name: &str, known: &str) -> bool {
 /// The lines with a character outside of quotes and comments that only looks like YAML syntax, and the cause.
 pub(super) fn lookalikes(text: &str) -> impl Iterator<Item = (usize, String)> {
     (1..).zip(text.lines()).filter(|(_, line)| !line.is_ascii()).filter_map(|(number, line)| {
-        let syntax = line.split(['"', '\'', '#']).next()?;
+        let syntax = outside_quotes(line);
         let key = syntax.split(':').next()?;
-        let cause = if let Some(cause) = invisible_in(syntax) {
+        let cause = if let Some(cause) = invisible_in(&syntax) {
             cause
         } else if key.contains(TYPOGRAPHIC_QUOTES) {
             "contains typographic quotes; use straight quotes (\")".to_owned()
@@ -105,6 +105,29 @@ pub(super) fn lookalikes(text: &str) -> impl Iterator<Item = (usize, String)> {
         };
         Some((number, format!("the line {cause}")))
     })
+}
+
+/// A line without its quoted parts and its comment.
+fn outside_quotes(line: &str) -> String {
+    let mut open = None;
+    let is_outside = |c: &char| match open {
+        Some(_) => {
+            open.take_if(|quote| quote == c);
+            false
+        }
+        None => {
+            open = Some(*c).filter(|c| matches!(c, '"' | '\''));
+            open.is_none()
+        }
+    };
+    line.chars().filter(is_outside).take_while(|c| *c != '#').collect()
+}
+
+/// The lookalike that explains a syntax error in this line: one in it, or in the last line with content before it.
+pub(super) fn lookalike_near(text: &str, line: usize) -> Option<(usize, String)> {
+    let has_content = |(_, line): &(usize, &str)| !line.trim_ascii().is_empty() && !line.trim_ascii().starts_with('#');
+    let previous = (1..line).zip(text.lines()).filter(has_content).last().map_or(line, |(number, _)| number);
+    lookalikes(text).find(|(number, _)| (previous..=line).contains(number))
 }
 
 /// Splits a line into the name that it starts with and the rest.

@@ -2,6 +2,8 @@
 
 use rhio_key::redact::{self, REDACTED};
 
+use super::keys;
+
 /// What names of credentials are made of, here and in other programs.
 const CREDENTIAL_WORDS: &[&str] = &[
     "access", "auth", "aws", "creds", "file", "id", "jwt", "key", "name", "nkey", "pass", "passwd", "password",
@@ -24,13 +26,19 @@ pub(super) fn shown(name: &str, context: Context) -> &str {
     let is_identifier = name.len() <= 64
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
         && redact::quotable(name).is_some();
-    let is_credential = || name.split(['_', '-']).all(|word| CREDENTIAL_WORDS.contains(&word));
+    let is_vocabulary = || name.split(['_', '-']).all(is_known_word);
     let is_safe = is_identifier
         && match context {
-            Context { in_credentials: true, is_bare, is_near_miss } => !is_bare && (is_near_miss || is_credential()),
+            Context { in_credentials: true, is_bare, is_near_miss } => !is_bare && (is_near_miss || is_vocabulary()),
             Context { is_bare, is_near_miss, .. } => !is_bare || is_near_miss,
         };
     if is_safe { name } else { REDACTED }
+}
+
+/// Whether a word occurs in the name of a credential or of any configuration key. Such a word is public.
+fn is_known_word(word: &str) -> bool {
+    let of_keys = keys::all().flat_map(|key| key.path.split(['.', '_', '[', ']']));
+    CREDENTIAL_WORDS.iter().copied().chain(of_keys).any(|known| known.eq_ignore_ascii_case(word))
 }
 
 /// The known key that an unknown one begins with, when it looks like a key and its value run together.

@@ -114,7 +114,9 @@ fn explain(file: Option<&PathBuf>, text: &str, mut problems: Vec<Problem>) -> Co
             return ConfigError::new(vec![Problem::about_file(path, message)]);
         }
         let causes = mistakes::lookalikes(text).take(MAX_CAUSES);
-        problems.splice(..0, causes.map(|(line, cause)| Problem::new(file, &Origin::File(line), "", cause)));
+        let causes: Vec<_> = causes.map(|(line, cause)| Problem::new(file, &Origin::File(line), "", cause)).collect();
+        problems.retain(|problem| !causes.contains(problem));
+        problems.splice(..0, causes);
     }
     ConfigError::new(problems)
 }

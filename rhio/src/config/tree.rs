@@ -188,6 +188,9 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
     fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, SyntaxError> {
         self.parser.next().transpose().map_err(|error| {
             let line = error.marker().line();
+            if let Some((line, message)) = mistakes::lookalike_near(self.text, line) {
+                return SyntaxError { line, message };
+            }
             let info = error.info().replace(char::is_control, " ");
             let cause = match mistakes::near_syntax_error(self.text, line) {
                 // Such a message quotes a character, which may be part of a secret.

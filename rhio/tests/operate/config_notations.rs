@@ -138,6 +138,24 @@ fn the_file_may_have_a_byte_order_mark_crlf_or_utf_16() {
 }
 
 #[test]
+fn a_no_break_space_is_named_instead_of_the_syntax_error_that_it_causes() {
+    for text in ["bind_port:\u{a0}1\naccess: open\n", "\"bind_port\":\u{a0}1\n\n# x\naccess: open\n"] {
+        for error in [load_with(text, &[]).unwrap_err(), config::validate(text).unwrap_err()] {
+            assert_eq!(error.problems().len(), 1, "{error}");
+            assert!(error.to_string().contains(":1: the line contains a no-break space (U+00A0)"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_key_beside_a_secret_is_named_unless_it_could_be_one() {
+    refused("api: {require_token: true}", "api.require_token: is not a key");
+    refused("api: {tls: {cert: a}}", "api.tls: is not a key");
+    refused("s3: {credentials: {region: a}}", "s3.credentials.region: is not a key");
+    refused("api: {token_sesame: true}", "api.[redacted]: is not a key");
+}
+
+#[test]
 fn characters_that_only_look_like_yaml_are_named() {
     for (text, cause) in [
         ("bind_port:\u{a0}1\n", "config.yaml:1: the line contains a no-break space (U+00A0)"),
