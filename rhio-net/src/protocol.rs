@@ -11,6 +11,7 @@ pub mod partial;
 pub mod receipts;
 pub mod service;
 pub mod shard;
+pub mod skipped;
 pub mod token;
 mod version;
 

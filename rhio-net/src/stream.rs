@@ -199,6 +199,15 @@ impl FrameReader {
         Ok(Some(extension::decode(kind, max_len, frame)?))
     }
 
+    /// The same if the next frame is of this kind. Any other stays unread.
+    ///
+    /// # Errors
+    /// When the stream is closed, or the payload exceeds `max_len`.
+    pub async fn optional_extension(&mut self, kind: u8, max_len: usize) -> Result<Option<Bytes>, StreamError> {
+        let is_next = self.version >= Version::V2 && self.peek_header().await?.and_then(extension::kind) == Some(kind);
+        if is_next { self.next_extension(kind, max_len).await } else { Ok(None) }
+    }
+
     /// The header of the next frame, which stays unread; `None` when the stream ends first.
     pub(crate) async fn peek_header(&mut self) -> Result<Option<[u8; HEADER_LEN]>, StreamError> {
         self.fill(HEADER_LEN, HEADER_LEN).await?;

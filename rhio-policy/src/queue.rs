@@ -3,9 +3,9 @@
 //! An acknowledgement deletes the message, so the ledger releases one only on two proofs:
 //!
 //! 1. a durable operation lists that very message, by sequence number and timestamp;
-//! 2. a subscriber whose filter matches the subject has committed that operation.
+//! 2. a subscriber that was [`sent`] its payload has committed that operation, or a subscriber has signed a receipt for it.
 //!
-//! A subscriber's position alone proves nothing: the log may have passed over the message.
+//! A message that subscribers have passed without the second proof is *stranded*: it stays in the queue, and is reported.
 //!
 //! [`order`] keeps the log from passing over messages, and [`lookup`] finds the first proof for a redelivered one. Times are
 //! milliseconds of a monotonic clock.
@@ -14,19 +14,21 @@ use std::collections::BTreeMap;
 
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::record::Position;
-use rhio_core::subject::Filter;
 
+pub use committed::{Acknowledged, Committed};
+use drained::Drained;
 use orphans::{ConsumerCounts, OrphanDetector};
 
+mod committed;
+pub mod drained;
 pub mod lookup;
 pub mod order;
 pub mod orphans;
+pub mod sent;
 
-/// Subscriber filters that are tracked per publication.
-const MAX_FILTERS: usize = 64;
 /// How long a message that is not replicated may stay unacknowledged at the consumer. Less than the ack wait.
 const PASSED_TTL_MS: u64 = 30_000;
-/// How long a full consumer may release nothing before it counts as stalled.
+/// How long a full consumer may release nothing, or a stranded message may wait for a receipt, before that is reported.
 const STALL_MS: u64 = 10_000;
 
 /// An operation among a publication's logs. Subscribers finish one log before they start the next, so offsets are ordered.
@@ -36,28 +38,6 @@ pub struct LogOffset {
     pub epoch: u64,
     /// The operation in that log.
     pub operation: OpSeq,
-}
-
-/// The last operation that subscribers have committed, for each filter that one of them uses.
-#[derive(Clone, Debug, Default)]
-pub struct Committed(Vec<(Filter, LogOffset)>);
-
-impl Committed {
-    /// Records a subscriber's commit. Returns whether that is progress.
-    pub fn advance(&mut self, filter: &Filter, offset: LogOffset) -> bool {
-        if let Some((_, known)) = self.0.iter_mut().find(|(known, _)| known == filter) {
-            return std::mem::replace(known, offset.max(*known)) < offset;
-        }
-        let has_capacity = self.0.len() < MAX_FILTERS;
-        if has_capacity {
-            self.0.push((filter.clone(), offset));
-        }
-        has_capacity
-    }
-
-    fn covers(&self, offset: LogOffset, subject: &[u8]) -> bool {
-        self.0.iter().any(|(filter, committed)| offset <= *committed && filter.matches(subject))
-    }
 }
 
 /// A delivered message that is not acknowledged yet.
@@ -80,7 +60,7 @@ pub enum Outcome {
     Skipped,
 }
 
-/// A consumer that delivers no more, because all that it may deliver waits for a subscriber.
+/// Messages that wait for a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall<'a> {
     /// How many messages wait.
@@ -102,18 +82,33 @@ pub struct Ledger<A> {
     /// Not replicated, and never acknowledged. Each counts against the capacity until the consumer forgets it.
     passed: BTreeMap<SourceSeq, A>,
     passed_since: u64,
-    /// Acknowledged once, and brought back by a restore.
-    restored: Vec<A>,
+    /// Covered by a receipt, or acknowledged once and brought back by a restore.
+    confirmed: Vec<A>,
     released_at: u64,
+    /// The oldest stranded message, and since when it is that.
+    stranded_since: Option<(SourceSeq, u64)>,
+    drained: Drained,
     orphans: OrphanDetector,
 }
 
 impl<A> Ledger<A> {
-    /// An empty ledger for a consumer that may have `capacity` unacknowledged messages.
-    pub fn new(capacity: usize, now: u64) -> Self {
-        let (unsigned, signed, passed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (restored, orphans) = (Vec::new(), OrphanDetector::new());
-        Self { capacity, unsigned, signed, passed, passed_since: now, restored, released_at: now, orphans }
+    /// An empty ledger for a queue that starts at `first`, and a consumer that may have `capacity` unacknowledged messages.
+    pub fn new(capacity: usize, first: SourceSeq, now: u64) -> Self {
+        let mut drained = Drained::default();
+        // It has not seen why these left.
+        drained.exclude(0..first.0);
+        Self {
+            capacity,
+            unsigned: BTreeMap::new(),
+            signed: BTreeMap::new(),
+            passed: BTreeMap::new(),
+            passed_since: now,
+            confirmed: Vec::new(),
+            released_at: now,
+            stranded_since: None,
+            drained,
+            orphans: OrphanDetector::new(),
+        }
     }
 
     /// Records a delivery or redelivery of a message that is to be replicated.
@@ -138,6 +133,7 @@ impl<A> Ledger<A> {
             self.passed_since = now;
         }
         self.passed.insert(seq, ack);
+        self.drained.exclude(seq.0..seq.0 + 1);
     }
 
     /// Records that the durable operation at `offset` lists these messages.
@@ -166,9 +162,9 @@ impl<A> Ledger<A> {
                 Outcome::Signed(offset) => self.signed([position], offset),
                 Outcome::Restored => {
                     let entry = self.take_unsigned(position);
-                    self.restored.extend(entry.map(|entry| entry.ack));
+                    self.confirmed.extend(entry.map(|entry| entry.ack));
                 }
-                Outcome::Gone => drop(self.take_unsigned(position)),
+                Outcome::Gone => self.deleted(position),
                 Outcome::Skipped => {
                     if let Some(entry) = self.take_unsigned(position) {
                         self.passed(position.seq, entry.ack, now);
@@ -188,7 +184,7 @@ impl<A> Ledger<A> {
     /// Removes the messages that a subscriber has stored, and returns their handles. This is the only source of acknowledgements.
     pub fn release(&mut self, committed: &Committed, now: u64) -> Vec<A> {
         let mut acks = self.take_committed(committed);
-        acks.append(&mut self.restored);
+        acks.append(&mut self.confirmed);
         if !acks.is_empty() {
             self.released_at = now;
         }
@@ -196,16 +192,61 @@ impl<A> Ledger<A> {
     }
 
     fn take_committed(&mut self, committed: &Committed) -> Vec<A> {
-        let Some(furthest) = committed.0.iter().map(|(_, offset)| *offset).max() else { return Vec::new() };
+        let Some(furthest) = committed.furthest() else { return Vec::new() };
         // Offsets grow with sequence numbers, so the rest is not committed either.
         let candidates = self.signed.iter().take_while(|(_, (offset, _))| *offset <= furthest);
         let Some(last) = candidates.last().map(|(seq, _)| *seq) else { return Vec::new() };
-        let stored = self.signed.extract_if(..=last, |_, (offset, entry)| committed.covers(*offset, &entry.subject));
+        let stored = self.signed.extract_if(..=last, |seq, (offset, entry)| {
+            committed.has_stored(Position { seq: *seq, time: entry.time }, *offset, &entry.subject)
+        });
         stored.map(|(_, (_, entry))| entry.ack).collect()
+    }
+
+    /// Confirms the messages that a receipt covers, given the operation that lists each, its sequence and its subject.
+    pub fn confirm(&mut self, is_covered: impl Fn(LogOffset, SourceSeq, &[u8]) -> bool) {
+        let covered = self.signed.extract_if(.., |seq, (offset, entry)| is_covered(*offset, *seq, &entry.subject));
+        self.confirmed.extend(covered.map(|(_, (_, entry))| entry.ack));
+    }
+
+    /// The messages that a subscriber has passed and that are not released, oldest first.
+    pub fn stranded(&self, committed: &Committed) -> impl Iterator<Item = Position> {
+        let passed =
+            self.signed.iter().filter(|(_, (offset, entry))| committed.past(*offset, &entry.subject).next().is_some());
+        passed.map(|(seq, (_, entry))| Position { seq: *seq, time: entry.time })
+    }
+
+    /// The stranded messages, once the oldest has waited long enough for a receipt. To be called periodically.
+    pub fn poll_stranded(&mut self, committed: &Committed, now: u64) -> Option<Stall<'_>> {
+        let previous = self.stranded_since.take();
+        let oldest = self.stranded(committed).next()?.seq;
+        // Removing one of several must not hide the rest for a while.
+        let is_lasting = |(seq, since): &(SourceSeq, u64)| *seq == oldest || now.saturating_sub(*since) >= STALL_MS;
+        let since = previous.filter(is_lasting).map_or(now, |(_, since)| since);
+        self.stranded_since = Some((oldest, since));
+        let (_, entry) = self.signed.get(&oldest).filter(|_| now.saturating_sub(since) >= STALL_MS)?;
+        Some(Stall { count: self.stranded(committed).count(), oldest, subject: &entry.subject })
+    }
+
+    /// Drops a message that the stream no longer holds.
+    pub fn deleted(&mut self, position: Position) {
+        if self.take_unsigned(position).is_some() || self.signed.remove(&position.seq).is_some() {
+            self.drained.exclude(position.seq.0..position.seq.0 + 1);
+        }
+    }
+
+    /// How far the queue was drained at the last [`Self::truncate`]. The log ends at a message with the timestamp `time`.
+    pub fn drained(&self, time: u64) -> Drained {
+        let mut drained = self.drained.clone();
+        drained.time = time;
+        drained
     }
 
     /// Drops the messages before `first`, which the stream no longer holds.
     pub fn truncate(&mut self, first: SourceSeq) {
+        // Messages that were never delivered may have left with the oldest one.
+        let oldest = self.unsigned.keys().take(1).chain(self.signed.keys().take(1)).min().unwrap_or(&first);
+        self.drained.exclude(oldest.0..first.0);
+        self.drained.seq = first.0;
         self.unsigned = self.unsigned.split_off(&first);
         self.signed = self.signed.split_off(&first);
     }
@@ -224,7 +265,7 @@ impl<A> Ledger<A> {
     /// Whether the consumer should redeliver, because it waits for acknowledgements that this ledger will never release. To be
     /// called periodically.
     pub fn poll_orphans(&mut self, counts: ConsumerCounts) -> bool {
-        let held = self.unsigned.len() + self.signed.len() + self.passed.len() + self.restored.len();
+        let held = self.unsigned.len() + self.signed.len() + self.passed.len() + self.confirmed.len();
         self.orphans.poll(counts, held)
     }
 
@@ -238,80 +279,4 @@ impl<A> Ledger<A> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(seq: u64) -> Position {
-        Position { seq: SourceSeq(seq), time: seq * 10 }
-    }
-
-    fn offset(epoch: u64, operation: u64) -> LogOffset {
-        LogOffset { epoch, operation: OpSeq(operation) }
-    }
-
-    fn committed(filter: &str, offset: LogOffset) -> Committed {
-        let mut committed = Committed::default();
-        assert!(committed.advance(&Filter::parse(filter).unwrap(), offset));
-        committed
-    }
-
-    fn ledger(messages: &[(u64, &str)]) -> Ledger<u64> {
-        let mut ledger = Ledger::new(1, 0);
-        messages.iter().for_each(|(seq, subject)| ledger.delivered(at(*seq), subject.as_bytes(), *seq));
-        ledger
-    }
-
-    #[test]
-    fn a_message_that_the_log_passed_over_is_never_released() {
-        let mut ledger = ledger(&[(1, "q.a"), (2, "q.a"), (3, "q.a")]);
-        ledger.signed([at(1)], offset(1, 0));
-        ledger.signed([at(3)], offset(1, 0));
-        assert_eq!(ledger.release(&committed("q.>", offset(9, 9)), 0), [1, 3]);
-        assert_eq!(ledger.unsigned(SourceSeq(3)).collect::<Vec<_>>(), [at(2)]);
-    }
-
-    #[test]
-    fn a_reused_sequence_number_is_another_message() {
-        let reused = Position { time: 99, ..at(1) };
-        let mut ledger = ledger(&[(1, "q.a")]);
-        ledger.signed([at(1)], offset(1, 0));
-        ledger.delivered(reused, b"q.a", 7);
-        ledger.signed([at(1)], offset(1, 0));
-        assert_eq!(ledger.release(&committed("q.>", offset(1, 0)), 0), [0; 0]);
-        assert_eq!(ledger.unsigned(reused.seq).collect::<Vec<_>>(), [reused]);
-    }
-
-    #[test]
-    fn a_release_needs_a_commit_of_that_operation_under_a_matching_filter() {
-        let mut ledger = ledger(&[(1, "q.a"), (2, "q.b"), (3, "q.a")]);
-        for (seq, offset) in [(1, offset(1, 5)), (2, offset(1, 5)), (3, offset(2, 0))] {
-            ledger.signed([at(seq)], offset);
-        }
-        assert_eq!(ledger.release(&committed("q.>", offset(1, 4)), 0), [0; 0]);
-        assert_eq!(ledger.release(&committed("q.a", offset(1, 5)), 0), [1]);
-        assert_eq!(ledger.release(&committed("q.a", offset(2, 0)), 0), [3]);
-        assert_eq!(ledger.stall(STALL_MS - 1), None);
-        assert_eq!(ledger.stall(STALL_MS), Some(Stall { count: 1, oldest: SourceSeq(2), subject: b"q.b" }));
-    }
-
-    #[test]
-    fn a_redelivery_keeps_its_proof_and_expiry_frees_the_entry() {
-        let mut ledger = ledger(&[(1, "q.a"), (2, "q.a"), (3, "q.a")]);
-        ledger.signed([at(1)], offset(1, 0));
-        ledger.signed([at(3)], offset(1, 0));
-        ledger.delivered(at(3), b"q.a", 33);
-        ledger.truncate(SourceSeq(3));
-        assert_eq!(ledger.stall(STALL_MS).unwrap().count, 1);
-        assert_eq!(ledger.release(&committed("q.>", offset(1, 0)), 0), [33]);
-    }
-
-    #[test]
-    fn a_lookup_releases_only_signed_and_restored_messages() {
-        let mut ledger = ledger(&[(1, "q.a"), (2, "q.a"), (3, "q.a"), (4, "q.a")]);
-        let outcomes = [Outcome::Signed(offset(1, 0)), Outcome::Restored, Outcome::Gone, Outcome::Skipped];
-        assert_eq!(ledger.resolve((1..).map(at).zip(outcomes).collect(), 0), [SourceSeq(4)]);
-        ledger.delivered(at(4), b"q.a", 44);
-        assert_eq!(ledger.release(&committed("q.>", offset(9, 9)), 0), [1, 2]);
-        assert_eq!(ledger.take_passed(0), Some(vec![4]));
-    }
-}
+mod tests;

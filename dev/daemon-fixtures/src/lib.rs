@@ -10,6 +10,7 @@ pub mod formats;
 pub mod ha;
 pub mod login;
 pub mod peer;
+pub mod queues;
 pub mod s3_proxy;
 
 use std::time::Duration;

@@ -58,8 +58,24 @@ impl StateStore {
     /// # Errors
     /// [`StateError::Refused`] when it has changed since it was read, or when NATS does not reply.
     pub async fn write_record(&self, mut note: Note, value: &(impl Serialize + Sync)) -> Result<(), StateError> {
+        self.update_record(&mut note, value).await
+    }
+
+    /// The same for a record that is written often: the handle stays valid.
+    ///
+    /// # Errors
+    /// As [`Self::write_record`].
+    pub async fn update_record(&self, note: &mut Note, value: &(impl Serialize + Sync)) -> Result<(), StateError> {
         let payload = serde_json::to_vec(value).map_err(|error| self.failed(error))?;
-        self.write_note(&mut note, payload.into()).await
+        self.write_note(note, payload.into()).await
+    }
+
+    /// This node's subjects that match a pattern.
+    ///
+    /// # Errors
+    /// When NATS does not reply.
+    pub async fn subjects(&self, pattern: &StatePattern) -> Result<Vec<StateSubject>, StateError> {
+        Ok(self.matching(pattern.of(self.node)).await?.into_iter().map(|(_, subject)| subject).collect())
     }
 
     /// The ids under which a destination stream has been written, each with a subscription's id. Includes those under other

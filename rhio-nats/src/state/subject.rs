@@ -10,6 +10,8 @@
 //! | `alias.<key>` | JSON: the id of a source or destination stream whose `Created` time has changed |
 //! | `returned.<key>` | JSON: where a publication's stream holds messages that a failback has copied back |
 //! | `drained.<key>` | JSON: the position before which every message has left a published queue |
+//! | `sent.<stream>.<log>.<peer>.<subjects>` | JSON: the payloads of a published queue that a subscription was sent |
+//! | `skipped.<key>` | JSON: the last position at which a subscription has skipped a message while a replica served it |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `pins.<key>` | JSON: the prefixes that an on-demand subscription replicates |
@@ -76,6 +78,19 @@ pub enum StateSubject {
     Returned(String),
     /// How far a published queue has been drained.
     Drained(String),
+    /// The payloads of a published queue that a subscription was sent.
+    Sent {
+        /// The stream's id: one token.
+        stream: String,
+        /// The log.
+        log: LogId,
+        /// The subscriber.
+        peer: PublicKey,
+        /// A hash of the subscription's subjects: one token.
+        subjects: String,
+    },
+    /// Where a subscription last skipped a message while a replica served it.
+    Skipped(String),
     /// Where the source's clock went back in an applied log.
     Peaks(String),
     /// That a destination stream has messages of an author which the original rhio delivered.
@@ -153,6 +168,8 @@ impl StateSubject {
             Self::Alias(key) => format!("{prefix}.alias.{key}"),
             Self::Returned(key) => format!("{prefix}.returned.{key}"),
             Self::Drained(key) => format!("{prefix}.drained.{key}"),
+            Self::Sent { stream, log, peer, subjects } => format!("{prefix}.sent.{stream}.{log}.{peer}.{subjects}"),
+            Self::Skipped(key) => format!("{prefix}.skipped.{key}"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
             Self::Original(key) => format!("{prefix}.original.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
@@ -198,6 +215,13 @@ impl StateSubject {
             ["alias", key] => Self::Alias(key.to_owned()),
             ["returned", key] => Self::Returned(key.to_owned()),
             ["drained", key] => Self::Drained(key.to_owned()),
+            ["sent", stream, log, peer, subjects] => Self::Sent {
+                stream: stream.to_owned(),
+                log: log.parse().ok()?,
+                peer: peer.parse().ok()?,
+                subjects: subjects.to_owned(),
+            },
+            ["skipped", key] => Self::Skipped(key.to_owned()),
             ["peaks", key] => Self::Peaks(key.to_owned()),
             ["original", key] => Self::Original(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),
@@ -259,6 +283,8 @@ pub enum StatePattern {
     Checkpoints(String),
     /// What a subscription has settled of any log.
     Landings(String),
+    /// What was sent of a published queue, by the stream's id.
+    Sent(String),
     /// All charters.
     Charters,
     /// All receipts.
@@ -289,6 +315,7 @@ impl StatePattern {
             Self::Destinations(stream) => format!("{prefix}.filter.{stream}.*.*"),
             Self::Checkpoints(subscription) => format!("{prefix}.ops.*.*.{subscription}"),
             Self::Landings(subscription) => format!("{prefix}.landed.*.{subscription}"),
+            Self::Sent(stream) => format!("{prefix}.sent.{stream}.>"),
             Self::Charters => format!("{prefix}.charter.>"),
             Self::Receipts => format!("{prefix}.receipt.*"),
             Self::Forks => format!("{prefix}.fork.>"),

@@ -20,6 +20,7 @@ const LOCAL: &[&str] = &[
     super::receipts::CAPABILITY,
     super::service::CAPABILITY,
     super::shard::CAPABILITY,
+    super::skipped::CAPABILITY,
 ];
 /// The frame's kind.
 const KIND: u8 = 17;

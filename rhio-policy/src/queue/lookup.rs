@@ -7,6 +7,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
 
+use super::drained::Drained;
 use super::{LogOffset, Outcome};
 
 /// Commits that are read without a match before the next message is located by a seek.
@@ -34,8 +35,8 @@ pub trait Evidence {
     /// A position in a log.
     type Cursor;
 
-    /// The drained mark: every message below its sequence, and not after its timestamp, has left the queue once.
-    fn drained(&self) -> impl Future<Output = Result<Position, Self::Error>>;
+    /// The messages that were released once.
+    fn drained(&self) -> impl Future<Output = Result<Drained, Self::Error>>;
 
     /// Opens a log at the first commit that reaches `seq`.
     fn seek(&self, log: LogId, seq: SourceSeq) -> impl Future<Output = Result<Self::Cursor, Self::Error>>;
@@ -62,8 +63,8 @@ impl Lookup {
     /// # Errors
     /// When a read fails.
     pub async fn run<E: Evidence>(self, evidence: E) -> Result<Vec<(Position, Outcome)>, E::Error> {
-        let mark = evidence.drained().await?;
-        let is_restored = |message: &Position| message.seq < mark.seq && message.time <= mark.time;
+        let drained = evidence.drained().await?;
+        let is_restored = |message: &Position| drained.contains(*message);
         let (restored, mut missing): (BTreeSet<_>, BTreeSet<_>) = self.messages.into_iter().partition(is_restored);
         let mut outcomes: Vec<_> = restored.into_iter().map(|position| (position, Outcome::Restored)).collect();
         for log in self.logs.into_iter().rev() {

@@ -3,7 +3,7 @@
 //! A session reports what it commits as [`Delta`]s, and the stream's [`Extent`] reveals removals. Whatever these leave open
 //! is settled by an [`Audit`], which compares the log with the stream.
 
-use rhio_core::log::operation::Head;
+use rhio_core::log::operation::{Head, Operation};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::Ranges;
@@ -80,6 +80,11 @@ impl Spans {
             self.open = is_stored.then_some(seq);
         }
     }
+}
+
+/// Whether the author reports messages that it could not sign.
+pub fn has_losses(operation: &Operation) -> bool {
+    operation.body().manifest().is_some_and(|manifest| manifest.losses().items() > 0)
 }
 
 /// Consecutive operations that a session has committed.

@@ -161,7 +161,7 @@ impl ServedLog for Forwarded {
             messages: sum.messages + 1,
             bytes: sum.bytes + record.record.as_bytes().len() as u64,
         });
-        Ok(EncodedBatch { frame, count })
+        Ok(EncodedBatch { frame, count, selected })
     }
 
     fn sent(&self, _: &Operation, _: &PublicKey, _: Instant, _: Count) {

@@ -83,6 +83,11 @@ impl Publication {
         self.logs.send_modify(|_| ());
     }
 
+    /// Whether more than one node may read it.
+    pub fn is_shared(&self) -> bool {
+        !matches!(self.readership.rule(), Readers::Listed(keys) if keys.len() <= 1)
+    }
+
     /// Changes how many readers this node serves itself.
     pub fn set_max_direct(&self, max: u32) {
         self.max_direct.store(max, Ordering::Relaxed);

@@ -1,10 +1,12 @@
 //! The JSON records of stream identity in the state stream.
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_policy::queue::sent::Subjects;
 use serde::{Deserialize, Serialize};
 
 /// A [`Position`] as stored.
@@ -64,7 +66,17 @@ pub(crate) fn returned(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Returned(key(&format!("{stream} {id} {filter}")))
 }
 
-/// The [`Mark`] up to which a publication's queue has been drained.
+/// What a subscription was [sent](rhio_policy::queue::sent::Sent) of a queue's log.
+pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) -> StateSubject {
+    StateSubject::Sent { stream: log.life(), log: log.id(), peer, subjects: key(&subjects.id()) }
+}
+
+/// The [`Mark`] up to which a subscription with this filter may have skipped messages of a log's stream.
+pub(crate) fn skipped(log: &LogDescriptor, filter: &Filter) -> StateSubject {
+    StateSubject::Skipped(key(&format!("{} {filter}", log.life())))
+}
+
+/// How far a publication's queue has been [drained](rhio_policy::queue::drained::Drained).
 pub(crate) fn drained(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Drained(key(&format!("{stream} {id} {filter}")))
 }

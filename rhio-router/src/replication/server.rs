@@ -9,11 +9,14 @@ use bytes::Bytes;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::session::{Mismatch, Session, Step, Unsent};
+use rhio_core::record::Position;
+use rhio_core::select::Selected;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Frame};
 use rhio_nats::state::{LogSubject, StateReader};
 use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
+use rhio_net::protocol::skipped;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -60,6 +63,8 @@ pub struct LogRequest {
 pub struct EncodedBatch {
     pub frame: Bytes,
     pub count: Count,
+    /// What the frame carries for each message. Empty for a catalog.
+    pub selected: Vec<Selected>,
 }
 
 /// One subscriber's view of a log. Each kind of log implements it.
@@ -131,15 +136,23 @@ pub trait ServedLog: Send + Sync {
         None
     }
 
+    /// The subscriber's replica is a prefix of the log, and ends before `next`.
+    fn resumed(&self, _next: OpSeq) -> impl Future<Output = Result<(), SessionError>> + Send {
+        async { Ok(()) }
+    }
+    /// A batch is about to be written to the connection.
+    fn sending(&self, _: &Operation, _: &[Selected]) -> impl Future<Output = Result<(), SessionError>> + Send {
+        async { Ok(()) }
+    }
     /// An operation has been written to the connection, starting at `begun`.
     fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count);
-    /// The subscriber has acknowledged everything up to `head`.
-    fn applied(&self, _head: Head) {}
+    /// The subscriber has acknowledged everything up to `head`. It may have skipped the messages up to `skipped`.
+    fn applied(&self, _head: Head, _skipped: Position) {}
 }
 
 /// An operation without payloads.
 pub fn bare(operation: &Operation, count: Count) -> EncodedBatch {
-    EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count }
+    EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
 }
 
 /// Serves a log until the subscriber leaves.
@@ -168,6 +181,7 @@ pub async fn serve(
         "serving log"
     );
     let from = session.next();
+    source.resumed(from).await?;
     let (session, flow) = (Mutex::new(session), Mutex::default());
     let serving = ServerSession { cx, peer, connection, source, session, flow, from, acked: Notify::new() };
     let presence = source.readership().enter(peer, source.wanted().cloned());
@@ -388,6 +402,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
         batch: EncodedBatch,
         begun: Instant,
     ) -> Result<(), SessionError> {
+        self.source.sending(operation, &batch.selected).await?;
         // Recorded first, because the acknowledgement may arrive before the write returns.
         self.session().sent(operation.seq());
         // No total timeout: a low-bandwidth link may take long.
@@ -410,6 +425,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
 
     /// Receives acknowledgements until the subscriber leaves.
     async fn receive_acks(&self, reader: &mut FrameReader, presence: &Presence) -> Result<(), SessionError> {
+        let notice = reader.optional_extension(skipped::NOTICE, skipped::LEN).await?;
+        let skipped = notice.map(skipped::decode).transpose().map_err(StreamError::from)?.unwrap_or_default();
         loop {
             let head = match reader.next().await? {
                 Some(Frame::Applied(head)) => head,
@@ -419,7 +436,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             self.session().applied(head).map_err(|Unsent| SessionError::Refused(CloseCode::Protocol))?;
             presence.applied(head.seq);
             self.acked.notify_one();
-            self.source.applied(head);
+            self.source.applied(head, skipped);
         }
     }
 }

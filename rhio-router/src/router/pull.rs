@@ -55,7 +55,14 @@ async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Res
     if let Want::Messages { filter, floors } = want {
         return match messages.registry.publisher_of(log) {
             Some(publication) if publication.readership.admits(&peer) => {
-                let source = ServedMessages::open(messages, publication, (log, next), (filter, floors)).await?;
+                let source = ServedMessages::open(
+                    messages,
+                    publication,
+                    (peer, &incoming.connection),
+                    (log, next),
+                    (filter, floors),
+                )
+                .await?;
                 server::serve(replication, incoming, &asked, &source).await
             }
             None if forwards => {

@@ -141,6 +141,10 @@ causes! {
     StreamForgetsConsumers: "stream-forgets-consumers" =>
         "An interest stream deletes inactive consumers, which loses messages while rhio is down.",
         "remove inactive_threshold from the stream's consumer_limits, or set it longer than rhio's longest downtime";
+    QueueStranded: "queue-stranded" =>
+        "Messages stay in a queue because subscribers have passed them and none is known to have stored them.",
+        "start another subscriber of their subjects; or publish them again if no destination has them (nats stream get), \
+         and delete the originals (nats stream rmm)";
     QueueHeldUp: "queue-held-up" =>
         "A queue is blocked because the maximum number of messages is waiting for a subscriber.",
         "start the subscribers; make sure every published subject of this queue has one, or publish only the \

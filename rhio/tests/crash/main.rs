@@ -14,5 +14,6 @@ mod points;
 mod power_cut;
 mod queues;
 mod random;
+mod stranded;
 mod streams;
 mod support;

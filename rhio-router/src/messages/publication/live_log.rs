@@ -11,14 +11,13 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::record::SourceRecord;
 use rhio_core::seal::{Sealed, Tail};
-use rhio_core::subject::Filter;
 use rhio_core::wire::batch::TARGET_BATCH_LEN;
 use rhio_core::wire::encode_batch;
 use rhio_nats::source::SourceStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
 
-use rhio_policy::queue::{Committed, LogOffset};
+use rhio_policy::queue::{Acknowledged, Committed};
 
 /// Bytes that a ring holds, at most; a single larger batch is held too.
 const RING_BYTES: usize = 6 * 1024 * 1024;
@@ -284,12 +283,13 @@ impl LiveLog {
         self.recent(seq).filter(|recent| is_taken || recent.sealed >= begun && recent.sealed.elapsed() < FRESH)
     }
 
-    /// Records that a subscriber with this filter has committed an operation of this log, or of a closed one before it.
-    pub fn record_commit(&self, filter: &Filter, offset: LogOffset) {
+    /// Records that a subscriber has committed an operation of this log, or of a closed one before it.
+    pub fn record_commit(&self, commit: Acknowledged) {
+        let (filter, offset) = (&commit.subjects.filter, commit.offset);
         if offset.epoch == self.descriptor.epoch && self.descriptor.filter().is_some_and(|all| filter.covers(all)) {
             self.delivered.fetch_max(offset.operation.next().0, Ordering::Relaxed);
         }
-        self.committed.send_if_modified(|committed| committed.advance(filter, offset));
+        self.committed.send_modify(|committed| committed.record(commit));
     }
 
     /// What subscribers have committed.

@@ -13,6 +13,7 @@ pub mod pruning;
 pub mod queue;
 pub mod recovery;
 pub mod redirect;
+mod sent;
 pub mod served_log;
 pub mod session;
 pub mod stamps;

@@ -9,13 +9,18 @@ use rhio_core::record::Position;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
 use rhio_policy::publisher::recovery::Recovery;
-use rhio_policy::queue::Stall;
+use rhio_policy::queue::drained::Drained;
 use rhio_policy::queue::lookup::Evidence;
+use rhio_policy::queue::{Ledger, Stall};
+use rhio_proof::{Receipt, Scope};
 use tracing::debug;
 
 use super::error::PublishError;
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
 use crate::messages::publication::live_log::LiveLog;
-use crate::messages::records::{self, Mark};
+use crate::messages::records;
+use crate::replication::receipts::chain::ChainCheck;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The state stream and the queue, for a lookup.
@@ -28,9 +33,9 @@ impl Evidence for Streams {
     type Error = PublishError;
     type Cursor = StateReader;
 
-    async fn drained(&self) -> Result<Position, PublishError> {
-        let Some(subject) = drained_subject(&self.live.descriptor) else { return Ok(Position::default()) };
-        Ok(self.state.record::<Mark>(&subject).await?.1.unwrap_or_default().into())
+    async fn drained(&self) -> Result<Drained, PublishError> {
+        let Some(subject) = drained_subject(&self.live.descriptor) else { return Ok(Drained::default()) };
+        Ok(self.state.record(&subject).await?.1.unwrap_or_default())
     }
 
     async fn seek(&self, log: LogId, seq: SourceSeq) -> Result<StateReader, PublishError> {
@@ -52,16 +57,16 @@ fn drained_subject(log: &LogDescriptor) -> Option<StateSubject> {
     log.source().map(|source| records::drained(&source.stream, source.created, &source.filter))
 }
 
-/// Records the queue's first sequence, with the timestamp of the log's tail. A restore brings acknowledged messages back after
-/// their operations were pruned; this mark tells them from messages that were never replicated.
+/// Records how far the queue is drained, before the log is pruned.
 ///
 /// A failure must not stop the pruning that frees a full state stream, so it is only logged.
-pub(super) async fn store_drained(state: &StateStore, log: &LogDescriptor, mark: Position) {
+pub(super) async fn store_drained(state: &StateStore, log: &LogDescriptor, seen: &Drained) {
     let Some(subject) = drained_subject(log) else { return };
     let storing = async {
-        match state.record::<Mark>(&subject).await? {
-            (_, Some(known)) if Position::from(known).seq >= mark.seq => Ok(()),
-            (note, _) => state.write_record(note, &Mark::from(mark)).await,
+        let (note, stored) = state.record::<Drained>(&subject).await?;
+        match stored.unwrap_or_default().extended(seen) {
+            Some(drained) => state.write_record(note, &drained).await,
+            None => Ok(()),
         }
     };
     if let Err(error) = storing.await {
@@ -76,4 +81,70 @@ pub(super) fn diagnose(Stall { count, oldest, subject }: Stall<'_>) -> Diagnosti
          message {oldest} ('{subject}')"
     );
     Diagnostic::new(ErrorCode::QueueHeldUp, message)
+}
+
+pub(super) fn diagnose_stranded(Stall { count, oldest, subject }: Stall<'_>) -> Diagnostic {
+    let subject = String::from_utf8_lossy(subject);
+    let message = format!(
+        "{count} messages stay queued because subscribers have passed them and none is known to have stored them; the \
+         oldest is message {oldest} ('{subject}'); later messages are replicated"
+    );
+    Diagnostic::new(ErrorCode::QueueStranded, message)
+}
+
+/// What can clear stranded messages.
+#[derive(Default)]
+pub(super) struct StrandedCheck {
+    /// The subscribers' receipts, each with its log's epoch.
+    receipts: Vec<(u64, Receipt)>,
+    /// Messages that an operator has deleted.
+    deleted: Vec<Position>,
+}
+
+impl StrandedCheck {
+    /// Reads nothing if `oldest`, the first stranded messages, is empty.
+    pub async fn run(
+        cx: &Context,
+        publication: &Publication,
+        live: &LiveLog,
+        oldest: Vec<Position>,
+    ) -> Result<Self, PublishError> {
+        let mut check = Self::default();
+        if oldest.is_empty() {
+            return Ok(check);
+        }
+        let closed = publication.logs().borrow().closed.clone();
+        let head = live.progress().borrow().tail.head;
+        let mut logs: Vec<_> = closed.iter().map(|log| (&log.descriptor, log.head)).collect();
+        logs.retain(|(log, _)| log.same_origin(&live.descriptor));
+        logs.push((&live.descriptor, head));
+        for (log, head) in logs {
+            let is_admitted = |receipt: &Receipt| publication.readership.admits(&receipt.signer());
+            let of = (log.id(), head, log.id() != live.log);
+            let receipts = ChainCheck::default().receipts(&cx.replication, of, is_admitted).await?;
+            check.receipts.extend(receipts.into_iter().map(|receipt| (log.epoch, receipt)));
+        }
+        for position in oldest {
+            if live.source.time_of(position.seq).await? == Some(position.time) {
+                break;
+            }
+            check.deleted.push(position);
+        }
+        Ok(check)
+    }
+
+    pub fn apply<A>(self, ledger: &mut Ledger<A>) {
+        self.deleted.into_iter().for_each(|position| ledger.deleted(position));
+        for (epoch, receipt) in self.receipts {
+            let (Scope::Messages(filter), Some(head)) = (&receipt.claim().scope, receipt.claim().head) else {
+                continue;
+            };
+            ledger.confirm(|offset, seq, subject| {
+                offset.epoch == epoch
+                    && offset.operation <= head.seq
+                    && receipt.numbers().contains(seq.0)
+                    && filter.matches(subject)
+            });
+        }
+    }
 }

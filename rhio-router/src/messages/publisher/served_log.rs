@@ -10,7 +10,6 @@ use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::session::Mismatch;
 use rhio_core::omission::SignedOmission;
-use rhio_core::policy::Readers;
 use rhio_core::record::{Position, SourceRecord};
 use rhio_core::seal::Tail;
 use rhio_core::select::{Selected, Selection};
@@ -20,9 +19,11 @@ use rhio_nats::lease::Lease;
 use rhio_nats::replicas::{ReplicaReader, Replicas};
 use rhio_nats::source::{History, SourceError, SourceStream};
 use rhio_nats::state::LogSubject;
+use rhio_net::connection::Connection;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::sent::{Request, SentStore};
 use crate::messages::context::Context;
 use crate::messages::publication::lineage::Returned;
 use crate::messages::publication::live_log::{LiveLog, LogProgress};
@@ -34,6 +35,7 @@ use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
 use crate::status::{AbsenceRule, Count, EntryStatus};
 use rhio_policy::queue::LogOffset;
+use rhio_policy::queue::sent::Wanted;
 
 /// How long it is believed where the source's stream begins: there may be thousands of small operations in a second.
 const CERTAIN: Duration = Duration::from_millis(100);
@@ -63,6 +65,8 @@ pub struct ServedMessages {
     returned: Option<Replicas>,
     /// What is before this number the source has dropped; and when that was asked.
     dropped: Mutex<Option<(SourceSeq, Instant)>>,
+    /// Set for a queue.
+    sent: Option<SentStore>,
 }
 
 impl ServedMessages {
@@ -73,19 +77,23 @@ impl ServedMessages {
     pub async fn open(
         cx: &Context,
         publication: Arc<Publication>,
+        (peer, connection): (PublicKey, &Connection),
         (log, next): (LogId, OpSeq),
         (filter, floors): (Filter, Vec<Floor>),
     ) -> Result<Self, SessionError> {
         let logs = publication.logs().borrow().clone();
         let subject = cx.state.own(log);
         let is_new = next == OpSeq(0) && floors.is_empty();
-        let is_shared = !matches!(publication.readership.rule(), Readers::Listed(keys) if keys.len() <= 1);
+        let is_shared = publication.is_shared();
+        let request = Request { peer, connection, next, wanted: Wanted::new(&filter, &floors) };
         let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
         let signer = (!cx.replication.forwarding.valid_for.is_zero()).then(|| cx.key.clone());
         if let Some(live) = logs.live.filter(|live| live.log == log) {
             let covered = publication.filter.clone();
             let head = live.progress().borrow().tail.head;
+            let sent = Box::pin(SentStore::open(cx, &publication, (&live.descriptor, &live.source), request)).await?;
             return Ok(Self {
+                sent,
                 absence: AbsenceRule::new(is_new, head, removes(&live.source)),
                 selection: Selection::new(filter, floors, &covered),
                 signer,
@@ -121,6 +129,10 @@ impl ServedMessages {
             }
             None => None,
         };
+        let sent = match &source {
+            Some(source) => Box::pin(SentStore::open(cx, &publication, (&closed.descriptor, source), request)).await?,
+            None => None,
+        };
         let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
         // The sender may go: the value stays, and nothing is added to a closed log.
         let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0), is_signing: false });
@@ -143,6 +155,7 @@ impl ServedMessages {
             source,
             returned,
             dropped,
+            sent,
         })
     }
 
@@ -306,7 +319,7 @@ impl ServedLog for ServedMessages {
             false => self.publication.status.may_have_lost(gone),
         }
         let frame = self.frame(operation, &selected, &records);
-        Ok(EncodedBatch { frame, count: count(&selected, &records) })
+        Ok(EncodedBatch { frame, count: count(&selected, &records), selected })
     }
 
     fn cached_hash(&self, seq: OpSeq) -> Option<OpHash> {
@@ -321,7 +334,20 @@ impl ServedLog for ServedMessages {
         let selected = self.selection.select(&recent.operation, &recent.records);
         let all = selected.iter().all(|slot| matches!(slot, Selected::Record(_)));
         let frame = if all { recent.whole_frame() } else { self.frame(&recent.operation, &selected, &recent.records) };
-        Some((Arc::clone(&recent.operation), EncodedBatch { frame, count: count(&selected, &recent.records) }))
+        Some((
+            Arc::clone(&recent.operation),
+            EncodedBatch { frame, count: count(&selected, &recent.records), selected },
+        ))
+    }
+
+    async fn resumed(&self, next: OpSeq) -> Result<(), SessionError> {
+        let Some(sent) = &self.sent else { return Ok(()) };
+        Ok(Box::pin(sent.resume(next)).await?)
+    }
+
+    async fn sending(&self, operation: &Operation, selected: &[Selected]) -> Result<(), SessionError> {
+        let Some(sent) = &self.sent else { return Ok(()) };
+        Ok(Box::pin(sent.add(operation, selected)).await?)
     }
 
     fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count) {
@@ -329,12 +355,13 @@ impl ServedLog for ServedMessages {
         failpoint::hit("operation-sent");
     }
 
-    fn applied(&self, head: Head) {
+    fn applied(&self, head: Head, skipped: Position) {
         failpoint::hit("applied-heard");
+        let Some(sent) = &self.sent else { return };
         let logs = self.publication.logs();
         let logs = logs.borrow();
         if let Some(live) = logs.live.as_ref().filter(|live| live.source.is_queue() && self.is_served(&logs)) {
-            live.record_commit(self.selection.filter(), LogOffset { epoch: self.epoch, operation: head.seq });
+            live.record_commit(sent.acknowledged(LogOffset { epoch: self.epoch, operation: head.seq }, skipped));
         }
     }
 }

@@ -19,7 +19,7 @@ use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::{Instant, timeout};
 
 use super::error::PublishError;
-use super::queue::Streams;
+use super::queue::{StrandedCheck, Streams};
 use super::stamps::Stamps;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
@@ -101,7 +101,9 @@ impl Session {
                 () = self.live.diverged.notified() => return Err(Recovery::SubscriberDiverged.into()),
                 Some(result) = OptionFuture::from(poll.as_mut()) => {
                     poll = None;
-                    let (bounds, counts): (_, ConsumerCounts) = result?;
+                    let (bounds, counts, stranded): (_, ConsumerCounts, StrandedCheck) = result?;
+                    stranded.apply(&mut self.ingest.ledger);
+                    self.acknowledge().await?;
                     self.polled(&mut follower, &bounds);
                     redeliver = follower.poll_missed(counts.deliveries, self.ingest.sealer.is_idle());
                     redeliver |= self.ingest.ledger.poll_orphans(counts);

@@ -9,11 +9,10 @@ use rhio_identity::index::{Entry, Index, Lookup};
 use rhio_nats::reader::Scanned;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
-use rhio_policy::receipts::coverage::{Audit, MAX_RANGES, Spans};
+use rhio_policy::receipts::coverage::{Audit, MAX_RANGES, Spans, has_losses};
 use rhio_policy::receipts::ranges::Ranges;
 
 use crate::messages::subscriber::resync::source_position;
-use crate::messages::subscriber::session::has_losses;
 use crate::replication::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.

@@ -15,6 +15,7 @@ pub mod replica_lag;
 pub mod resync;
 pub mod retry;
 pub mod session;
+pub mod skipped;
 pub mod start;
 pub mod worker;
 pub mod writer;

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::dedup::Guard;
 use super::error::{ACK_TIMEOUT, ApplyError};
 use super::writer::StreamWriter;
-use super::{checkpoint, original, peaks};
+use super::{checkpoint, original, peaks, skipped};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
@@ -46,7 +46,6 @@ pub use open::{Assignment, claim, connect, run};
 use poll_failures::PollFailures;
 use primaries::{Primaries, Turn};
 use tracker::Tracker;
-pub use tracker::has_losses;
 use watchdog::Watchdog;
 pub use watchdog::lag;
 
@@ -74,6 +73,8 @@ struct Session<'a> {
     log: LogId,
     applier: Applier,
     tracker: Tracker,
+    /// The applier skips what the replica lacks, although the author may have it.
+    skips_missing: bool,
     /// Which absent messages are no loss.
     absence: AbsenceRule,
     /// Stored messages that a subject transform hides from the applier.
@@ -367,6 +368,8 @@ impl Session<'_> {
         {
             self.guard = None;
         }
+        let lacks_records = batch.slots.contains(&Slot::Gone);
+        let expected = self.timed.back().map_or(self.applier.durable().next(), |pending| pending.seq.next());
         let mut write = self.applier.accept(batch)?;
         let previous = std::mem::replace(&mut self.accepted, write.operation.through());
         let found = rhio_identity::peaks::find(previous, write.operation.records().iter().map(|entry| entry.position));
@@ -380,7 +383,18 @@ impl Session<'_> {
         self.local.sink.check_route(&write.records).await?;
         self.local.prepare(&write, &self.cx.state).await?;
         self.local.retry.delivered.remove_from(&mut write, &self.original, &self.local.sink).await?;
+        let wanted = write.records.len();
         self.local.skip_oversized(&mut write, keys, |position| self.applier.is_passed(position));
+        let skips_missing = self.skips_missing && (lacks_records || write.operation.seq() > expected);
+        if skips_missing || self.provider.is_replica() && write.records.len() < wanted {
+            Box::pin(skipped::store(
+                &self.cx.state,
+                &self.held.descriptor,
+                &self.subscription.filter,
+                &write.operation,
+            ))
+            .await?;
+        }
         stored.extend(write.records.iter().map(|record| record.position.seq));
         self.applier.place_among(&mut write, |record| keys.decide(record));
         self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;

@@ -68,7 +68,7 @@ impl Session {
             process_started: cx.started,
         };
         let sealer = Sealer::new(cx.key.clone(), descriptor.clone(), tail, after);
-        let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), 0);
+        let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
         let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
         live.set_pending(follower.pending, false);
         let now = Instant::now();

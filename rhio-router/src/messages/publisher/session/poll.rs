@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rhio_core::apply::Lost;
+use rhio_core::id::SourceSeq;
 use rhio_core::record::Position;
 use rhio_core::seal::Tail;
 use rhio_nats::source::{Follower, QueueConsumer};
 use rhio_nats::state::StateStore;
 use rhio_policy::publisher::recovery::{Bounds, Recovery};
+use rhio_policy::queue::drained::Drained;
 use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::Instant;
 use tracing::debug;
@@ -18,7 +20,7 @@ use super::Session;
 use crate::messages::publication::live_log::LiveLog;
 use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::pruning::prune_log;
-use crate::messages::publisher::queue;
+use crate::messages::publisher::queue::{self, StrandedCheck};
 use crate::runtime::clock::{now_millis, now_nanos};
 use crate::runtime::poll_timer::PollTimer;
 
@@ -26,15 +28,17 @@ use crate::runtime::poll_timer::PollTimer;
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// The age before which an outgrown log is not replaced: a new log interrupts its subscribers.
 const MIN_LOG_AGE: Duration = Duration::from_secs(600);
+/// Stranded messages that one poll can find deleted.
+const MAX_STRANDED_READS: usize = 64;
 
 impl Session {
-    /// Starts a poll. It returns the stream's bounds, and the counters of a queue's consumer.
+    /// Starts a poll. It returns the stream's bounds, and a queue's consumer counters and stranded messages.
     pub(super) fn poll(
         &mut self,
         consumer: Option<QueueConsumer>,
         redeliver: bool,
         timer: &PollTimer,
-    ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts), PublishError>> {
+    ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts, StrandedCheck), PublishError>> {
         let (live, state, now) = (Arc::clone(&self.live), Arc::clone(&self.cx.state), self.now());
         live.make_room();
         let passed = self.ingest.ledger.take_passed(now);
@@ -44,6 +48,9 @@ impl Session {
             self.pruned_at = Instant::now();
         }
         let checkpoint = if prunes || self.ingest.is_checkpoint_stale() { self.ingest.take_checkpoint() } else { None };
+        let drained = self.ingest.ledger.drained(self.ingest.sealer.durable().through.time);
+        let stranded = self.ingest.ledger.stranded(&live.committed().borrow()).take(MAX_STRANDED_READS).collect();
+        let (cx, publication) = (Arc::clone(&self.cx), Arc::clone(&self.publication));
         Box::pin(async move {
             if let Some((consumer, passed)) = consumer.as_ref().zip(passed) {
                 consumer.forget(passed).await?;
@@ -60,7 +67,7 @@ impl Session {
             };
             bounds.check(live.source.created(), tail)?;
             if prunes {
-                prune(&state, &live, &bounds, tail).await?;
+                prune(&state, &live, &bounds, tail, &drained).await?;
             }
             // Without it the next process only reports more possible losses, so a full state stream must not stop signing.
             if let Some(checkpoint) = checkpoint
@@ -68,7 +75,7 @@ impl Session {
             {
                 debug!(%error, "failed to store the scan position");
             }
-            Ok((bounds, counts))
+            Ok((bounds, counts, StrandedCheck::run(&cx, &publication, &live, stranded).await?))
         })
     }
 
@@ -94,10 +101,13 @@ impl Session {
         if self.ingest.counts_head_gap(bounds) {
             self.report_gap(Position { seq: bounds.first, time: 0 }, follower.gone_before(bounds.first));
         }
-        let stall = self.ingest.ledger.stall(self.now());
+        let now = self.now();
+        let stranded =
+            self.ingest.ledger.poll_stranded(&self.live.committed().borrow(), now).map(queue::diagnose_stranded);
+        let stall = self.ingest.ledger.stall(now).map(queue::diagnose).or(stranded);
         let was_stalled = std::mem::replace(&mut self.is_stalled, stall.is_some());
         match stall {
-            Some(stall) => self.publication.status.waiting(queue::diagnose(stall)),
+            Some(stall) => self.publication.status.waiting(stall),
             None if was_stalled => self.publication.status.active(),
             None => {}
         }
@@ -105,12 +115,20 @@ impl Session {
 }
 
 /// Drops the operations whose messages have left the stream, and replaces a log that has outgrown it.
-async fn prune(state: &StateStore, live: &LiveLog, bounds: &Bounds, tail: Tail) -> Result<(), PublishError> {
+async fn prune(
+    state: &StateStore,
+    live: &LiveLog,
+    bounds: &Bounds,
+    tail: Tail,
+    drained: &Drained,
+) -> Result<(), PublishError> {
     let (Some(head), subject) = (tail.head, state.own(live.log)) else { return Ok(()) };
+    let mut first = bounds.first;
     if live.source.is_queue() {
-        queue::store_drained(state, &live.descriptor, Position { seq: bounds.first, ..tail.through }).await;
+        queue::store_drained(state, &live.descriptor, drained).await;
+        first = first.min(SourceSeq(drained.seq));
     }
-    prune_log(state, &subject, bounds.first, head.seq).await?;
+    prune_log(state, &subject, first, head.seq).await?;
     // Where newer messages replace older ones, the first may stay forever and block pruning.
     let age = Duration::from_millis(now_millis().saturating_sub(live.descriptor.epoch));
     let min_age = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(MIN_LOG_AGE, Duration::from_secs);

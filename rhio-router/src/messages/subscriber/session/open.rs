@@ -28,7 +28,7 @@ use crate::messages::subscriber::error::{ApplyError, Recheck, STALL_TIMEOUT};
 use crate::messages::subscriber::identity::Destination;
 use crate::messages::subscriber::retry::RetryState;
 use crate::messages::subscriber::writer::{StreamWriter, writers};
-use crate::messages::subscriber::{dedup, original, peaks};
+use crate::messages::subscriber::{dedup, original, peaks, skipped};
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
 use crate::replication::source_selection::Provider;
@@ -174,7 +174,8 @@ pub async fn run(
         Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found);
     let subject = cx.state.applied(subscription.author, log, id);
     let held = subscription.held.hold(descriptor, &subject, end_of(&cursor));
-    if let Some(conceded) = conceded(cx, subscription, provider, descriptor) {
+    let conceded = conceded(cx, subscription, provider, descriptor);
+    if let Some(conceded) = conceded {
         applier = applier.fed_by_holder(conceded);
         let is_short = || is_short(cx, provider, subscription.author, log, cursor.total);
         tokio::select! {
@@ -182,7 +183,14 @@ pub async fn run(
             Err(error) = poll_failures::watch(&cx.client, &sink, &subscription.journal) => return Err(error),
         }
     }
-    let (writer, reader) = client::pull::<ApplyError>(&provider.connection, applier.pull(), cursor.head).await?;
+    let (mut writer, reader) = client::pull::<ApplyError>(&provider.connection, applier.pull(), None).await?;
+    if state.consumed {
+        Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, (&provider.connection, &mut writer)))
+            .await?;
+    }
+    if let Some(head) = cursor.head {
+        client::acknowledge::<ApplyError>(&mut writer, head).await?;
+    }
     debug!(parent: subscription.status.span(), log = %log.short(), from = cursor.next().0, "pulling log");
     let pieces = retry.pieces.take_if(|(of, _)| *of == log).map(|(_, pieces)| pieces).unwrap_or_default();
     let mut session = Session {
@@ -193,6 +201,7 @@ pub async fn run(
         log,
         applier: applier.with_pieces(pieces),
         tracker,
+        skips_missing: conceded.is_some_and(|conceded| conceded.trimmed == Trimmed::ALL),
         absence,
         renamed,
         guard,

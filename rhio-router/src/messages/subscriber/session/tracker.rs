@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use rhio_core::apply::{Cursor, Write};
 use rhio_core::id::SourceSeq;
-use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::operation::Head;
 use rhio_core::record::Position;
 use rhio_core::wire::Floor;
 use rhio_identity::source::precedes;
-use rhio_policy::receipts::coverage::{Delta, Spans};
+use rhio_policy::receipts::coverage::{Delta, Spans, has_losses};
 use rhio_policy::receipts::ranges::Ranges;
 
 pub(super) struct Tracker {
@@ -58,9 +58,4 @@ impl Tracker {
         }
         Some(Delta { local: cursor.local.0, ..all })
     }
-}
-
-/// Whether the author reports messages that it could not sign.
-pub fn has_losses(operation: &Operation) -> bool {
-    operation.body().manifest().is_some_and(|manifest| manifest.losses().items() > 0)
 }

@@ -47,7 +47,8 @@ impl StreamWriter<'_> {
         if !self.sink.has_room_for_headers(stamp, record, is_conditional) {
             let reason =
                 "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";
-            return Some(reason.to_owned());
+            // A queue would delete it.
+            return (!self.is_consumed).then(|| reason.to_owned());
         }
         let (limit, reason) = if let Some(len) = self.sink.long_line(stamp, record) {
             let reason = format!(

@@ -1,0 +1,59 @@
+//! A subscriber that passes a queue's job without storing it.
+
+use serde_json::json;
+use testkit::{Cluster, eventually, link};
+
+use crate::{SOON, expect_departures, publish, stream, texts, wait_for_commits, wait_for_records, waits_with};
+
+/// Asserts that the queue keeps exactly this job, and that the status names it.
+pub async fn assert_stranded(author: &Cluster, seq: u64, payload: &str) {
+    let entry = waits_with(author, "queue-stranded", "nats stream rmm").await;
+    assert!(entry.to_string().contains(&format!("message {seq} (")), "{entry}");
+    eventually!(SOON, "the stored jobs to leave the queue", author.stream_len("S").await == 1);
+    assert_eq!(stream(author, "S").await.get_raw_message(seq).await.expect("it is queued").payload, payload);
+}
+
+/// `b` takes `s.a` of `a`'s queue. While `a` is down, `c` reads `s.>` from `b` and skips the job on `s.b`. With `was_sent`, `a`
+/// had sent it to `c`, which crashed before storing it. Returns once the job is reported.
+pub async fn skip_at_a_replica([a, b, c]: &mut [Cluster; 3], was_sent: bool) {
+    a.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
+    tokio::join!(b.create_stream("S", &["s.>"]), c.create_stream("S", &["s.>"]));
+    link(a, b);
+    link(a, c);
+    link(b, c);
+    a.publish("s.>", "S");
+    b.subscribe("s.a", "S", a);
+    let entry = json!([{"subject": "s.>", "stream": "S", "public_key": a.rhio.public_key(), "missing": "skip"}]);
+    c.rhio.set_env("RHIO_SUBSCRIBE__NATS_SUBJECTS", &entry.to_string());
+    [&mut *a, &mut *b, &mut *c].into_iter().for_each(expect_departures);
+    a.rhio.allow_event("queue-stranded");
+    crate::expect_outages(c);
+    tokio::join!(a.start(), b.start(), c.start());
+    publish(a, "s.b", &[], "first").await;
+    eventually!(SOON, "the first job to be released", a.stream_len("S").await == 0);
+
+    if was_sent {
+        c.rhio.pause();
+    } else {
+        c.rhio.terminate().await;
+    }
+    publish(a, "s.b", &[], "skipped").await;
+    publish(a, "s.a", &[], "last").await;
+    wait_for_commits(b, 3).await;
+    eventually!(SOON, "the last job to be released", a.stream_len("S").await == 1);
+    eventually!(
+        SOON,
+        "the grant",
+        b.rhio.get("/api/v1/subscriptions").await.json()[0]["forwardable_until"].is_string()
+    );
+    a.rhio.terminate().await;
+    c.rhio.kill();
+    c.start().await;
+    assert_eq!(texts(&wait_for_records(c, "S", 2).await), ["first", "last"]);
+    wait_for_commits(c, 1).await;
+
+    a.start().await;
+    publish(a, "s.b", &[], "later").await;
+    assert_eq!(texts(&wait_for_records(c, "S", 3).await), ["first", "last", "later"]);
+    assert_stranded(a, 2, "skipped").await;
+}

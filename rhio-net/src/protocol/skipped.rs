@@ -1,0 +1,28 @@
+//! The notice with which a subscriber tells a queue's author that it has skipped messages up to a position. It follows the
+//! `Pull`, before any `Applied`. Its payload is the sequence u64 and the timestamp u64.
+
+use bytes::Bytes;
+use rhio_core::codec::{DecodeError, Decoder};
+use rhio_core::id::SourceSeq;
+use rhio_core::record::Position;
+
+/// The node accepts [`NOTICE`].
+pub const CAPABILITY: &str = "skip-notice";
+/// The kind of its frame.
+pub const NOTICE: u8 = 38;
+/// The bytes of its payload.
+pub const LEN: usize = 16;
+
+/// The payload.
+pub fn encode(through: Position) -> Vec<u8> {
+    [through.seq.0.to_be_bytes(), through.time.to_be_bytes()].concat()
+}
+
+/// Reads the payload.
+///
+/// # Errors
+/// When it is too short.
+pub fn decode(payload: Bytes) -> Result<Position, DecodeError> {
+    let mut payload = Decoder::new(payload);
+    Ok(Position { seq: SourceSeq(payload.u64("sequence")?), time: payload.u64("timestamp")? })
+}

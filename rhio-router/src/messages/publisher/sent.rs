@@ -1,0 +1,158 @@
+//! Stores what one pull of a queue is [sent](rhio_policy::queue::sent), so that it survives reconnects and restarts.
+
+use std::sync::Arc;
+
+use rhio_core::id::{OpSeq, PublicKey, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::record::Position;
+use rhio_core::select::Selected;
+use rhio_nats::source::SourceStream;
+use rhio_nats::state::subject::{StatePattern, StateSubject};
+use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_net::connection::Connection;
+use rhio_net::protocol::{receipts, skipped};
+use rhio_policy::queue::sent::{Payload, Sent, Wanted};
+use rhio_policy::queue::{Acknowledged, LogOffset};
+use tokio::sync::{Mutex, watch};
+use tracing::debug;
+
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+use crate::messages::records;
+use crate::status::diagnostic::ErrorCode;
+
+/// Write conflicts after which the pull ends. Another pull of the same subscriber causes them.
+const MAX_CONFLICTS: u32 = 8;
+
+/// A pull.
+pub(super) struct Request<'a> {
+    pub peer: PublicKey,
+    pub connection: &'a Connection,
+    pub next: OpSeq,
+    pub wanted: Option<Wanted>,
+}
+
+pub(super) struct SentStore {
+    state: Arc<StateStore>,
+    source: SourceStream,
+    peer: PublicKey,
+    wanted: Wanted,
+    /// No other node can have forwarded the log.
+    is_only_reader: bool,
+    trusted_from: Option<LogOffset>,
+    subject: StateSubject,
+    note: Mutex<Note>,
+    current: watch::Sender<Arc<Sent>>,
+    /// The subscription's records of earlier logs, whose messages this one may list again.
+    earlier: Vec<Arc<Sent>>,
+}
+
+impl SentStore {
+    /// Loads the subscription's records, and deletes those that are obsolete. `None` if the source is no queue.
+    pub async fn open(
+        cx: &Context,
+        publication: &Publication,
+        (log, source): (&LogDescriptor, &SourceStream),
+        Request { peer, connection, next, wanted }: Request<'_>,
+    ) -> Result<Option<Self>, StateError> {
+        let Some((wanted, empty)) = wanted.zip(Sent::new(log)).filter(|_| source.is_queue()) else { return Ok(None) };
+        let subject = records::sent(log, peer, &wanted.subjects);
+        let mut has_other_readers = false;
+        let mut earlier = Vec::new();
+        for other in cx.state.subjects(&StatePattern::Sent(log.life())).await? {
+            let StateSubject::Sent { log: other_log, peer: other_peer, subjects, .. } = &other else { continue };
+            has_other_readers |= *other_log == log.id() && *other_peer != peer;
+            let is_same =
+                *other_peer == peer && matches!(&subject, StateSubject::Sent { subjects: own, .. } if own == subjects);
+            let is_served = cx.registry.publisher_of(*other_log).is_some();
+            if other == subject || is_served && !(is_same && publication.has(*other_log)) {
+                continue;
+            }
+            match cx.state.record::<Sent>(&other).await? {
+                (mut note, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
+                    cx.state.drop_note(&mut note).await?;
+                }
+                (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
+            }
+        }
+        // A release with receipts and without the notice confirms its earlier pulls by receipt.
+        let needs_receipt = has_other_readers
+            && connection.supports(receipts::CAPABILITY).await
+            && !connection.supports(skipped::CAPABILITY).await;
+        let (note, current) = cx.state.record(&subject).await?;
+        Ok(Some(Self {
+            state: Arc::clone(&cx.state),
+            source: source.clone(),
+            peer,
+            wanted,
+            is_only_reader: !has_other_readers && !publication.is_shared(),
+            trusted_from: needs_receipt.then_some(LogOffset { epoch: log.epoch, operation: next }),
+            subject,
+            note: Mutex::new(note),
+            current: watch::Sender::new(Arc::new(current.unwrap_or(empty))),
+            earlier,
+        }))
+    }
+
+    /// Records where the pull starts.
+    pub async fn resume(&self, next: OpSeq) -> Result<(), StateError> {
+        self.update(|sent| sent.resume(next, &self.wanted, self.is_only_reader)).await
+    }
+
+    /// Records a batch. It must not be sent before this succeeds.
+    pub async fn add(&self, operation: &Operation, selected: &[Selected]) -> Result<(), StateError> {
+        let first = self.source.polled_first().unwrap_or(SourceSeq(0));
+        let payloads = self.wanted.payloads(operation, selected, first);
+        let add = |sent: &mut Sent| sent.add(operation, &payloads, first);
+        if operation.seq().0 > 0 && payloads.iter().all(|payload| *payload == Payload::Unwanted) {
+            // It can wait for the next write. The first one is stored to show that this peer reads the log.
+            self.current.send_modify(|sent| add(Arc::make_mut(sent)));
+            return Ok(());
+        }
+        self.update(add).await
+    }
+
+    async fn update(&self, change: impl Fn(&mut Sent)) -> Result<(), StateError> {
+        let mut note = self.note.lock().await;
+        let mut conflicts = 0;
+        loop {
+            let before = Arc::clone(&self.current.borrow());
+            let mut sent = Sent::clone(&before);
+            change(&mut sent);
+            if sent == *before {
+                return Ok(());
+            }
+            match self.state.update_record(&mut note, &sent).await {
+                Ok(()) => {}
+                Err(StateError::Refused { .. }) if conflicts < MAX_CONFLICTS => {
+                    conflicts += 1;
+                    let (reloaded, stored) = self.state.record(&self.subject).await?;
+                    *note = reloaded;
+                    self.current.send_replace(stored.map_or(before, Arc::new));
+                    continue;
+                }
+                // Only draining the queue frees storage. Without the record, a crash leaves these messages to receipts.
+                Err(error) if matches!(ErrorCode::from(&error), ErrorCode::StateFull | ErrorCode::NatsStorageFull) => {
+                    debug!(%error, "failed to record which queued messages are sent");
+                }
+                Err(error) => return Err(error),
+            }
+            self.current.send_replace(Arc::new(sent));
+            return Ok(());
+        }
+    }
+
+    /// The subscriber's acknowledgement, with what it was sent.
+    pub fn acknowledged(&self, offset: LogOffset, skipped: Position) -> Acknowledged {
+        let sent = std::iter::once(&*self.current.borrow()).chain(&self.earlier).cloned().collect();
+        Acknowledged {
+            peer: self.peer,
+            subjects: self.wanted.subjects.clone(),
+            offset,
+            skipped,
+            trusted_from: self.trusted_from,
+            sent,
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Records that a subscription has skipped messages while a replica served it, and tells a queue's author.
+//!
+//! The author may have sent those payloads in a session that broke off, and would take the subscriber's position for proof that
+//! they are stored. A replica does not say whether the source is a queue, so this is recorded for every stream.
+
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::record::Position;
+use rhio_core::subject::Filter;
+use rhio_nats::state::{StateError, StateStore};
+use rhio_net::connection::Connection;
+use rhio_net::protocol::skipped;
+use rhio_net::stream::FrameWriter;
+
+use super::error::ApplyError;
+use crate::messages::records::{self, Mark};
+use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
+
+/// Records a skip in or before this operation. This must precede its commit.
+pub async fn store(
+    state: &StateStore,
+    log: &LogDescriptor,
+    filter: &Filter,
+    operation: &Operation,
+) -> Result<(), StateError> {
+    let (note, stored) = state.record::<Mark>(&records::skipped(log, filter)).await?;
+    let later = |a: Position, b: Position| Position { seq: a.seq.max(b.seq), time: a.time.max(b.time) };
+    let through = operation.records().iter().map(|entry| entry.position).fold(stored.unwrap_or_default().into(), later);
+    state.write_record(note, &Mark::from(through)).await
+}
+
+/// Sends the record, if there is one. This must precede the pull's first acknowledgement.
+pub async fn notify(
+    state: &StateStore,
+    log: &LogDescriptor,
+    filter: &Filter,
+    (author, pull): (&Connection, &mut FrameWriter),
+) -> Result<(), ApplyError> {
+    let (_, Some(through)) = state.record::<Mark>(&records::skipped(log, filter)).await? else { return Ok(()) };
+    if author.supports(skipped::CAPABILITY).await {
+        return within(RESPONSE_TIMEOUT, pull.send_extension(skipped::NOTICE, &skipped::encode(through.into()))).await;
+    }
+    // Only an older release goes without the notice, not an author whose capabilities are overdue.
+    author.capabilities().map(drop).ok_or(PeerTimeout.into())
+}
