@@ -273,46 +273,6 @@ async fn a_liar_changes_nothing_and_who_brings_what_nobody_signed_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "too slow for CI: make test-release"]
-async fn fifty_nodes_that_have_the_address_of_one_find_each_other_and_hear_who_holds_what() {
-    const NODES: u8 = 50;
-    let begun = Instant::now();
-    let known =
-        |port: Option<u16>| -> Vec<(u8, Option<u16>)> { (1..=NODES).map(|n| (n, port.filter(|_| n == 1))).collect() };
-    let first = Node::new(1, &known(None), &[]).await;
-    let port = first.port;
-    let mut nodes = vec![first];
-    for n in 2..=NODES {
-        nodes.push(Node::new(n, &known(Some(port)), &[]).await);
-    }
-    let missing = || {
-        let lacks = |(at, node): (usize, &Node)| {
-            (1..=NODES).filter(|n| usize::from(*n) != at + 1 && !node.is_connected(*n)).count()
-        };
-        nodes.iter().enumerate().map(lacks).sum::<usize>()
-    };
-    eventually("every node to be connected with every other", || missing() == 0).await;
-    let unheard = || {
-        let lacks = |node: &Node| {
-            let claims = node.claiming.claims();
-            let heard = claims.borrow();
-            (1..=NODES).filter(|n| heard.get(log_of(*n), &public(*n)).is_none()).count()
-        };
-        nodes.iter().map(lacks).sum::<usize>()
-    };
-    eventually("every node to hear of every log", || unheard() == 0).await;
-    // For whoever wants to know: `make test-one T=fifty_nodes`.
-    let bytes: u64 = nodes.iter().flat_map(|node| node.links.report()).map(|peer| peer.record.sent).sum();
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let memory = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("memory: not known");
-    let (nodes, seconds) = (u64::from(NODES), begun.elapsed().as_secs_f64());
-    println!(
-        "{nodes} nodes in {seconds:.1} s, {} KiB sent by each; all of them together: {memory}",
-        bytes / nodes / 1024
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_on_one_network_find_each_other_without_any_address() {
     let a = Node::new(1, &[(2, None)], &[]).await;
     let b = Node::new(2, &[(1, None)], &[1]).await;
@@ -409,4 +369,49 @@ async fn claims_about_an_unknown_author_are_ignored() {
     holder.claim(2, 3, 1).await;
     eventually("what came after them to be heard", || hub.heard(2, 3).is_some()).await;
     assert_eq!((hub.heard(2, UNKNOWN), hub.heard(UNKNOWN, UNKNOWN)), (None, None));
+}
+
+mod release {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "too slow for CI: make test-release"]
+    async fn fifty_nodes_that_have_the_address_of_one_find_each_other_and_hear_who_holds_what() {
+        const NODES: u8 = 50;
+        let begun = Instant::now();
+        let known = |port: Option<u16>| -> Vec<(u8, Option<u16>)> {
+            (1..=NODES).map(|n| (n, port.filter(|_| n == 1))).collect()
+        };
+        let first = Node::new(1, &known(None), &[]).await;
+        let port = first.port;
+        let mut nodes = vec![first];
+        for n in 2..=NODES {
+            nodes.push(Node::new(n, &known(Some(port)), &[]).await);
+        }
+        let missing = || {
+            let lacks = |(at, node): (usize, &Node)| {
+                (1..=NODES).filter(|n| usize::from(*n) != at + 1 && !node.is_connected(*n)).count()
+            };
+            nodes.iter().enumerate().map(lacks).sum::<usize>()
+        };
+        eventually("every node to be connected with every other", || missing() == 0).await;
+        let unheard = || {
+            let lacks = |node: &Node| {
+                let claims = node.claiming.claims();
+                let heard = claims.borrow();
+                (1..=NODES).filter(|n| heard.get(log_of(*n), &public(*n)).is_none()).count()
+            };
+            nodes.iter().map(lacks).sum::<usize>()
+        };
+        eventually("every node to hear of every log", || unheard() == 0).await;
+        // For whoever wants to know: `make test-one T=fifty_nodes`.
+        let bytes: u64 = nodes.iter().flat_map(|node| node.links.report()).map(|peer| peer.record.sent).sum();
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let memory = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("memory: not known");
+        let (nodes, seconds) = (u64::from(NODES), begun.elapsed().as_secs_f64());
+        println!(
+            "{nodes} nodes in {seconds:.1} s, {} KiB sent by each; all of them together: {memory}",
+            bytes / nodes / 1024
+        );
+    }
 }

@@ -64,13 +64,6 @@ fn keep(name: &str, input: &[u8]) -> PathBuf {
     path
 }
 
-/// Random input for each target, for longer than `make test` can afford.
-#[test]
-#[ignore = "too slow for CI: make test-release"]
-fn soak_every_target() {
-    rhio_fuzz::TARGETS.iter().for_each(|target| fuzz(target.name, SOAK_SECONDS));
-}
-
 macro_rules! short {
     ($($name:ident)*) => {
         $(#[test]
@@ -87,3 +80,14 @@ macro_rules! short {
 }
 
 short! { frame compact join_token join_frame record body descriptor charter fork whereabouts claim invitation omission nearby commit operation progress checkpoint receipt proof delta entity_state seen anti_entropy blob_request content_chunks block_hashes s3_response signed filter nats relaying session landing applier }
+
+mod release {
+    use super::*;
+
+    /// Random input for each target, for longer than `make test` can afford.
+    #[test]
+    #[ignore = "too slow for CI: make test-release"]
+    fn soak_every_target() {
+        rhio_fuzz::TARGETS.iter().for_each(|target| fuzz(target.name, SOAK_SECONDS));
+    }
+}

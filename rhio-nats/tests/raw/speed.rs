@@ -142,28 +142,33 @@ async fn write_with_library(client: &async_nats::Client) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement"]
-async fn speed() {
-    let server = NatsServer::start(NatsOptions::new()).await;
-    let client = server.client().await;
-    create_stream(&client, "S", &["s.>"], json!({})).await.unwrap();
-    let settings = settings(&server.address());
-    let (writer, mut reader) = connect(&settings, "test").await.unwrap();
+mod manual {
+    use super::*;
 
-    let measure = Measure::begin("written");
-    write(&writer, &mut reader, &settings).await;
-    measure.end();
-    let config = json!({ "stream_name": "S", "config": { "name": "raw", "ack_policy": "none", "mem_storage": true } });
-    client.request("$JS.API.CONSUMER.CREATE.S.raw", config.to_string().into()).await.unwrap();
-    let measure = Measure::begin("read");
-    read(&writer, &mut reader, &settings).await;
-    measure.end();
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "a measurement"]
+    async fn speed() {
+        let server = NatsServer::start(NatsOptions::new()).await;
+        let client = server.client().await;
+        create_stream(&client, "S", &["s.>"], json!({})).await.unwrap();
+        let settings = settings(&server.address());
+        let (writer, mut reader) = connect(&settings, "test").await.unwrap();
 
-    let measure = Measure::begin("read with the library");
-    read_with_library(&client).await;
-    measure.end();
-    let measure = Measure::begin("written with the library");
-    write_with_library(&client).await;
-    measure.end();
+        let measure = Measure::begin("written");
+        write(&writer, &mut reader, &settings).await;
+        measure.end();
+        let config =
+            json!({ "stream_name": "S", "config": { "name": "raw", "ack_policy": "none", "mem_storage": true } });
+        client.request("$JS.API.CONSUMER.CREATE.S.raw", config.to_string().into()).await.unwrap();
+        let measure = Measure::begin("read");
+        read(&writer, &mut reader, &settings).await;
+        measure.end();
+
+        let measure = Measure::begin("read with the library");
+        read_with_library(&client).await;
+        measure.end();
+        let measure = Measure::begin("written with the library");
+        write_with_library(&client).await;
+        measure.end();
+    }
 }

@@ -125,9 +125,13 @@ async fn six_hundred_small_objects_arrive_in_folders() {
     many_small_objects_arrive(Kind::Folder, 600).await;
 }
 
-/// Part of `make soak`.
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn soak_ten_thousand_small_objects_arrive_on_s3() {
-    many_small_objects_arrive(Kind::S3, 10_000).await;
+mod release {
+    use super::*;
+
+    /// Part of `make soak`.
+    #[tokio::test]
+    #[ignore = "too slow for CI: make test-release"]
+    async fn soak_ten_thousand_small_objects_arrive_on_s3() {
+        many_small_objects_arrive(Kind::S3, 10_000).await;
+    }
 }

@@ -37,62 +37,66 @@ impl Api {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs NATS clusters: make test-release"]
-async fn sums_stay_exact_when_stream_leaders_change_and_the_rhio_leader_freezes() {
-    let configure = |config: &mut RhioConfig| {
-        config.nats_lines.push_str("  state: { replicas: 3 }\n");
-        config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c, resolve: {{ n: sum }} }}]\n");
-    };
-    let cluster = Cluster::of_three("a", NatsOptions::new(), |rhio| rhio.configure(configure)).await;
-    let mut site = ha::Site::new(cluster, 2).await;
-    site.start().await;
-    let client = site.cluster.client().await;
-    let api = Api { urls: site.replicas.iter().map(|replica| replica.http_url()).collect(), current: 0.into() };
-    let (rounds, stop) = (AtomicU64::new(0), AtomicBool::new(false));
-    let write = async |writer: u64| {
-        for round in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
-            let id = format!("w{writer}-{round}");
-            api.send("PATCH", "entities/total", &id, json!({"add": {"n": 1}})).await;
-            api.send("PUT", &format!("entities/{id}"), "", json!({"properties": {}})).await;
-            let listed = api.send("GET", &format!("ids?prefix={id}"), "", Value::Null).await;
-            assert_eq!(listed["ids"], json!([id]));
-            rounds.fetch_add(1, Ordering::Relaxed);
-        }
-    };
-    let progress = async |what: &str| {
-        let target = rounds.load(Ordering::Relaxed) + 20;
-        eventually!(FAILOVER, format!("writes {what}"), rounds.load(Ordering::Relaxed) >= target);
-    };
-    let faults = async {
-        progress("at the start").await;
-        for stream in STREAMS {
-            site.cluster.until_replicated(&client, &[stream]).await;
-            eventually!(FAILOVER, "a step-down", site.cluster.step_down(&client, stream).await);
-            progress(&format!("after a new leader of {stream}")).await;
-        }
-        site.standby().await;
-        let (old, _) = site.fail_over(Fault::Freeze).await;
-        progress("after the failover").await;
-        site.replicas[old].recover().await;
-        let url = &api.urls[old];
-        eventually!(FAILOVER, "the old leader to forward", {
-            let response = try_send(url, "GET", "/collections/c/entities/total", &[], Value::Null).await;
-            response.is_some_and(|response| response.status == 200)
-        });
-        api.current.store(old, Ordering::Relaxed);
-        progress("after the thaw").await;
-        stop.store(true, Ordering::Relaxed);
-    };
-    tokio::join!(join_all((0..4).map(write)), faults);
+mod release {
+    use super::*;
 
-    let rounds = rounds.into_inner();
-    let total = api.send("GET", "entities/total", "", Value::Null).await;
-    assert_eq!(total["properties"]["n"], rounds);
-    assert_eq!(api.send("GET", "deltas/count?entity=total", "", Value::Null).await["count"], rounds);
-    let bucket = async_nats::jetstream::new(client).get_key_value("rhio_c").await.unwrap();
-    assert_eq!(bucket.stream.cached_info().config.num_replicas, 3);
-    assert_eq!(bucket.stream.cached_info().state.messages, rounds + 1);
-    eventually!(FAILOVER, "the view", bucket.get("total").await.unwrap().unwrap() == total.to_string());
-    site.finish().await;
+    #[tokio::test]
+    #[ignore = "needs NATS clusters: make test-release"]
+    async fn sums_stay_exact_when_stream_leaders_change_and_the_rhio_leader_freezes() {
+        let configure = |config: &mut RhioConfig| {
+            config.nats_lines.push_str("  state: { replicas: 3 }\n");
+            config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c, resolve: {{ n: sum }} }}]\n");
+        };
+        let cluster = Cluster::of_three("a", NatsOptions::new(), |rhio| rhio.configure(configure)).await;
+        let mut site = ha::Site::new(cluster, 2).await;
+        site.start().await;
+        let client = site.cluster.client().await;
+        let api = Api { urls: site.replicas.iter().map(|replica| replica.http_url()).collect(), current: 0.into() };
+        let (rounds, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+        let write = async |writer: u64| {
+            for round in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let id = format!("w{writer}-{round}");
+                api.send("PATCH", "entities/total", &id, json!({"add": {"n": 1}})).await;
+                api.send("PUT", &format!("entities/{id}"), "", json!({"properties": {}})).await;
+                let listed = api.send("GET", &format!("ids?prefix={id}"), "", Value::Null).await;
+                assert_eq!(listed["ids"], json!([id]));
+                rounds.fetch_add(1, Ordering::Relaxed);
+            }
+        };
+        let progress = async |what: &str| {
+            let target = rounds.load(Ordering::Relaxed) + 20;
+            eventually!(FAILOVER, format!("writes {what}"), rounds.load(Ordering::Relaxed) >= target);
+        };
+        let faults = async {
+            progress("at the start").await;
+            for stream in STREAMS {
+                site.cluster.until_replicated(&client, &[stream]).await;
+                eventually!(FAILOVER, "a step-down", site.cluster.step_down(&client, stream).await);
+                progress(&format!("after a new leader of {stream}")).await;
+            }
+            site.standby().await;
+            let (old, _) = site.fail_over(Fault::Freeze).await;
+            progress("after the failover").await;
+            site.replicas[old].recover().await;
+            let url = &api.urls[old];
+            eventually!(FAILOVER, "the old leader to forward", {
+                let response = try_send(url, "GET", "/collections/c/entities/total", &[], Value::Null).await;
+                response.is_some_and(|response| response.status == 200)
+            });
+            api.current.store(old, Ordering::Relaxed);
+            progress("after the thaw").await;
+            stop.store(true, Ordering::Relaxed);
+        };
+        tokio::join!(join_all((0..4).map(write)), faults);
+
+        let rounds = rounds.into_inner();
+        let total = api.send("GET", "entities/total", "", Value::Null).await;
+        assert_eq!(total["properties"]["n"], rounds);
+        assert_eq!(api.send("GET", "deltas/count?entity=total", "", Value::Null).await["count"], rounds);
+        let bucket = async_nats::jetstream::new(client).get_key_value("rhio_c").await.unwrap();
+        assert_eq!(bucket.stream.cached_info().config.num_replicas, 3);
+        assert_eq!(bucket.stream.cached_info().state.messages, rounds + 1);
+        eventually!(FAILOVER, "the view", bucket.get("total").await.unwrap().unwrap() == total.to_string());
+        site.finish().await;
+    }
 }

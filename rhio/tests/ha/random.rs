@@ -285,8 +285,12 @@ async fn a_few_random_failovers_lose_and_duplicate_nothing() {
     run(1, 3).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "ten minutes: make test-release"]
-async fn soak_of_100_random_failovers() {
-    run(2, 100).await;
+mod release {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "ten minutes: make test-release"]
+    async fn soak_of_100_random_failovers() {
+        run(2, 100).await;
+    }
 }

@@ -200,34 +200,6 @@ async fn nodes_behind_ordinary_routers_find_a_direct_way_with_a_relays_help() {
     relay.rhio.finish().await;
 }
 
-/// `cargo test -p rhio --test links -- --ignored --nocapture how_fast`
-#[tokio::test]
-#[ignore = "measures"]
-async fn how_fast_a_link_over_a_relay_is() {
-    for (delay, loss, max_rate) in [(5, 0.0, None), (25, 0.0, None), (25, 0.005, None), (25, 0.0, Some("20Mbit/s"))] {
-        let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
-        wan.site(0).set_nat(Some(Nat::Symmetric));
-        wan.site(1).set_nat(Some(Nat::Symmetric));
-        let (mut a, mut b) = apart(&wan, folder.path()).await;
-        let mut relay = Relay::new(wan.site(2), &[&a, &b]);
-        meet_at([&mut a, &mut b], &[&relay], folder.path());
-        relay.max_rate = max_rate;
-        relay.list(&[&a, &b]);
-        wan.set_all(Line::new(delay, 100_000_000).losing(loss));
-        relay.rhio.start().await;
-        common::start(&mut a, &mut b).await;
-        common::publish(&a, "s.x", &[], "first").await;
-        eventually!(SOON, "the first", b.stream_len("S").await == 1);
-        a.publisher(&["s.x"]).await.size(50_000).publish(1200).await;
-        let (begun, before) = (std::time::Instant::now(), b.stream_len("S").await);
-        eventually!(4 * SOON, "the rest", b.stream_len("S").await == 1201);
-        let rate = (1201 - before) as f64 * 0.4 / begun.elapsed().as_secs_f64();
-        println!("{delay} ms to the relay, {loss} lost, at most {max_rate:?}: {rate:.1} Mbit/s of 100");
-        common::finish(a, b).await;
-        relay.rhio.finish().await;
-    }
-}
-
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_comes_back() {
@@ -257,4 +229,37 @@ async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_come
     running.stop().await;
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     common::finish(a, b).await;
+}
+
+mod manual {
+    use super::*;
+
+    /// `cargo test -p rhio --test links -- --ignored --nocapture how_fast`
+    #[tokio::test]
+    #[ignore = "measures"]
+    async fn how_fast_a_link_over_a_relay_is() {
+        for (delay, loss, max_rate) in [(5, 0.0, None), (25, 0.0, None), (25, 0.005, None), (25, 0.0, Some("20Mbit/s"))]
+        {
+            let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+            wan.site(0).set_nat(Some(Nat::Symmetric));
+            wan.site(1).set_nat(Some(Nat::Symmetric));
+            let (mut a, mut b) = apart(&wan, folder.path()).await;
+            let mut relay = Relay::new(wan.site(2), &[&a, &b]);
+            meet_at([&mut a, &mut b], &[&relay], folder.path());
+            relay.max_rate = max_rate;
+            relay.list(&[&a, &b]);
+            wan.set_all(Line::new(delay, 100_000_000).losing(loss));
+            relay.rhio.start().await;
+            common::start(&mut a, &mut b).await;
+            common::publish(&a, "s.x", &[], "first").await;
+            eventually!(SOON, "the first", b.stream_len("S").await == 1);
+            a.publisher(&["s.x"]).await.size(50_000).publish(1200).await;
+            let (begun, before) = (std::time::Instant::now(), b.stream_len("S").await);
+            eventually!(4 * SOON, "the rest", b.stream_len("S").await == 1201);
+            let rate = (1201 - before) as f64 * 0.4 / begun.elapsed().as_secs_f64();
+            println!("{delay} ms to the relay, {loss} lost, at most {max_rate:?}: {rate:.1} Mbit/s of 100");
+            common::finish(a, b).await;
+            relay.rhio.finish().await;
+        }
+    }
 }

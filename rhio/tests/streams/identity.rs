@@ -244,22 +244,6 @@ async fn a_destination_seeded_from_a_backup_gets_only_what_it_lacks() {
     finish(a, b).await;
 }
 
-/// More manifests than a provider sends without an acknowledgement, and more messages than the author has signed at the start.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "too slow for CI: make test-release"]
-async fn soak_a_large_seed_is_recognised() {
-    let (mut a, mut b) = pair_of("limits", "limits").await;
-    let mut publisher = a.publisher(&["s.x"]).await.size(40);
-    publisher.publish(300_000).await;
-    restore(&b, &backup(&a, "S").await).await;
-    publisher.publish(1).await;
-    start(&mut a, &mut b).await;
-    eventually!(4 * SOON, "the new message", b.stream_len("S").await > 300_000);
-    caught_up(&b).await;
-    assert_eq!(b.stream_len("S").await, 300_001);
-    finish(a, b).await;
-}
-
 #[tokio::test]
 async fn local_messages_at_the_same_sequences_are_no_seed() {
     let (mut a, mut b) = pair_of("limits", "limits").await;
@@ -403,4 +387,24 @@ async fn a_message_with_copied_headers_is_counted_and_named() {
     eventually!(SOON, "all three to be counted", counted(&b, "rhio_unreplicable_messages_total").await == 3.0);
     assert_eq!(texts(&records(&a, "S").await), ["0"]);
     finish(a, b).await;
+}
+
+mod release {
+    use super::*;
+
+    /// More manifests than a provider sends without an acknowledgement, and more messages than the author has signed at the start.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "too slow for CI: make test-release"]
+    async fn soak_a_large_seed_is_recognised() {
+        let (mut a, mut b) = pair_of("limits", "limits").await;
+        let mut publisher = a.publisher(&["s.x"]).await.size(40);
+        publisher.publish(300_000).await;
+        restore(&b, &backup(&a, "S").await).await;
+        publisher.publish(1).await;
+        start(&mut a, &mut b).await;
+        eventually!(4 * SOON, "the new message", b.stream_len("S").await > 300_000);
+        caught_up(&b).await;
+        assert_eq!(b.stream_len("S").await, 300_001);
+        finish(a, b).await;
+    }
 }

@@ -100,12 +100,16 @@ fn the_router_adds_no_loss_of_its_own() {
     assert_eq!((carried.lost, carried.dropped), (0, 0));
 }
 
-/// `cargo test -p testkit --release -- --ignored --nocapture capacity`
-#[test]
-#[ignore = "measures"]
-fn capacity() {
-    let wan = Wan::new(2);
-    wan.set_all(Line::new(25, 1_000_000_000));
-    let speed = speed(&wan, Duration::from_secs(8));
-    println!("{:.0} Mbit/s of 1000 at 25 ms, {:?}", speed / 1e6, wan.carried(0, 1));
+mod manual {
+    use super::*;
+
+    /// `cargo test -p testkit --release -- --ignored --nocapture capacity`
+    #[test]
+    #[ignore = "measures"]
+    fn capacity() {
+        let wan = Wan::new(2);
+        wan.set_all(Line::new(25, 1_000_000_000));
+        let speed = speed(&wan, Duration::from_secs(8));
+        println!("{:.0} Mbit/s of 1000 at 25 ms, {:?}", speed / 1e6, wan.carried(0, 1));
+    }
 }

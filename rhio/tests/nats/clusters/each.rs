@@ -28,89 +28,101 @@ async fn flows(a: &Cluster, b: &Cluster) {
     eventually!(SETTLED, "what is published now to arrive", b.try_len("S").await.is_some_and(|len| len > held));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute on NATS clusters: make test-release"]
-async fn the_leader_of_each_stream_is_killed_in_turn() {
-    let (mut a, mut b, running, witness) = under_load(3).await;
-    for stream in STREAMS {
-        for is_author in [true, false] {
-            let side = if is_author { &mut a } else { &mut b };
-            let client = side.client().await;
-            side.until_replicated(&client, &STREAMS).await;
-            let leader = eventually!(SETTLED, "a leader", side.leader(&client, stream).await);
-            side.server(leader).kill();
-            eventually!(SETTLED, "another leader", side.leader(&client, stream).await.is_some_and(|now| now != leader));
-            flows(&a, &b).await;
-            let side = if is_author { &mut a } else { &mut b };
-            side.server(leader).restart().await;
-        }
-    }
-    let publisher = running.stop().await;
-    everything_arrives(&a, &b, &publisher, &witness).await;
-    common::finish(a, b).await;
-}
+mod release {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-release"]
-async fn the_leader_of_each_stream_steps_down_every_two_seconds() {
-    let (a, b, running, witness) = under_load(3).await;
-    let clients = [a.client().await, b.client().await];
-    let mut steps = 0;
-    for round in 0..12 {
-        // The interval of the test's name.
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        for (side, client) in [&a, &b].into_iter().zip(&clients) {
-            steps += usize::from(side.step_down(client, STREAMS[round % 2]).await);
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "takes a minute on NATS clusters: make test-release"]
+    async fn the_leader_of_each_stream_is_killed_in_turn() {
+        let (mut a, mut b, running, witness) = under_load(3).await;
+        for stream in STREAMS {
+            for is_author in [true, false] {
+                let side = if is_author { &mut a } else { &mut b };
+                let client = side.client().await;
+                side.until_replicated(&client, &STREAMS).await;
+                let leader = eventually!(SETTLED, "a leader", side.leader(&client, stream).await);
+                side.server(leader).kill();
+                eventually!(
+                    SETTLED,
+                    "another leader",
+                    side.leader(&client, stream).await.is_some_and(|now| now != leader)
+                );
+                flows(&a, &b).await;
+                let side = if is_author { &mut a } else { &mut b };
+                side.server(leader).restart().await;
+            }
         }
+        let publisher = running.stop().await;
+        everything_arrives(&a, &b, &publisher, &witness).await;
+        common::finish(a, b).await;
     }
-    let publisher = running.stop().await;
-    assert!(steps > 12, "{steps} of 24 leaders stepped down");
-    everything_arrives(&a, &b, &publisher, &witness).await;
-    common::finish(a, b).await;
-}
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute on NATS clusters: make test-release"]
-async fn each_stream_moves_to_another_server_and_back() {
-    let (a, b, running, witness) = under_load(2).await;
-    for _ in 0..2 {
-        for side in [&a, &b] {
-            let client = side.client().await;
-            side.until_replicated(&client, &STREAMS).await;
-            // The leader itself goes, and the server without a replica takes its place.
-            let leader = eventually!(SETTLED, "a leader", side.leader(&client, "S").await);
-            assert!(side.move_leader(&client, "S").await, "it can be moved");
-            eventually!(SETTLED, "another leader", side.leader(&client, "S").await.is_some_and(|now| now != leader));
-            side.until_replicated(&client, &["S"]).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs NATS clusters: make test-release"]
+    async fn the_leader_of_each_stream_steps_down_every_two_seconds() {
+        let (a, b, running, witness) = under_load(3).await;
+        let clients = [a.client().await, b.client().await];
+        let mut steps = 0;
+        for round in 0..12 {
+            // The interval of the test's name.
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            for (side, client) in [&a, &b].into_iter().zip(&clients) {
+                steps += usize::from(side.step_down(client, STREAMS[round % 2]).await);
+            }
+        }
+        let publisher = running.stop().await;
+        assert!(steps > 12, "{steps} of 24 leaders stepped down");
+        everything_arrives(&a, &b, &publisher, &witness).await;
+        common::finish(a, b).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "takes a minute on NATS clusters: make test-release"]
+    async fn each_stream_moves_to_another_server_and_back() {
+        let (a, b, running, witness) = under_load(2).await;
+        for _ in 0..2 {
+            for side in [&a, &b] {
+                let client = side.client().await;
+                side.until_replicated(&client, &STREAMS).await;
+                // The leader itself goes, and the server without a replica takes its place.
+                let leader = eventually!(SETTLED, "a leader", side.leader(&client, "S").await);
+                assert!(side.move_leader(&client, "S").await, "it can be moved");
+                eventually!(
+                    SETTLED,
+                    "another leader",
+                    side.leader(&client, "S").await.is_some_and(|now| now != leader)
+                );
+                side.until_replicated(&client, &["S"]).await;
+                flows(&a, &b).await;
+            }
+        }
+        for replicas in [3, 1, 3] {
+            for side in [&a, &b] {
+                common::update_stream(side, "S", json!({"num_replicas": replicas})).await;
+                flows(&a, &b).await;
+            }
+        }
+        let publisher = running.stop().await;
+        everything_arrives(&a, &b, &publisher, &witness).await;
+        common::finish(a, b).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "takes a minute on NATS clusters: make test-release"]
+    async fn the_leader_of_each_stream_ends_as_a_lame_duck() {
+        let (mut a, mut b, running, witness) = under_load(3).await;
+        for stream in STREAMS {
+            for side in [&mut a, &mut b] {
+                let client = side.client().await;
+                side.until_replicated(&client, &STREAMS).await;
+                let leader = eventually!(SETTLED, "a leader", side.leader(&client, stream).await);
+                side.server(leader).retire().await;
+                side.server(leader).restart().await;
+            }
             flows(&a, &b).await;
         }
+        let publisher = running.stop().await;
+        everything_arrives(&a, &b, &publisher, &witness).await;
+        common::finish(a, b).await;
     }
-    for replicas in [3, 1, 3] {
-        for side in [&a, &b] {
-            common::update_stream(side, "S", json!({"num_replicas": replicas})).await;
-            flows(&a, &b).await;
-        }
-    }
-    let publisher = running.stop().await;
-    everything_arrives(&a, &b, &publisher, &witness).await;
-    common::finish(a, b).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute on NATS clusters: make test-release"]
-async fn the_leader_of_each_stream_ends_as_a_lame_duck() {
-    let (mut a, mut b, running, witness) = under_load(3).await;
-    for stream in STREAMS {
-        for side in [&mut a, &mut b] {
-            let client = side.client().await;
-            side.until_replicated(&client, &STREAMS).await;
-            let leader = eventually!(SETTLED, "a leader", side.leader(&client, stream).await);
-            side.server(leader).retire().await;
-            side.server(leader).restart().await;
-        }
-        flows(&a, &b).await;
-    }
-    let publisher = running.stop().await;
-    everything_arrives(&a, &b, &publisher, &witness).await;
-    common::finish(a, b).await;
 }

@@ -18,13 +18,6 @@ async fn a_leader_that_steps_down_every_two_seconds_is_not_seen_by_consumers() {
     step_down(None).await;
 }
 
-/// The server does not say then that nobody has taken a message.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-release"]
-async fn nor_is_it_while_somebody_listens_to_all_subjects() {
-    step_down(Some(">")).await;
-}
-
 async fn step_down(listened: Option<&'static str>) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     // Nothing could be taken out again.
@@ -49,4 +42,15 @@ async fn step_down(listened: Option<&'static str>) {
     assert!(steps > 4, "{steps} of 8 leaders stepped down");
     everything_arrives(&a, &b, &publisher, &witness).await;
     common::finish(a, b).await;
+}
+
+mod release {
+    use super::*;
+
+    /// The server does not say then that nobody has taken a message.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs NATS clusters: make test-release"]
+    async fn step_down_with_wildcard_subscriber() {
+        step_down(Some(">")).await;
+    }
 }

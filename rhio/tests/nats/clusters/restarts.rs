@@ -28,42 +28,12 @@ async fn restart(cluster: &mut Cluster, index: usize, end: End) {
     server.restart().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-release"]
-async fn servers_of_both_sides_are_started_anew_and_no_log_begins() {
-    let (mut a, mut b) = tokio::join!(three("a"), three("b"));
-    connect(&mut a, &mut b, json!({})).await;
-    // One who may read it, too, and is away all the while.
-    let mut late = Cluster::new("late").await;
-    expect_outages(&mut late);
-    late.create_stream("S", &["s.>"]).await;
-    testkit::link(&mut a, &mut late);
-    late.subscribe("s.>", "S", &a);
-    let witness = Witness::of(&b.client().await, "S");
-    start(&mut a, &mut b).await;
-    let running = a.publisher(&["s.a", "s.b"]).await.run(300);
-    wait_for_some(&b).await;
-    for index in 0..3 {
-        restart(&mut a, index, End::Term).await;
-        restart(&mut b, index, if index == 0 { End::LameDuck } else { End::Term }).await;
-    }
-    let publisher = running.stop().await;
-    everything_arrives(&a, &b, &publisher, &witness).await;
-    assert_eq!(logs_begun(&a), 1, "a restart of a server is no reason for another log");
-    let loud = [&a, &b].map(|cluster| cluster.rhio.logs().iter().filter(|line| line.is_loud()).count());
-    assert!(loud.iter().all(|loud| *loud < 60), "{loud:?} loud lines");
-    late.start().await;
-    a.check("S", "s.>", &late, "S").await.until_clean(SETTLED).await.assert_clean();
-    common::finish(a, b).await;
-    late.rhio.finish().await;
-}
-
 async fn wait_for_some(b: &Cluster) {
     eventually!(SOON, "the first messages", b.stream_len("S").await > 100);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-release"]
+#[ignore = "needs NATS clusters: make test-all"]
 async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_start() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
@@ -84,31 +54,6 @@ async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_star
     restart(&mut b, 1, End::Kill).await;
     let publisher = running.stop().await;
     everything_arrives(&a, &b, &publisher, &witness).await;
-    common::finish(a, b).await;
-}
-
-/// `scripts/nats-matrix` runs this on NATS 2.10, which places a third of all new consumers on the missing server.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs NATS clusters: make test-release"]
-async fn many_publications_start_while_a_server_is_down() {
-    let (mut a, mut b) = tokio::join!(three("a"), Cluster::new("b"));
-    expect_outages(&mut b);
-    a.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
-    b.create_stream("S", &["s.>"]).await;
-    testkit::link(&mut a, &mut b);
-    let subjects = ["s.0", "s.1", "s.2", "s.3", "s.4", "s.5", "s.6", "s.7", "s.8"];
-    subjects.iter().for_each(|subject| a.publish(subject, "S"));
-    b.subscribe("s.>", "S", &a);
-    start(&mut a, &mut b).await;
-    a.publisher(&subjects).await.publish(9).await;
-    eventually!(SETTLED, "the first messages", b.stream_len("S").await == 9);
-    a.rhio.terminate().await;
-    a.publisher(&subjects).await.publish(90).await;
-    a.until_replicated(&a.client().await, &STREAMS).await;
-    a.server(2).kill();
-    a.rhio.start().await;
-    eventually!(2 * SETTLED, "the messages of all publications", b.stream_len("S").await >= 99);
-    assert_eq!(b.stream_len("S").await, 99);
     common::finish(a, b).await;
 }
 
@@ -205,4 +150,63 @@ async fn a_stream_is_scaled_and_moved_while_it_is_written_to() {
     let publisher = running.stop().await;
     everything_arrives(&a, &b, &publisher, &witness).await;
     common::finish(a, b).await;
+}
+
+mod release {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs NATS clusters: make test-release"]
+    async fn servers_of_both_sides_are_started_anew_and_no_log_begins() {
+        let (mut a, mut b) = tokio::join!(three("a"), three("b"));
+        connect(&mut a, &mut b, json!({})).await;
+        // One who may read it, too, and is away all the while.
+        let mut late = Cluster::new("late").await;
+        expect_outages(&mut late);
+        late.create_stream("S", &["s.>"]).await;
+        testkit::link(&mut a, &mut late);
+        late.subscribe("s.>", "S", &a);
+        let witness = Witness::of(&b.client().await, "S");
+        start(&mut a, &mut b).await;
+        let running = a.publisher(&["s.a", "s.b"]).await.run(300);
+        wait_for_some(&b).await;
+        for index in 0..3 {
+            restart(&mut a, index, End::Term).await;
+            restart(&mut b, index, if index == 0 { End::LameDuck } else { End::Term }).await;
+        }
+        let publisher = running.stop().await;
+        everything_arrives(&a, &b, &publisher, &witness).await;
+        assert_eq!(logs_begun(&a), 1, "a restart of a server is no reason for another log");
+        let loud = [&a, &b].map(|cluster| cluster.rhio.logs().iter().filter(|line| line.is_loud()).count());
+        assert!(loud.iter().all(|loud| *loud < 60), "{loud:?} loud lines");
+        late.start().await;
+        a.check("S", "s.>", &late, "S").await.until_clean(SETTLED).await.assert_clean();
+        common::finish(a, b).await;
+        late.rhio.finish().await;
+    }
+
+    /// `scripts/nats-matrix` runs this on NATS 2.10, which places a third of all new consumers on the missing server.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs NATS clusters: make test-release"]
+    async fn many_publications_start_while_a_server_is_down() {
+        let (mut a, mut b) = tokio::join!(three("a"), Cluster::new("b"));
+        expect_outages(&mut b);
+        a.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
+        b.create_stream("S", &["s.>"]).await;
+        testkit::link(&mut a, &mut b);
+        let subjects = ["s.0", "s.1", "s.2", "s.3", "s.4", "s.5", "s.6", "s.7", "s.8"];
+        subjects.iter().for_each(|subject| a.publish(subject, "S"));
+        b.subscribe("s.>", "S", &a);
+        start(&mut a, &mut b).await;
+        a.publisher(&subjects).await.publish(9).await;
+        eventually!(SETTLED, "the first messages", b.stream_len("S").await == 9);
+        a.rhio.terminate().await;
+        a.publisher(&subjects).await.publish(90).await;
+        a.until_replicated(&a.client().await, &STREAMS).await;
+        a.server(2).kill();
+        a.rhio.start().await;
+        eventually!(2 * SETTLED, "the messages of all publications", b.stream_len("S").await >= 99);
+        assert_eq!(b.stream_len("S").await, 99);
+        common::finish(a, b).await;
+    }
 }

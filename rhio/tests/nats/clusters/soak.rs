@@ -155,44 +155,48 @@ impl Drop for World {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "half an hour: make soak"]
-async fn everything_fails_at_random_in_two_clusters_of_three() {
-    let seconds = number("RHIO_CRASH_SECONDS").unwrap_or(1800);
-    let seed = number("RHIO_CRASH_SEED").unwrap_or_else(fresh);
-    println!("RHIO_CRASH_SEED={seed} RHIO_CRASH_SECONDS={seconds}");
-    let (mut dice, mut world) = (Dice(seed), World::new().await);
-    let mut witnesses = Vec::new();
-    for cluster in &world.clusters {
-        witnesses.push(Witness::of(&cluster.client().await, "S"));
-    }
-    while world.begun.elapsed() < Duration::from_secs(seconds) {
-        let mut running: Vec<Running> = Vec::new();
-        for (cluster, subject) in world.clusters.iter().zip(["s.a", "s.b"]) {
-            running.push(cluster.publisher(&[subject, "s.both"]).await.sizes(20..=2000).run(PER_SECOND));
+mod manual {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "half an hour: make soak"]
+    async fn everything_fails_at_random_in_two_clusters_of_three() {
+        let seconds = number("RHIO_CRASH_SECONDS").unwrap_or(1800);
+        let seed = number("RHIO_CRASH_SEED").unwrap_or_else(fresh);
+        println!("RHIO_CRASH_SEED={seed} RHIO_CRASH_SECONDS={seconds}");
+        let (mut dice, mut world) = (Dice(seed), World::new().await);
+        let mut witnesses = Vec::new();
+        for cluster in &world.clusters {
+            witnesses.push(Witness::of(&cluster.client().await, "S"));
         }
-        let end = Instant::now() + ROUND.min(Duration::from_secs(seconds));
-        while Instant::now() < end {
-            tokio::time::sleep(dice.millis(50, 3_000)).await;
-            world.strike(&mut dice).await;
-            world.recover(false).await;
+        while world.begun.elapsed() < Duration::from_secs(seconds) {
+            let mut running: Vec<Running> = Vec::new();
+            for (cluster, subject) in world.clusters.iter().zip(["s.a", "s.b"]) {
+                running.push(cluster.publisher(&[subject, "s.both"]).await.sizes(20..=2000).run(PER_SECOND));
+            }
+            let end = Instant::now() + ROUND.min(Duration::from_secs(seconds));
+            while Instant::now() < end {
+                tokio::time::sleep(dice.millis(50, 3_000)).await;
+                world.strike(&mut dice).await;
+                world.recover(false).await;
+            }
+            world.recover(true).await;
+            for publisher in running {
+                publisher.stop().await;
+            }
+            let (healed, arrived) = (Instant::now(), world.settle().await);
+            // What a consumer was given and what the stream holds now are the same: nothing was taken out again.
+            for (cluster, witness) in world.clusters.iter().zip(&witnesses) {
+                let held = cluster.stream_len("S").await as usize;
+                let seen = witness.until(held, SETTLED).await.len();
+                assert_eq!(seen, held, "a consumer of {} saw what is not there any more", cluster.rhio.name());
+            }
+            let minutes = world.begun.elapsed().as_secs_f64() / 60.0;
+            println!(
+                "{minutes:.1} min: {} faults, {arrived} arrived, {:.1?} after the last",
+                world.faults,
+                healed.elapsed()
+            );
         }
-        world.recover(true).await;
-        for publisher in running {
-            publisher.stop().await;
-        }
-        let (healed, arrived) = (Instant::now(), world.settle().await);
-        // What a consumer was given and what the stream holds now are the same: nothing was taken out again.
-        for (cluster, witness) in world.clusters.iter().zip(&witnesses) {
-            let held = cluster.stream_len("S").await as usize;
-            let seen = witness.until(held, SETTLED).await.len();
-            assert_eq!(seen, held, "a consumer of {} saw what is not there any more", cluster.rhio.name());
-        }
-        let minutes = world.begun.elapsed().as_secs_f64() / 60.0;
-        println!(
-            "{minutes:.1} min: {} faults, {arrived} arrived, {:.1?} after the last",
-            world.faults,
-            healed.elapsed()
-        );
     }
 }
