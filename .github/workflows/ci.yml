@@ -29,25 +29,12 @@ jobs:
         with:
           persist-credentials: false
 
-      - name: Install the Rust that Cargo.toml asks for
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --component rustfmt --component clippy
-          rustup default "$version"
+      - uses: ./.github/actions/tools
 
       # Dependencies only. Also turns off incremental compilation, which costs disk and saves nothing here.
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
-
-      # The chart's check unpacks promtool from a package, which needs current lists.
-      - run: sudo apt-get update -q
-
-      # Kubernetes and some test servers come from conda-forge. The runner has conda.
-      - name: Install micromamba
-        run: |
-          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/micromamba" --override-channels --channel conda-forge micromamba
-          sudo ln -s "$RUNNER_TEMP/micromamba/bin/micromamba" /usr/local/bin/micromamba
 
       # As the runner's user: `make test-extra` uses sudo only to run test binaries that are already built. The runner's
       # Chrome is named because Ubuntu's chromium package is only a stub for a snap.

@@ -57,10 +57,16 @@ jobs:
       contents: read
     uses: ./.github/workflows/ci.yml
 
+  test-release:
+    needs: version
+    permissions:
+      contents: read
+    uses: ./.github/workflows/test-release.yml
+
   # Each platform on a machine of its kind, by digest; no tag shows it before all of them are there.
   image:
     name: image (${{ matrix.arch }})
-    needs: [version, test]
+    needs: [version, test, test-release]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     permissions:
@@ -199,7 +205,7 @@ jobs:
   # For any CPython from 3.9 on.
   wheel:
     name: wheel (${{ matrix.arch }})
-    needs: [version, test]
+    needs: [version, test, test-release]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     permissions:

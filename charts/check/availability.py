@@ -1,15 +1,13 @@
 """Replicas, update strategy, scheduling and hooks, as rendered."""
 
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import yaml
-from common import CHART, KUBERNETES, ROOT, check, say
+from common import CHART, KUBERNETES, check, say
 from rendering import Chart, only
 
-RELEASED = "1b73891"
 ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
 
 
@@ -44,7 +42,7 @@ def replicas(chart: Chart) -> None:
         variables = only(objects, "Deployment")["spec"]["template"]["spec"]["containers"][0]["env"]
         check({"name": "RHIO_HA__ENABLED", "value": "true"} in variables, f"{count} replicas run without the lease")
         config = yaml.safe_load(only(objects, "ConfigMap")["data"]["config.yaml"])
-        check(("ha" in config) == (count > 1), f"a pod of {RELEASED} must be able to start with one replica only")
+        check(("ha" in config) == (count > 1), "a pod of 0.2 must be able to start with one replica only")
     say("updates roll and tolerations are short, unless a ReadWriteOnce claim is mounted")
 
 
@@ -90,20 +88,19 @@ def determinism(chart: Chart) -> None:
 
 def reused_values(chart: Chart, work: Path) -> None:
     """`helm upgrade --reuse-values` renders the new templates with the old chart's defaults."""
-    command = ["git", "-c", f"safe.directory={ROOT}", "show", f"{RELEASED}:charts/rhio/values.yaml"]
-    old = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    check(old.returncode == 0, f"cannot read the values of {RELEASED}; a shallow clone lacks them:\n{old.stderr}")
     copy = work / "reused"
     shutil.copytree(CHART, copy)
-    (copy / "values.yaml").write_text(old.stdout)
-    done = chart.run("template", "link", copy, "--kube-version", KUBERNETES[-1], "--is-upgrade")
-    check(done.returncode == 0, f"the values of {RELEASED} are refused:\n{done.stderr}")
-    objects = [item for item in yaml.safe_load_all(done.stdout) if item]
-    deployment = only(objects, "Deployment")
-    found = (deployment["spec"]["replicas"], deployment["spec"]["strategy"], toleration_seconds(deployment))
-    check(found == (1, ROLLING, [10, 10]), f"with the values of {RELEASED}: {found}")
-    check(sum(item["kind"] == "Job" for item in objects) == 2, f"the values of {RELEASED} turn a hook off")
-    say(f"the values of {RELEASED} get the new defaults")
+    for version in ("0.2.0", "0.3.0"):
+        shutil.copy(CHART / "ci" / "released" / f"{version}.yaml", copy / "values.yaml")
+        image = ("--set", "image.repository=registry.example.org/rhio") if version != "0.2.0" else ()
+        done = chart.run("template", "link", copy, "--kube-version", KUBERNETES[-1], "--is-upgrade", *image)
+        check(done.returncode == 0, f"the values of {version} are refused:\n{done.stderr}")
+        objects = [item for item in yaml.safe_load_all(done.stdout) if item]
+        deployment = only(objects, "Deployment")
+        found = (deployment["spec"]["replicas"], deployment["spec"]["strategy"], toleration_seconds(deployment))
+        check(found == (1, ROLLING, [10, 10]), f"with the values of {version}: {found}")
+        check(sum(item["kind"] == "Job" for item in objects) == 2, f"the values of {version} turn a hook off")
+    say("the values of released charts get the new defaults")
 
 
 def examples(chart: Chart) -> None:
