@@ -52,7 +52,8 @@ test-compat: ## Runs only the tests beside released versions, and cargo-semver-c
 .PHONY: state-fixtures
 state-fixtures: servers ## Records rhio/tests/fixtures/state again with the released versions
 	@scripts/released
-	@RHIO_TEST_WRITE_FIXTURES=1 scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
+	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
+	@RHIO_TEST_WRITE_FIXTURES=1 scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
 
 # T is a part of the name, such as T=random or T=power_cut::readers. MINIO=1 installs MinIO first.
 .PHONY: test-one

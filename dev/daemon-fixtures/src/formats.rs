@@ -1,9 +1,10 @@
 //! State that other versions of rhio have left.
 //!
-//! [`streams`] and [`buckets`] each have a scenario in two halves: a released daemon runs the first, and the current one must
+//! Each module has a scenario in two halves: a released daemon runs the first, and the current one must
 //! finish it. Between them the state is kept in `rhio/tests/fixtures/state/<commit>`.
 
 pub mod buckets;
+pub mod features;
 mod store;
 pub mod streams;
 

@@ -3,7 +3,7 @@
 use common::buckets::{
     Kind, content, delete, keys, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
-use common::formats::{SAYS_SO, buckets, fixture, use_unknown_format};
+use common::formats::{SAYS_SO, buckets, features, fixture, use_unknown_format};
 use common::{SOON, counted, finish, start};
 
 #[tokio::test]
@@ -47,4 +47,14 @@ async fn state_written_by_f4e52a8_is_continued() {
 #[tokio::test]
 async fn state_written_by_1b73891_is_continued() {
     buckets::resume(&fixture("1b73891")).await;
+}
+
+#[tokio::test]
+async fn state_written_by_30392df9_is_continued() {
+    buckets::resume(&fixture("30392df9")).await;
+}
+
+#[tokio::test]
+async fn the_collection_votes_receipts_pins_pause_and_peer_of_30392df9_are_continued() {
+    features::resume(&fixture("30392df9")).await;
 }

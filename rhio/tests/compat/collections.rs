@@ -1,17 +1,18 @@
-//! A collection whose member runs a release without collections.
+//! Collections with a member that runs a released version.
 
 use common::SOON;
 use common::buckets::Kind;
+use common::formats::features::{TOKEN, count_visit, wait_for_visits};
 use serde_json::json;
 use testkit::eventually;
 
-use crate::versions::{Version, cluster};
+use crate::versions::{Version, cluster, switch};
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-release"]
 async fn a_member_with_an_older_release_is_reported_and_keeps_replicating() {
     let (mut new, mut old) =
-        tokio::join!(cluster("new", Kind::Folder, Version::Current), cluster("old", Kind::Folder, Version::Previous));
+        tokio::join!(cluster("new", Kind::Folder, Version::Current), cluster("old", Kind::Folder, Version::V0_2));
     testkit::link(&mut new, &mut old);
     tokio::join!(new.create_stream("S", &["s.>"]), old.create_stream("S", &["s.>"]));
     new.publish("s.>", "S");
@@ -27,4 +28,24 @@ async fn a_member_with_an_older_release_is_reported_and_keeps_replicating() {
     common::publish(&new, "s.1", &[], "one").await;
     common::wait_for_records(&old, "S", 1).await;
     common::finish(new, old).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_collection_converges_through_an_upgrade_and_a_rollback() {
+    let (mut a, mut b) =
+        tokio::join!(cluster("a", Kind::Folder, Version::Current), cluster("b", Kind::Folder, Version::V0_3));
+    testkit::link(&mut a, &mut b);
+    let members = [a.rhio.public_key(), b.rhio.public_key()];
+    let collections = json!([{"name": "users", "members": members, "resolve": {"visits": "sum"}}]);
+    for member in [&mut a, &mut b] {
+        member.rhio.config.extra = format!("collections: {collections}\napi: {{ token: {TOKEN} }}");
+    }
+    a.start().await;
+    for (round, version) in (1..).zip([Version::V0_3, Version::Current, Version::V0_3]) {
+        switch(&mut b, version).await;
+        tokio::join!(count_visit(&a), count_visit(&b));
+        tokio::join!(wait_for_visits(&a, 2 * round), wait_for_visits(&b, 2 * round));
+    }
+    common::finish(a, b).await;
 }

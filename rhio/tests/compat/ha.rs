@@ -1,19 +1,19 @@
-//! Replicas with a lease beside `1b73891`, which has none.
+//! Replicas with a lease beside released versions. 0.2 has no lease.
 
 use common::ha::{Fault, assert_replicated, flows, site, upgrade_to_replicas};
 use common::replicating_pair;
 
-use crate::versions::Version;
+use crate::versions::{Version, with_each_release};
 
 #[tokio::test]
 #[ignore = "too slow for CI: make test-release"]
 async fn replicas_stay_standby_beside_a_released_process_and_then_take_over() {
-    upgrade_to_replicas(replicating_pair().await, Some(&Version::Previous.binary())).await;
+    upgrade_to_replicas(replicating_pair().await, Some(&Version::V0_2.binary())).await;
 }
 
-async fn replicates_with_a_released_peer(is_only_through_a_standby: bool) {
+async fn replicates_with_a_released_peer(old: Version, is_only_through_a_standby: bool) {
     let (mut a, mut b) = replicating_pair().await;
-    b.rhio = b.rhio.replica("released").binary(Version::Previous.binary()).build();
+    b.rhio = b.rhio.replica("released").binary(old.binary()).build();
     a.rhio.config.nodes = vec![if is_only_through_a_standby { common::by_key(&b) } else { b.rhio.as_node() }];
     tokio::join!(a.create_stream("T", &["t.>"]), b.create_stream("T", &["t.>"]));
     b.publish("t.>", "T");
@@ -30,8 +30,8 @@ async fn replicates_with_a_released_peer(is_only_through_a_standby: bool) {
     // The second failover makes the first standby a standby again.
     for fault in [Fault::Kill, Fault::Terminate] {
         let started = std::time::Instant::now();
-        let (old, _) = a.fail_over(fault).await;
-        a.replicas[old].recover().await;
+        let (former, _) = a.fail_over(fault).await;
+        a.replicas[former].recover().await;
         tokio::join!(flows(&there, &b, "S"), flows(&back, &a, "T"));
         println!("{fault:?}: {:?}", started.elapsed());
     }
@@ -41,14 +41,15 @@ async fn replicates_with_a_released_peer(is_only_through_a_standby: bool) {
     tokio::join!(a.finish(), b.rhio.finish());
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn a_released_peer_replicates_both_ways_across_failovers() {
-    replicates_with_a_released_peer(false).await;
+async fn a_released_peer_replicates_both_ways_across_failovers(old: Version) {
+    replicates_with_a_released_peer(old, false).await;
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn a_released_peer_that_knows_only_a_standby_replicates_both_ways() {
-    replicates_with_a_released_peer(true).await;
+async fn a_released_peer_that_knows_only_a_standby_replicates_both_ways(old: Version) {
+    replicates_with_a_released_peer(old, true).await;
 }
+
+with_each_release!(
+    a_released_peer_replicates_both_ways_across_failovers,
+    a_released_peer_that_knows_only_a_standby_replicates_both_ways
+);

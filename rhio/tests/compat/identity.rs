@@ -5,10 +5,10 @@ use common::buckets::Kind;
 use common::{delete_stream, expect_outages, finish, start, wait_for_commits};
 use testkit::{Cluster, link};
 
-use crate::versions::{Version, cluster};
+use crate::versions::{Version, cluster, with_each_release};
 
-async fn subscriber(name: &str, author: &mut Cluster) -> Cluster {
-    let mut subscriber = cluster(name, Kind::Folder, Version::Previous).await;
+async fn subscriber(old: Version, name: &str, author: &mut Cluster) -> Cluster {
+    let mut subscriber = cluster(name, Kind::Folder, old).await;
     subscriber.create_stream("S", &["s.>"]).await;
     link(author, &mut subscriber);
     subscriber.subscribe("s.>", "S", author);
@@ -17,22 +17,20 @@ async fn subscriber(name: &str, author: &mut Cluster) -> Cluster {
 }
 
 /// A current author whose released subscriber has messages 0 to 99.
-async fn replicated() -> (Cluster, Cluster) {
+async fn replicated(old: Version) -> (Cluster, Cluster) {
     let mut a = cluster("a", Kind::Folder, Version::Current).await;
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
     expect_outages(&mut a);
-    let mut b = subscriber("b", &mut a).await;
+    let mut b = subscriber(old, "b", &mut a).await;
     start(&mut a, &mut b).await;
     send(&a, 0..100).await;
     wait_for_commits(&b, 100).await;
     (a, b)
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn a_released_subscriber_gets_each_message_of_a_restored_source_once() {
-    let (mut a, b) = replicated().await;
+async fn a_released_subscriber_gets_each_message_of_a_restored_source_once(old: Version) {
+    let (mut a, b) = replicated(old).await;
     let older = backup(&a, "S").await;
     restore(&a, &older).await;
     send(&a, 100..130).await;
@@ -52,11 +50,9 @@ async fn a_released_subscriber_gets_each_message_of_a_restored_source_once() {
     finish(a, b).await;
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn released_subscribers_get_the_history_once_after_a_failback() {
-    let (mut a, mut standby) = replicated().await;
-    let mut existing = subscriber("existing", &mut a).await;
+async fn released_subscribers_get_the_history_once_after_a_failback(old: Version) {
+    let (mut a, mut standby) = replicated(old).await;
+    let mut existing = subscriber(old, "existing", &mut a).await;
     existing.start().await;
     wait_for_commits(&existing, 100).await;
     a.rhio.kill();
@@ -64,9 +60,14 @@ async fn released_subscribers_get_the_history_once_after_a_failback() {
     delete_stream(&a, "RHIO").await;
     send(&standby, 100..130).await;
     restore(&a, &backup(&standby, "S").await).await;
-    let mut late = subscriber("late", &mut a).await;
+    let mut late = subscriber(old, "late", &mut a).await;
     start(&mut a, &mut late).await;
     send(&a, 130..131).await;
     tokio::join!(holds(&existing, 0..131), holds(&late, 0..131));
     finish(a, late).await;
 }
+
+with_each_release!(
+    a_released_subscriber_gets_each_message_of_a_restored_source_once,
+    released_subscribers_get_the_history_once_after_a_failback
+);

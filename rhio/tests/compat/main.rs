@@ -13,6 +13,7 @@ mod fixtures;
 mod ha;
 mod identity;
 mod mixed;
+mod queues;
 mod receipts;
 mod upgrades;
 mod versions;

@@ -1,11 +1,11 @@
-//! Current nodes and `1b73891` nodes in one network.
+//! Current nodes and released nodes in one network.
 
 use common::buckets::{Kind, content, delete, put, wait_for_keys, wait_for_object, wait_until_gone};
 use common::{SOON, by_key, finish, start, wait_for_commits};
 use testkit::{Cluster, eventually};
 
-use crate::versions::Version::{self, Current, Previous};
-use crate::versions::cluster;
+use crate::versions::Version::{self, Current};
+use crate::versions::{cluster, with_each_release};
 
 /// Empty, below one chunk group, with a hash tree, and uploaded in parts.
 const OBJECTS: [(&str, usize); 4] = [("empty", 0), ("small", 100), ("tree", 200_000), ("parts", (9 << 20) + 5)];
@@ -34,10 +34,8 @@ async fn assert_replicated(author: &Cluster, filter: &str, reader: &Cluster, cou
     assert_eq!(report.arrived, count);
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn messages_and_objects_replicate_in_both_directions() {
-    let (mut a, mut b) = tokio::join!(cluster("old", Kind::Versity, Previous), cluster("new", Kind::Versity, Current));
+async fn messages_and_objects_replicate_in_both_directions(old: Version) {
+    let (mut a, mut b) = tokio::join!(cluster("old", Kind::Versity, old), cluster("new", Kind::Versity, Current));
     testkit::link(&mut a, &mut b);
     for (cluster, subject) in [(&mut a, "s.a"), (&mut b, "s.b")] {
         cluster.create_stream("S", &["s.>"]).await;
@@ -64,7 +62,7 @@ async fn messages_and_objects_replicate_in_both_directions() {
         wait_for_object(reader, "inbox", "small", b"overwritten").await;
         wait_until_gone(reader, "inbox", "tree").await;
 
-        // The released node has no delta transfer.
+        // 0.2 has no delta transfer.
         let appended = content(seed, 10 << 20);
         put(author, "out", "parts", appended.clone()).await;
         wait_for_object(reader, "inbox", "parts", &appended).await;
@@ -72,10 +70,8 @@ async fn messages_and_objects_replicate_in_both_directions() {
     finish(a, b).await;
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn narrowing_a_publication_deletes_nothing_at_an_old_subscriber() {
-    let (mut a, mut b) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, Previous));
+async fn narrowing_a_publication_deletes_nothing_at_an_old_subscriber(old: Version) {
+    let (mut a, mut b) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, old));
     testkit::link(&mut a, &mut b);
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
     a.publish_bucket("out");
@@ -147,14 +143,17 @@ async fn through_a_replica(ends: Version, middle: Version) {
     tokio::join!(author.rhio.finish(), replica.rhio.finish(), reader.rhio.finish());
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn a_new_replica_serves_an_old_author_to_an_old_reader() {
-    through_a_replica(Previous, Current).await;
+async fn a_new_replica_serves_an_old_author_to_an_old_reader(old: Version) {
+    through_a_replica(old, Current).await;
 }
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn an_old_replica_serves_a_new_author_to_a_new_reader() {
-    through_a_replica(Current, Previous).await;
+async fn an_old_replica_serves_a_new_author_to_a_new_reader(old: Version) {
+    through_a_replica(Current, old).await;
 }
+
+with_each_release!(
+    messages_and_objects_replicate_in_both_directions,
+    narrowing_a_publication_deletes_nothing_at_an_old_subscriber,
+    a_new_replica_serves_an_old_author_to_an_old_reader,
+    an_old_replica_serves_a_new_author_to_a_new_reader
+);

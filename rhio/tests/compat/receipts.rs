@@ -3,14 +3,13 @@
 use common::buckets::Kind;
 use common::{finish, publish, start, wait_for_records};
 
-use crate::versions::Version::{Current, Previous};
+use crate::versions::Version::{Current, V0_2};
 use crate::versions::cluster;
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-release"]
 async fn an_old_peer_replicates_and_shows_as_not_supporting_receipts() {
-    let (mut new, mut old) =
-        tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, Previous));
+    let (mut new, mut old) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, V0_2));
     testkit::link(&mut new, &mut old);
     for (cluster, subject) in [(&mut new, "s.new"), (&mut old, "s.old")] {
         cluster.create_stream("S", &["s.>"]).await;

@@ -6,8 +6,8 @@ use common::{SOON, counted, finish, start};
 use testkit::checker::{Record, Running, compare};
 use testkit::{Cluster, eventually};
 
-use crate::versions::Version::{self, Current, First, Previous};
-use crate::versions::{cluster, switch};
+use crate::versions::Version::{self, Current, V0_1};
+use crate::versions::{cluster, switch, with_each_release};
 
 /// Messages per second on each route.
 const RATE: u32 = 100;
@@ -44,7 +44,7 @@ impl Load {
         }
         let workers = Worker::start_all(&b).await;
         // f4e52a8 derived a file's version from other attributes, so each file counts as overwritten.
-        let announces_again = version == First && source == Kind::Folder;
+        let announces_again = version == V0_1 && source == Kind::Folder;
         let mut load = Self { a, b, publishers, workers, objects: 0, announces_again };
         load.put_object().await;
         load.wait_for_progress().await;
@@ -131,9 +131,9 @@ enum End {
 }
 
 /// Upgrades both nodes and rolls both back, in this order each time.
-async fn upgrade_and_roll_back(kind: Kind, order: [End; 2]) {
-    let mut load = Load::start([kind; 2], Previous).await;
-    for version in [Current, Previous] {
+async fn upgrade_and_roll_back(old: Version, kind: Kind, order: [End; 2]) {
+    let mut load = Load::start([kind; 2], old).await;
+    for version in [Current, old] {
         for end in order {
             load.switch(end, version).await;
             load.wait_for_progress().await;
@@ -145,21 +145,17 @@ async fn upgrade_and_roll_back(kind: Kind, order: [End; 2]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "too slow for CI: make test-release"]
-async fn upgrade_and_rollback_of_1b73891_with_the_author_first() {
-    upgrade_and_roll_back(Kind::Versity, [End::Author, End::Subscriber]).await;
+async fn upgrade_and_rollback_with_the_author_first(old: Version) {
+    upgrade_and_roll_back(old, Kind::Versity, [End::Author, End::Subscriber]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "too slow for CI: make test-release"]
-async fn upgrade_and_rollback_of_1b73891_with_the_subscriber_first() {
-    upgrade_and_roll_back(Kind::Folder, [End::Subscriber, End::Author]).await;
+async fn upgrade_and_rollback_with_the_subscriber_first(old: Version) {
+    upgrade_and_roll_back(old, Kind::Folder, [End::Subscriber, End::Author]).await;
 }
 
 /// Follows `docs/operations/upgrade.md`. Replication pauses while only one node is upgraded.
 async fn upgrade_the_first_release(source: Kind, [first, second]: [End; 2]) {
-    let mut load = Load::start([source, Kind::Folder], First).await;
+    let mut load = Load::start([source, Kind::Folder], V0_1).await;
     for cluster in [&mut load.a, &mut load.b] {
         cluster.rhio.allow_text(INCOMPATIBLE);
     }
@@ -188,3 +184,5 @@ async fn upgrade_of_f4e52a8_with_the_author_first() {
 async fn upgrade_of_f4e52a8_with_the_subscriber_first() {
     upgrade_the_first_release(Kind::Versity, [End::Subscriber, End::Author]).await;
 }
+
+with_each_release!(upgrade_and_rollback_with_the_author_first, upgrade_and_rollback_with_the_subscriber_first);

@@ -9,9 +9,11 @@ use testkit::{Cluster, Rhio};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     /// `f4e52a8`, the first release. It writes format 1 and does not replicate with the others.
-    First,
+    V0_1,
     /// `1b73891`.
-    Previous,
+    V0_2,
+    /// `30392df9`.
+    V0_3,
     /// The working tree.
     Current,
 }
@@ -20,8 +22,9 @@ impl Version {
     /// The released commit.
     pub fn commit(self) -> Option<&'static str> {
         match self {
-            Self::First => Some("f4e52a8"),
-            Self::Previous => Some("1b73891"),
+            Self::V0_1 => Some("f4e52a8"),
+            Self::V0_2 => Some("1b73891"),
+            Self::V0_3 => Some("30392df9"),
             Self::Current => None,
         }
     }
@@ -31,6 +34,26 @@ impl Version {
         self.commit().map_or_else(|| env!("CARGO_BIN_EXE_rhio").into(), released)
     }
 }
+
+/// Makes a test of each function for each release that replicates with the current version.
+macro_rules! with_each_release {
+    ($($test:ident),+ $(,)?) => {
+        $crate::versions::with_each_release!(@ v0_2 V0_2 $($test)+);
+        $crate::versions::with_each_release!(@ v0_3 V0_3 $($test)+);
+    };
+    (@ $module:ident $version:ident $($test:ident)+) => {
+        mod $module {
+            $(
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                #[ignore = "needs the released binary: make test-compat"]
+                async fn $test() {
+                    super::$test($crate::versions::Version::$version).await;
+                }
+            )+
+        }
+    };
+}
+pub(crate) use with_each_release;
 
 /// The executable of a released commit.
 pub fn released(commit: &str) -> PathBuf {
@@ -43,7 +66,7 @@ pub fn released(commit: &str) -> PathBuf {
 pub async fn cluster(name: &str, kind: Kind, version: Version) -> Cluster {
     let mut cluster = common::buckets::cluster(name, kind).await;
     let mut s3 = cluster.rhio.config.s3.clone().expect("buckets");
-    if version == Version::First {
+    if version == Version::V0_1 {
         // It does not know this key.
         s3.settle = None;
     }

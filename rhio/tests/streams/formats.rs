@@ -37,3 +37,8 @@ async fn state_written_by_f4e52a8_is_continued() {
 async fn state_written_by_1b73891_is_continued() {
     streams::resume(&fixture("1b73891")).await;
 }
+
+#[tokio::test]
+async fn state_written_by_30392df9_is_continued() {
+    streams::resume(&fixture("30392df9")).await;
+}

@@ -13,14 +13,14 @@ use crate::buckets::{Heard, delete, get, keys, put, sync, wait_for_keys, wait_fo
 use crate::{SOON, counted, finish, start};
 
 /// A cluster with one bucket, on an S3 server whose files can be given a modification time.
-struct Site {
-    cluster: Cluster,
+pub(super) struct Site {
+    pub cluster: Cluster,
     bucket: &'static str,
     data: TempDir,
 }
 
 impl Site {
-    async fn new(mut cluster: Cluster, bucket: &'static str) -> Self {
+    pub async fn new(mut cluster: Cluster, bucket: &'static str) -> Self {
         let data = TempDir::with_prefix("rhio-objects-").expect("a temporary folder");
         cluster.keep_in(ObjectServer::versity_at(data.path()).await);
         cluster.create_bucket(bucket).await;
@@ -32,7 +32,7 @@ impl Site {
     }
 
     /// Saves the streams, and the objects with their metadata and times.
-    async fn save(&mut self, folder: &Path) {
+    pub async fn save(&mut self, folder: &Path) {
         store::save(&mut self.cluster, folder).await;
         let (bucket, mut objects) = (self.cluster.bucket(self.bucket).expect("an S3 server"), Vec::new());
         for key in bucket.keys().await {
@@ -47,7 +47,7 @@ impl Site {
         fs::write(folder.join(format!("{}.json", self.bucket)), text).expect("it can be written");
     }
 
-    async fn restore(&mut self, folder: &Path) {
+    pub async fn restore(&mut self, folder: &Path) {
         store::restore(&mut self.cluster, folder).await;
         let bucket = self.cluster.bucket(self.bucket).expect("an S3 server");
         let saved = fs::read(folder.join(format!("{}.json", self.bucket))).expect("the saved objects");

@@ -1,0 +1,53 @@
+//! A current author's queue with released subscribers.
+
+use common::buckets::Kind;
+use common::queues::skip_at_a_replica;
+use common::{SOON, expect_outages};
+use serde_json::json;
+use testkit::{Cluster, eventually, link};
+
+use crate::versions::{Version, cluster, with_each_release};
+
+async fn three(old: Version) -> [Cluster; 3] {
+    tokio::join!(
+        cluster("a", Kind::Folder, Version::Current),
+        cluster("b", Kind::Folder, old),
+        cluster("c", Kind::Folder, old)
+    )
+    .into()
+}
+
+async fn a_job_that_was_skipped_at_a_replica_stays(old: Version) {
+    skip_at_a_replica(&mut three(old).await, false).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_job_that_was_sent_and_has_no_receipt_stays() {
+    skip_at_a_replica(&mut three(Version::V0_3).await, true).await;
+}
+
+async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgements(old: Version) {
+    let [mut a, mut b, mut c] = three(old).await;
+    a.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
+    a.publish("s.>", "S");
+    for (subscriber, subject) in [(&mut b, "s.b"), (&mut c, "s.c")] {
+        subscriber.create_stream("S", &["s.>"]).await;
+        link(&mut a, subscriber);
+        subscriber.subscribe(subject, "S", &a);
+        expect_outages(subscriber);
+    }
+    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:2");
+    tokio::join!(a.start(), b.start(), c.start());
+    a.publisher(&["s.b", "s.c"]).await.publish(100).await;
+    a.rhio.wait_exit(SOON).await.expect("it dies");
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    a.start().await;
+    eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
+    assert_eq!((b.stream_len("S").await, c.stream_len("S").await), (50, 50));
+}
+
+with_each_release!(
+    a_job_that_was_skipped_at_a_replica_stays,
+    two_subscribers_drain_it_although_the_author_missed_their_acknowledgements
+);
