@@ -30,7 +30,9 @@ fn check_drained(world: &World, problems: &mut Vec<String>) {
         return;
     }
     let stored: BTreeSet<_> = world.sites[1..].iter().flat_map(|site| site.data.from(0)).map(id_of).collect();
-    let kept = world.sites[0].data.from(0).map(id_of).filter(|id| stored.contains(id));
+    // Below a skip only a receipt releases a message, and receipts are not modelled.
+    let skipped = world.sites.iter().map(|site| site.skipped().seq.0).max().unwrap_or_default();
+    let kept = world.sites[0].data.from(skipped + 1).map(id_of).filter(|id| stored.contains(id));
     problems.extend(kept.map(|id| format!("message {id} is replicated and stays in the queue")));
 }
 
@@ -75,7 +77,7 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
         if !wanted || published.returned || seen.contains(&id) || history.removed.contains(&(reader, id)) {
             continue;
         }
-        if !published.gone {
+        if !published.gone && published.place.0 > world.sites[reader].skipped().seq.0 {
             problems.push(format!("{to} lacks message {id} of {from}"));
         } else if published.kept_by.contains(&reader) {
             problems.push(format!("{to} had message {id} of {from} and lost it"));

@@ -93,6 +93,10 @@ pub enum Broken {
     TrustDeliveryOrder,
     /// The same, and it acknowledges a message because the log has passed its sequence.
     AckByPosition,
+    /// A queue's author takes a subscriber's position for proof that it was sent the payloads.
+    TrustPosition,
+    /// A queue's author ignores a subscriber's report of skipped messages.
+    IgnoreSkips,
     /// The subscriber skips an oversized message of a queue.
     SkipOversizedInQueue,
     /// The subscriber takes one acknowledgement for a whole batch, from a stream that may drop messages.
@@ -200,6 +204,8 @@ pub struct Queue {
     pub lost_ack: u64,
     /// Every nth message cannot be replicated; 0 for none.
     pub rejected: usize,
+    /// Subscribers have `missing: skip`.
+    pub skips_missing: bool,
 }
 
 impl Queue {
@@ -328,9 +334,11 @@ impl Config {
         drawn
     }
 
-    /// Draws a run about a work queue, with one subscriber or two that split its subjects.
+    /// Draws a run about a work queue, with one subscriber, two that split its subjects, or a wide one and a narrower replica.
     pub fn draw_queues(rng: &mut Rng) -> Self {
+        let has_replicas = rng.chance(400);
         let (own, wanted): (_, &[&str]) = match rng.below(3) {
+            _ if has_replicas => ("a.>", &["a.x", "a.>"]),
             0 => (">", &[">"]),
             1 => ("a.>", &["a.>"]),
             _ => ("a.>", &["a.x", "a.y"]),
@@ -338,19 +346,30 @@ impl Config {
         let mut nodes = vec![Node { publishes: Some(filter(own)), subscriptions: vec![] }];
         nodes.extend(wanted.iter().map(|wanted| Node { publishes: None, subscriptions: vec![(0, filter(wanted))] }));
         let rate = |rng: &mut Rng| if rng.chance(700) { rng.between(1, 300) } else { 0 };
+        let skips_missing = has_replicas && rng.chance(700);
         let queue = Queue {
+            skips_missing,
             filter: filter(own),
             ack_wait: rng.between(1, 50) * SECOND / 10,
-            max_ack_pending: if rng.chance(500) { rng.between(2, 12) as usize } else { 1000 },
+            // Skipped messages fill a small consumer until an operator removes them, and the model has no operator.
+            max_ack_pending: if !has_replicas && rng.chance(500) { rng.between(2, 12) as usize } else { 1000 },
             lost_delivery: rate(rng),
             lost_ack: rate(rng),
             rejected: if rng.chance(300) { rng.between(3, 12) as usize } else { 0 },
         };
         let common = Self::draw(rng);
-        // An acknowledged message has no other copy, so nothing can bring back what a stream loses.
+        // A limit of the model: its checker expects a destination to get back what it loses, and counts every gap in the
+        // queue as a false loss. An acknowledged message has no other copy, so neither holds once a stream loses data.
         let faults = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..common.faults.clone() };
         let destination = Destination::draw(rng, &faults, false);
-        Self { nodes, faults, queue: Some(queue), destination, max_closed: MAX_CLOSED, ..common }
+        let holders = has_replicas.then(|| Holders {
+            valid_for: 10_000 * SECOND,
+            severed: Vec::new(),
+            author_leaves: false,
+            mean_revoke: 0,
+            liar: None,
+        });
+        Self { nodes, faults, holders, queue: Some(queue), destination, max_closed: MAX_CLOSED, ..common }
     }
 
     /// Draws a run about write strategies, and destinations with limits.

@@ -101,9 +101,11 @@ impl World {
         if let Ok(message) = stream.append(now, subject, vec![], payload.freeze(), None) {
             let created = stream.life;
             self.note(|| format!("an app publishes message {id} at {}, as {} on {subject}", name(site), message.seq));
+            let is_oversized = self.config.destination.max_payload.is_some_and(|max| message.payload.len() > max);
             let is_optional = match &self.config.queue {
-                Some(queue) => queue.rejects(id),
-                None => self.config.destination.max_payload.is_some_and(|max| message.payload.len() > max),
+                // A replica does not say that the source is a queue.
+                Some(queue) => queue.rejects(id) || is_oversized && self.config.holders.is_some(),
+                None => is_oversized,
             };
             self.history.publish(site, created, &message, is_optional);
             self.stored(site, Which::Data, &message);

@@ -226,7 +226,8 @@ impl History {
             return;
         }
         let held: BTreeSet<_> = sites[site].data.from(0).filter(|m| is_replica(m)).map(id_of).collect();
-        for entry in operation.records() {
+        let skipped = sites[site].skipped().seq;
+        for entry in operation.records().iter().filter(|entry| entry.position.seq > skipped) {
             let place = (*author, entry.position.seq.0, entry.position.time);
             let Some(&id) = self.places.get(&place) else { continue };
             let published = &self.published[id];

@@ -1,8 +1,14 @@
 //! What a cluster has besides rhio.
 
+use rhio_core::id::SourceSeq;
+use rhio_core::record::Position;
+
 use crate::model::bucket::Bucket;
 use crate::model::consumer::Consumer;
 use crate::model::stream::Stream;
+
+/// The state subject of [`Site::skipped`].
+pub const SKIPPED: &str = "skipped";
 
 /// A cluster's NATS server, and its bucket.
 #[derive(Debug)]
@@ -24,6 +30,13 @@ pub struct Site {
 }
 
 impl Site {
+    /// The position up to which its subscriber has skipped what replicas lacked.
+    pub fn skipped(&self) -> Position {
+        let record =
+            self.state.last_of(SKIPPED).map(|record| serde_json::from_slice(&record.payload).expect("a record"));
+        record.map(|(seq, time)| Position { seq: SourceSeq(seq), time }).unwrap_or_default()
+    }
+
     /// The id under which subscribers store their checkpoints for the users' stream.
     pub fn destination_id(&self) -> u64 {
         let alias = self.state.last_of(&alias_subject("destination", self.data.created));

@@ -159,7 +159,7 @@ fn begin(cx: &Cx, start: &Writable, mind: &Mind) -> Ingest<u64> {
         checkpoint: mind.losses.checkpoint(sealer.log()).unwrap_or_default(),
         process_started: 0,
     };
-    Ingest::new(sealer, Ledger::new(capacity, cx.now() / MS), &start.closed, source, mind.losses)
+    Ingest::new(sealer, Ledger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, mind.losses)
 }
 
 async fn try_seal(
@@ -228,7 +228,7 @@ async fn try_seal(
         if prune && cx.now() > pruned + PRUNE_EVERY {
             pruned = cx.now();
             if let Some(queue) = &queue {
-                queue.store_drained(ingest.sealer.durable()).await?;
+                queue.store_drained(ingest).await?;
             }
             prune_logs(nats, &descriptor, mind.created).await?;
             if queue.is_some() {

@@ -11,6 +11,7 @@ mod identity;
 mod queue;
 mod recover;
 mod sending;
+mod sent;
 mod serve;
 mod shared;
 mod store;

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
-use rhio_core::seal::Tail;
 use rhio_policy::publisher::Ingest;
 use rhio_policy::publisher::gaps::GapCounter;
 use rhio_policy::publisher::recovery::{Bounds, Recovery};
+use rhio_policy::queue::drained::Drained;
 use rhio_policy::queue::lookup::Evidence;
 use rhio_policy::queue::order::{Numbered, Sequenced, Sequencer, Step};
 use rhio_policy::queue::orphans::ConsumerCounts;
@@ -202,12 +202,18 @@ impl QueueReader {
     }
 
     /// Records how far the queue is drained, before the log is pruned.
-    pub async fn store_drained(&self, tail: Tail) -> Result<(), End> {
-        let first = self.nats.info(Which::Data).await?.first;
-        let mark = [first.to_be_bytes(), tail.through.time.to_be_bytes()].concat();
-        self.nats.put(DRAINED, mark.into(), None).await?;
+    pub async fn store_drained(&self, ingest: &Ingest<u64>) -> Result<(), End> {
+        let seen = ingest.ledger.drained(ingest.sealer.durable().through.time);
+        if let Some(drained) = drained(&self.nats).await?.extended(&seen) {
+            self.nats.put(DRAINED, serde_json::to_vec(&drained).expect("JSON").into(), None).await?;
+        }
         Ok(())
     }
+}
+
+async fn drained(nats: &Nats) -> Result<Drained, End> {
+    let records = nats.state(Some(DRAINED.to_owned())).await?;
+    Ok(records.last().map(|record| serde_json::from_slice(&record.payload).expect("a record")).unwrap_or_default())
 }
 
 struct Streams {
@@ -219,12 +225,8 @@ impl Evidence for Streams {
     type Error = End;
     type Cursor = VecDeque<Stored>;
 
-    async fn drained(&self) -> Result<Position, End> {
-        let marks = self.nats.state(Some(DRAINED.to_owned())).await?;
-        Ok(match marks.last().map(|mark| mark.payload.as_chunks().0) {
-            Some([seq, time]) => Position { seq: SourceSeq(u64::from_be_bytes(*seq)), time: u64::from_be_bytes(*time) },
-            _ => Position::default(),
-        })
+    async fn drained(&self) -> Result<Drained, End> {
+        drained(&self.nats).await
     }
 
     async fn seek(&self, log: LogId, seq: SourceSeq) -> Result<Self::Cursor, End> {

@@ -12,10 +12,11 @@ use rhio_core::record::SourceRecord;
 use rhio_core::seal::shown;
 use rhio_core::select::Selection;
 use rhio_core::wire::{CloseCode, Frame, LogState, Pull, Want};
-use rhio_policy::queue::LogOffset;
+use rhio_policy::queue::sent::Wanted;
 
 use super::holding;
 use super::sending::send;
+use super::sent::SentStore;
 use super::shared::{OwnLog, Shared};
 use super::store::{Stored, ops_subject, record_of, source};
 use super::take::AskedReader;
@@ -120,6 +121,7 @@ async fn serve(
     let stored = stored(nats, &own.descriptor).await.map_err(unavailable)?;
     let before = stored.iter().find(|op| op.seq().next() == pull.next).map(Operation::hash);
     let Want::Messages { filter, floors } = pull.want else { return Err(CloseCode::Protocol) };
+    let wanted = Wanted::new(&filter, &floors);
     let selection = Selection::new(filter, floors, &source(&own.descriptor).filter);
     let mut session = match Session::open((pull.next, pull.held), own.tail.head, before) {
         Ok(session) => session,
@@ -140,6 +142,8 @@ async fn serve(
             });
         }
     };
+    let mut sent =
+        SentStore::open(cx, (nats, reader), &own.descriptor, (pull.next, wanted)).await.map_err(unavailable)?;
     loop {
         if shared.borrow().generation != generation {
             return Err(CloseCode::Unavailable);
@@ -150,10 +154,8 @@ async fn serve(
         while let Some(frame) = wire.receive().map_err(|Closed| CloseCode::Done)? {
             let Frame::Applied(head) = frame else { return Err(CloseCode::Protocol) };
             session.applied(head).map_err(|Unsent| CloseCode::Protocol)?;
-            let offset = LogOffset { epoch: own.descriptor.epoch, operation: head.seq };
-            if cx.with(|w| w.config.queue.is_some())
-                && shared.borrow_mut().committed.advance(selection.filter(), offset)
-            {
+            if let Some(sent) = &sent {
+                shared.borrow_mut().committed.record(sent.acknowledged(head.seq));
                 cx.touch();
             }
         }
@@ -164,7 +166,9 @@ async fn serve(
                 let batch =
                     shared.borrow().ring.iter().find(|b| b.operation.log() == id && b.operation.seq() == seq).cloned();
                 let batch = batch.ok_or(CloseCode::Unavailable)?;
-                give(cx, wire, &selection, (&batch.operation, &batch.records));
+                give(cx, wire, &selection, sent.as_mut(), (&batch.operation, &batch.records))
+                    .await
+                    .map_err(unavailable)?;
                 session.sent(seq);
             }
             Step::Log(seq) if wire.has_room() => {
@@ -176,7 +180,7 @@ async fn serve(
                 }
                 let records = records(cx, nats, &own.descriptor, &next).await.map_err(unavailable)?;
                 if shared.borrow().generation == generation && may_read(cx, reader) {
-                    give(cx, wire, &selection, (&next, &records));
+                    give(cx, wire, &selection, sent.as_mut(), (&next, &records)).await.map_err(unavailable)?;
                     session.sent(next.seq());
                 }
             }
@@ -205,11 +209,21 @@ async fn lacks(
 }
 
 /// Sends an operation, with what a reader of less than all may hand on.
-fn give(cx: &Cx, wire: &Wire, selection: &Selection, (operation, records): (&Operation, &[SourceRecord])) {
+async fn give(
+    cx: &Cx,
+    wire: &Wire,
+    selection: &Selection,
+    sent: Option<&mut SentStore>,
+    (operation, records): (&Operation, &[SourceRecord]),
+) -> Result<(), crate::nats::Lost> {
     let selected = selection.select(operation, records);
+    if let Some(sent) = sent {
+        sent.add(operation, &selected).await?;
+    }
     let omission = selection.omission(operation, &selected).filter(|_| cx.with(|w| w.config.holders.is_some()));
     let omission = omission.map(|said| SignedOmission::sign(&cx.with(|w| w.key(cx.node)), said));
     send(wire, &selected, (operation, records), omission.as_ref());
+    Ok(())
 }
 
 async fn stored(nats: &Nats, descriptor: &LogDescriptor) -> Result<Vec<Operation>, crate::nats::Lost> {

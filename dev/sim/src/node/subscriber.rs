@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_core::apply::standing::{Copies, Standing, end, is_done, load};
-use rhio_core::apply::{Applier, Conceded, Pieces, Violation};
-use rhio_core::charter::{SignedCharter, listed};
+use rhio_core::apply::{Applier, Conceded, Pieces, Violation, Write};
+use rhio_core::charter::{SignedCharter, Trimmed, listed};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::start::startable;
 use rhio_core::providers::{Gap, Providers};
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Floor, Frame, Interest, LogState};
+use rhio_core::wire::{Floor, Frame, Interest, LogState, Slot};
 
 use super::copies::{End, Of};
 use super::store::{charter_subject, descriptor_subject, source};
@@ -20,6 +20,7 @@ use super::{holding, take};
 use crate::base::{MS, NodeId, SECOND};
 use crate::config::Broken;
 use crate::exec::Cx;
+use crate::model::site::SKIPPED;
 use crate::nats::{Nats, Request, Response, Ticket, Which};
 use crate::network::{Connection, SILENCE, Wire};
 
@@ -269,6 +270,22 @@ impl<'a> Hearing<'a> {
     }
 }
 
+/// Whether subscriptions have `missing: skip`.
+fn skips_missing(cx: &Cx) -> bool {
+    cx.with(|w| w.config.queue.as_ref().is_some_and(|queue| queue.skips_missing))
+}
+
+/// Records that messages of a queue may be skipped in or before a replica's batch.
+async fn record_skip(Of { cx, nats, .. }: &Of<'_>, write: &Write, is_incomplete: bool) -> Result<(), End> {
+    let limit = cx.with(|w| w.config.destination.max_payload.filter(|_| w.faulty && w.config.queue.is_some()));
+    let is_oversized = limit.is_some_and(|limit| write.records.iter().any(|record| record.parts.payload.len() > limit));
+    if is_oversized || is_incomplete && skips_missing(cx) {
+        let through = write.operation.through().max(cx.with(|w| w.sites[cx.node].skipped()));
+        nats.put(SKIPPED, serde_json::to_vec(&(through.seq.0, through.time)).expect("JSON").into(), None).await?;
+    }
+    Ok(())
+}
+
 /// The log that is being applied.
 struct Active {
     id: LogId,
@@ -279,6 +296,7 @@ struct Active {
     writer: Writer,
     committing: Option<Ticket>,
     last_staged: Option<Head>,
+    is_from_holder: bool,
     /// Whoever sends it may lie.
     from_liar: bool,
     /// What the provider does not have: the next one is asked when all that came before it is committed.
@@ -322,7 +340,8 @@ impl Active {
             if state.head.is_none_or(|head| head.seq < cursor.next()) {
                 return Err(End::Exhausted);
             }
-            applier = applier.fed_by_holder(conceded);
+            let trimmed = if skips_missing(cx) { Trimmed::ALL } else { conceded.trimmed };
+            applier = applier.fed_by_holder(Conceded { trimmed, ..conceded });
         }
         let liar = cx.with(|w| w.config.holders.as_ref().and_then(|holders| holders.liar));
         let from_liar = liar == Some(conn.peer);
@@ -334,7 +353,19 @@ impl Active {
         }
         let (subject, writer) = (of.subject(id), Writer::new(state, cursor.local));
         let (committing, last_staged, lacking) = (None, None, None);
-        Ok(Some(Self { id, applier, wire, subject, expected, writer, committing, last_staged, from_liar, lacking }))
+        Ok(Some(Self {
+            id,
+            applier,
+            wire,
+            subject,
+            expected,
+            writer,
+            committing,
+            last_staged,
+            is_from_holder: hearing.is_doubted,
+            from_liar,
+            lacking,
+        }))
     }
 
     /// Does what can be done now. Returns whether a commit was stored.
@@ -344,9 +375,14 @@ impl Active {
             && self.lacking.is_none()
             && let Some(frame) = self.wire.receive()?
         {
+            let lacks_records = matches!(&frame, Frame::Batch(batch) if batch.slots.contains(&Slot::Gone));
+            let expected = self.last_staged.map_or(self.applier.durable().next(), |head| head.seq.next());
             let accepted = match frame {
                 Frame::Batch(batch) => match self.applier.accept(batch) {
                     Ok(write) => {
+                        if self.is_from_holder {
+                            record_skip(of, &write, lacks_records || write.operation.seq() > expected).await?;
+                        }
                         self.last_staged = Some(write.operation.head());
                         self.writer.write(of, retry, &mut self.applier, write).await?;
                         Ok(())
