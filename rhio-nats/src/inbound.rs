@@ -1,6 +1,6 @@
 //! Subscriptions to subjects that anybody may publish to. They share one raw connection, which is made again when it is lost.
 //!
-//! async-nats can't carry them: a malformed header makes it drop its connection, and a bare CR in one makes it panic.
+//! async-nats can't carry them: a malformed header makes it drop its connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::checker::Witness;
 use testkit::{Cluster, NatsOptions, eventually, link};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 /// What apps reply. None of it is the destination's ack.
@@ -113,6 +113,49 @@ async fn replies_of_a_core_subscriber_are_not_taken_for_acks() {
         replying.abort();
         finish(a, b).await;
     }
+}
+
+/// Subscribes to `>`, and replies with this header block to every request, up to the second one to the JetStream API.
+async fn reply_to_everything(server: &str, block: &[u8]) -> std::io::Result<()> {
+    let mut app = BufReader::new(TcpStream::connect(server).await?);
+    app.write_all(b"CONNECT {\"headers\":true,\"echo\":false,\"verbose\":false}\r\nSUB > 1\r\n").await?;
+    let mut replies = 0;
+    loop {
+        let mut line = String::new();
+        assert!(app.read_line(&mut line).await? > 0, "the server closed the connection");
+        let (request, len) = match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["MSG", subject, _, inbox, len] | ["HMSG", subject, _, inbox, _, len] => (Some((subject, inbox)), len),
+            ["MSG" | "HMSG", .., len] => (None, len),
+            ["PONG"] => return Ok(()),
+            _ => continue,
+        };
+        app.read_exact(&mut vec![0; len.parse::<usize>().unwrap() + 2]).await?;
+        let Some((subject, inbox)) = request else { continue };
+        let head = format!("HPUB {inbox} {0} {0}\r\n", block.len());
+        app.write_all(&[head.as_bytes(), block, b"\r\n"].concat()).await?;
+        replies += usize::from(subject.starts_with("$JS.API."));
+        if replies == 2 {
+            app.write_all(b"PING\r\n").await?;
+        }
+    }
+}
+
+#[tokio::test]
+async fn replies_with_malformed_headers_do_not_end_the_process() {
+    let (mut a, mut b) = replicating_pair().await;
+    expect_outages(&mut a);
+    expect_outages(&mut b);
+    start(&mut a, &mut b).await;
+    let servers = [a.nats.address(), b.nats.address()];
+    for block in [&b"NATS/1.0\r\nA: x\ry\r\n\r\n"[..], b"NATS/1.0 9\r\n\xff\r\n\r\n"] {
+        let replying = servers.iter().map(|server| reply_to_everything(server, block));
+        let replied = tokio::time::timeout(SOON, futures_util::future::try_join_all(replying)).await;
+        assert!(a.rhio.is_running() && b.rhio.is_running());
+        replied.expect("rhio keeps sending requests").unwrap();
+    }
+    a.publisher(&["s.a"]).await.publish(10).await;
+    each_arrives_once(&a, &b).await;
+    finish(a, b).await;
 }
 
 #[tokio::test]
