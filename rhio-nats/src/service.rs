@@ -171,8 +171,20 @@ impl Service {
     }
 }
 
+/// The next message that is neither replicated nor a subscription's probe. A peer must not control this node through a
+/// subscription that covers the service's subjects. Cancel-safe.
+async fn next_local(messages: &mut Messages) -> Option<Message> {
+    loop {
+        let message = messages.next().await?;
+        if headers::get(message.headers(), headers::PUBLIC_KEY).is_none() && message.headers() != js::QUESTION {
+            return Some(message);
+        }
+        debug!(subject = visible(message.subject()), "ignored a request that was replicated from a peer");
+    }
+}
+
 async fn answer_discovery(inbound: Arc<Inbound>, mut requests: Messages, about: Arc<About>) {
-    while let Some(request) = requests.next().await {
+    while let Some(request) = next_local(&mut requests).await {
         let Some(subject) = request.reply() else { continue };
         let payload = Bytes::from(about.tell(request.subject()).to_string());
         if let Err(error) = inbound.reply(&Publish { subject, reply: None, headers: &[], payload: &payload }).await {
@@ -241,9 +253,9 @@ impl Drop for Requests {
 }
 
 impl Requests {
-    /// The next one; `None` when the service is over. Cancel-safe.
+    /// The next one that was not replicated; `None` when the service is over. Cancel-safe.
     pub async fn next(&mut self) -> Option<Request> {
-        let message = self.messages.next().await?;
+        let message = next_local(&mut self.messages).await?;
         let (inbound, endpoint) = (Arc::clone(&self.inbound), Arc::clone(&self.endpoint));
         Some(Request { inbound, endpoint, payload: message.shared_payload(), message, received: Instant::now() })
     }
@@ -268,11 +280,6 @@ impl Request {
     /// The subject that it was sent to.
     pub fn subject(&self) -> &[u8] {
         self.message.subject()
-    }
-
-    /// Whether rhio replicated it from another cluster.
-    pub fn is_replicated(&self) -> bool {
-        headers::get(self.message.headers(), headers::PUBLIC_KEY).is_some()
     }
 
     /// Answers.

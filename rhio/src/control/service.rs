@@ -163,11 +163,6 @@ async fn dispatch(request: &Request, overview: &Overview) {
 }
 
 async fn run_command(request: &Request, overview: &Overview, verb: Verb, as_json: bool) {
-    // A peer must not control this node through a subscription that covers these subjects. There is no reply either, because
-    // its writer would take that for the stream's acknowledgement.
-    if request.is_replicated() {
-        return debug!(command = verb.name(), "ignored a command that was replicated from a peer");
-    }
     match command::execute(overview, &request::Request { verb, payload: request.payload().clone() }, "nats").await {
         Ok(outcome) if as_json => _ = send(request, &outcome).await,
         outcome => answer(request, outcome.map(|outcome| outcome.text().to_owned())).await,
@@ -175,9 +170,6 @@ async fn run_command(request: &Request, overview: &Overview, verb: Verb, as_json
 }
 
 async fn run_vote(request: &Request, overview: &Overview, verb: VoteVerb) {
-    if request.is_replicated() {
-        return debug!(command = verb.name(), "ignored a command that was replicated from a peer");
-    }
     match votes::execute(overview, verb, request.payload()).await {
         Ok(votes) => _ = send(request, &votes).await,
         Err(failure) => answer(request, Err(failure)).await,

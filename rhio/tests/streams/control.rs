@@ -165,3 +165,40 @@ async fn a_queue_and_an_unknown_name_are_refused() {
     holds(&b, 5..6).await;
     finish(a, b).await;
 }
+
+#[tokio::test]
+async fn a_replicated_import_request_is_ignored() {
+    let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::with_folder("b"));
+    let files = tempfile::tempdir().unwrap();
+    let [private, shared] = ["private", "shared"].map(|name| {
+        std::fs::write(files.path().join(name), name).unwrap();
+        files.path().join(name).display().to_string()
+    });
+    for cluster in [&a, &b] {
+        cluster.create_stream("S", &["rhio.import"]).await;
+    }
+    link(&mut a, &mut b);
+    a.publish("rhio.import", "S");
+    b.subscribe("rhio.import", "S", &a);
+    b.create_bucket("out").await;
+    b.publish_bucket("out");
+    b.rhio.rewrite_config(|config| {
+        config.import_dirs = vec![files.path().display().to_string()];
+        config.import_bucket = Some("out".into());
+    });
+    start(&mut a, &mut b).await;
+    let (at_a, at_b) = (a.client().await, b.client().await);
+    let imports = async || {
+        let stats = at_b.request("$SRV.STATS.rhio", "".into()).await.ok()?;
+        let stats: Value = serde_json::from_slice(&stats.payload).unwrap();
+        stats["endpoints"].as_array()?.iter().find(|endpoint| endpoint["name"] == "import")?["num_requests"].as_u64()
+    };
+    eventually!(SOON, "the service", imports().await.is_some());
+    at_a.publish("rhio.import", private.into()).await.unwrap();
+    wait_for_commits(&b, 1).await;
+    at_b.publish("rhio.import", shared.into()).await.unwrap();
+    eventually!(SOON, "the local import", b.folder().join("out/shared").exists() && imports().await > Some(0));
+    assert!(!b.folder().join("out/private").exists());
+    assert_eq!(imports().await, Some(1));
+    finish(a, b).await;
+}

@@ -103,12 +103,6 @@ pub async fn serve(
 impl Server {
     async fn accept(self: Arc<Self>, collection: Arc<str>, mut requests: Requests) {
         while let Some(request) = requests.next().await {
-            // A peer must not write as this node through a subscription that covers these subjects. There is no reply either,
-            // because its writer would take that for the stream's acknowledgement.
-            if request.is_replicated() {
-                debug!(%collection, "ignored a request that was replicated from a peer");
-                continue;
-            }
             let len = request.payload().len();
             let permit = Arc::clone(&self.budget).try_acquire_many_owned((len.min(BUDGET) + OVERHEAD) as u32);
             match (check_len(len), permit) {
