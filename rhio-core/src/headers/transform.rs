@@ -4,7 +4,7 @@
 //! Behind the block's first line come three of rhio's own: [`PUBLIC_KEY`], [`OPERATION`] and [`SOURCE`]. What steered
 //! JetStream at the source must not steer it again: such a line, and any that looks like one of rhio's own, gets
 //! [`PREFIX`] put before it, and `Nats-Msg-Id:` becomes `X-Rhio-Msg-Id:`. All else stays as it is, byte for byte.
-//! `Nats-TTL` and `Nats-Rollup: sub` stay too, where the destination is to apply them.
+//! `Nats-TTL` and `Nats-Rollup: sub` stay too, where the destination is to apply them. [`MQTT_QOS`] gets the prefix as well.
 //!
 //! Where a record may only follow what was last under its subject, [`EXPECTED`] comes behind ours. It is a condition for the
 //! server, which keeps it in the message. No line of the source has that name here, so it is told apart.
@@ -22,7 +22,9 @@
 
 #![expect(clippy::indexing_slicing, reason = "cut where something was found")]
 
-use super::{CRLF, Line, MSG_ID, OPERATION, PREFIX, PUBLIC_KEY, SOURCE, VERSION, split_line};
+use std::cell::LazyCell;
+
+use super::{CRLF, Line, MSG_ID, Marks, OPERATION, PREFIX, PUBLIC_KEY, SOURCE, VERSION, split_line};
 use crate::codec::{decimal, put_decimal};
 use crate::id::{LocalSeq, OpHash, PublicKey, SourceSeq};
 use crate::record::{MAX_HEADERS_LEN, Position};
@@ -48,6 +50,10 @@ const EXPECTED: &str = "Nats-Expected-Last-Subject-Sequence";
 
 /// The header with which a message removes earlier ones.
 const ROLLUP: &str = "Nats-Rollup";
+
+/// The QoS of an MQTT publish. Above 0, a server withholds the message from MQTT subscribers with QoS 1 or 2, because they get
+/// it from the server's own MQTT stream. Only the source has it there.
+const MQTT_QOS: &[u8] = b"Nmqtt-Pub:";
 
 /// How the source's block begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -173,8 +179,13 @@ impl Stamp {
             Lifetimes::OfValues => rolls_up || !ends_a_key(block),
             Lifetimes::OfAll => true,
         };
+        // An application's signature covers `Nmqtt-Pub`. MQTT clients cannot sign.
+        let is_signed = LazyCell::new(|| Marks::of(block).is_signed);
         each_line(rest, |line, end| {
             if rolls_up && is_subject_rollup(line) {
+                out.extend_from_slice(line);
+            } else if line.starts_with(MQTT_QOS) && !*is_signed {
+                out.extend_from_slice(PREFIX.as_bytes());
                 out.extend_from_slice(line);
             } else {
                 put_line(out, line, expires);
@@ -476,6 +487,18 @@ mod tests {
         }
         assert_eq!(line("Nats-TTL: 5s", true), "Nats-TTL: 5s");
         assert_eq!(line("Nats-TTL: 500ms", true), "X-Rhio-Nats-TTL: 500ms");
+    }
+
+    #[test]
+    fn the_mqtt_qos_is_renamed_unless_signed_and_restored_from_either_name() {
+        let block = b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n";
+        let stored = |name: &str| format!("NATS/1.0\r\n{}{name}:1\r\n\r\n", added(Shape::Lines)).into_bytes();
+        assert_eq!(there(block, Lifetimes::None), stored("X-Rhio-Nmqtt-Pub"));
+        for name in ["X-Rhio-Nmqtt-Pub", "Nmqtt-Pub"] {
+            assert_eq!(restore(&stored(name)).unwrap().0, block);
+        }
+        let signed = there(b"NATS/1.0\r\nP2panda-Header: x\r\nNmqtt-Pub:1\r\n\r\n", Lifetimes::None);
+        assert!(signed.ends_with(b"\r\nNmqtt-Pub:1\r\n\r\n"));
     }
 
     #[test]

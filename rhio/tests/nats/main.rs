@@ -20,6 +20,7 @@ mod kinds;
 mod leaves;
 mod limits;
 mod losses;
+mod mqtt;
 mod neighbours;
 mod refusals;
 mod servers;
