@@ -40,6 +40,7 @@ mod history;
 mod last;
 mod lines;
 mod loops;
+mod mqtt;
 mod presence;
 mod probe;
 mod proof;

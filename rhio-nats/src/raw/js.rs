@@ -23,7 +23,9 @@ pub use trace::{Reached, Trace};
 /// What an acknowledgement of a message says.
 pub const ACK: &[u8] = b"+ACK";
 /// No stream has given this number, so a message that expects it is refused, and the refusal says which one it has.
-pub(crate) const QUESTION: &[u8] = b"NATS/1.0\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
+/// `Nmqtt-Pub` keeps the message from MQTT subscribers with QoS 1 or 2.
+pub(crate) const QUESTION: &[u8] =
+    b"NATS/1.0\r\nNmqtt-Pub:1\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
 /// Subjects of the JetStream API.
 #[derive(Clone, Debug, PartialEq, Eq)]

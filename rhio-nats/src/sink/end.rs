@@ -17,7 +17,7 @@ use super::super::raw::parse::Message;
 use super::super::state::is_missing;
 use super::acks::Outcome;
 use super::probe::{Flushed, Probe, Target};
-use super::{Sink, SinkError};
+use super::{Sink, SinkError, mqtt};
 
 /// How long an answer may take.
 const ANSWER: Duration = Duration::from_millis(500);
@@ -91,6 +91,11 @@ impl Sink {
     /// # Errors
     /// When that takes too long, or NATS does not answer.
     pub async fn settle(&self, filter: &Filter) -> Result<(), SinkError> {
+        if Box::pin(mqtt::is_used(&self.client)).await
+            && Box::pin(mqtt::flush(&self.client, &self.stream, BACKLOG)).await?
+        {
+            return Ok(());
+        }
         let Some(both) = self.subjects.iter().find_map(|captured| captured.intersection(filter)) else { return Ok(()) };
         let tokens = both.as_str().split('.').map(|token| if matches!(token, "*" | ">") { "rhio" } else { token });
         let subject = tokens.collect::<Vec<_>>().join(".");

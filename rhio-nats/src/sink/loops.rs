@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use super::acks::StreamId;
 use super::lines::SHORT;
 use super::probe::Probe;
-use super::{Sink, SinkError};
+use super::{Sink, SinkError, mqtt};
 use crate::client::Client;
 use crate::raw::exchange::AskError;
 use crate::raw::js::{AnswerError, Api, GetRequest, Reached, Single, Trace};
@@ -159,7 +159,7 @@ impl Sink {
         self.verify(earlier, None).await
     }
 
-    /// To be called before each batch is written. Traces the subjects of the first one.
+    /// To be called before each batch is written. Traces the subjects of the first one, unless MQTT clients would receive that.
     ///
     /// # Errors
     /// When the records would also reach their source stream, or the connection is gone.
@@ -168,6 +168,10 @@ impl Sink {
             return Err(SinkError::Overlap(Box::new(overlap)));
         }
         if records.is_empty() || std::mem::replace(&mut self.guard.is_traced, true) {
+            return Ok(());
+        }
+        if Box::pin(mqtt::is_used(&self.client)).await {
+            self.guard.lingers = true;
             return Ok(());
         }
         let mut traced: Vec<&[u8]> = Vec::new();

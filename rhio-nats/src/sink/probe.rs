@@ -1,6 +1,6 @@
 //! Probes: messages that take the way of the records, and that every stream refuses.
 //!
-//! From NATS 2.11 on a probe is a message trace without delivery, which no subscriber receives. A stream handles it in
+//! From NATS 2.11 on a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles it in
 //! its queue, but outside its Raft log. So a replicated stream is also sent an API request that goes through the log and
 //! changes nothing. Where either is impossible, the probe is an ordinary empty message, which core subscribers receive.
 

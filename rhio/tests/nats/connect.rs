@@ -11,7 +11,7 @@ use rhio_nats::raw::servers::Servers;
 use testkit::{NatsOptions, NatsServer, PortLease};
 
 /// What the configuration says about this server: its address, and whatever else is given.
-fn nats(server: &NatsServer, credentials: Option<Credentials>) -> Nats {
+pub(crate) fn nats(server: &NatsServer, credentials: Option<Credentials>) -> Nats {
     nats_at(&server.address(), credentials)
 }
 

@@ -5,6 +5,8 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, NatsServer, eventually, link};
 
+use crate::mqtt::{Mqtt, with_mqtt};
+
 /// Messages of the source's history.
 const HISTORY: u64 = 500;
 
@@ -130,6 +132,19 @@ async fn a_loop_is_found_under_another_stream_name_and_at_a_hub_that_cannot_be_a
 #[tokio::test]
 async fn a_loop_is_found_where_neither_side_has_a_domain() {
     looping(None, None, "S", "a second stream 'S'").await;
+}
+
+#[tokio::test]
+async fn a_loop_is_found_with_one_copy_in_an_account_with_mqtt_clients() {
+    let mut a = Cluster::with("a", domain(Some("hub")).leaf_listener(), |rhio| rhio).await;
+    let (mut b, port) = with_mqtt("b", leaf_of(&a.nats, Some("leaf"), "")).await;
+    Mqtt::connect(&port).await;
+    connect(&mut a, &mut b, "S").await;
+    until_linked(&a.nats, &b.nats).await;
+    start(&mut a, &mut b).await;
+    retries(&b, 2).await;
+    assert_eq!(a.stream_len("S").await, HISTORY + 1);
+    finish(a, b).await;
 }
 
 #[tokio::test]

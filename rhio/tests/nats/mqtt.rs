@@ -4,6 +4,10 @@ use common::{
     SOON, by_key, die_before_the_commit, expect_outages, finish, records, start, texts, wait_for_commits,
     wait_for_records,
 };
+use rhio_core::subject::Filter;
+use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::sink::Sink;
+use serde_json::json;
 use testkit::{Cluster, NatsOptions, PortLease, eventually, link};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -139,4 +143,51 @@ async fn messages_with_either_header_name_are_resumed_and_forwarded() {
     assert_eq!(texts(&forwarded), ["old", "new"]);
     assert!(forwarded.iter().all(|record| record.header("X-Rhio-Nmqtt-Pub") == Some("1")));
     finish(b, c).await;
+}
+
+/// A first start, a start after a crash with an uncommitted message, and a restart.
+async fn starts_unnoticed(retention: &str, qos: u8) {
+    let ((mut a, _at_a), (mut b, at_b)) = tokio::join!(site("a"), with_mqtt("b", NatsOptions::new()));
+    b.create_stream_with("S", &["s.>"], json!({"retention": retention})).await;
+    replicate(&mut a, &mut b);
+    let mut subscriber = Mqtt::subscriber(&at_b, qos).await;
+    common::publish(&a, "s.x", &[], "first").await;
+    die_before_the_commit(&mut a, &mut b, 1).await;
+    subscriber.gets("first").await;
+    for payload in ["after a crash", "after a restart"] {
+        b.rhio.restart().await;
+        common::publish(&a, "s.x", &[], payload).await;
+        subscriber.gets(payload).await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_qos_0_subscriber_receives_no_probe_at_a_start() {
+    starts_unnoticed("limits", 0).await;
+}
+
+#[tokio::test]
+async fn a_qos_1_subscriber_receives_no_probe_of_a_work_queue() {
+    starts_unnoticed("workqueue", 1).await;
+}
+
+/// The wait depends on how the server schedules a stream's work.
+#[tokio::test]
+async fn the_ingest_queue_is_drained_without_a_probe() {
+    let (b, at_b) = with_mqtt("b", NatsOptions::new().sync_interval("always")).await;
+    b.create_stream("S", &["s.>", "load"]).await;
+    let mut subscriber = Mqtt::subscriber(&at_b, 0).await;
+    let client = connect(&crate::connect::nats(&b.nats, None), "test", ConnectSettings::default()).await.unwrap();
+    let (filter, author) = (Filter::parse("s.>").unwrap(), b.rhio.signing_key().verifying_key().into());
+    let sink = Sink::open(&client, "S", &filter, author).await.unwrap();
+    let app = b.client().await;
+    for _ in 0..2000 {
+        app.publish("load", "".into()).await.unwrap();
+    }
+    app.request("nobody", "".into()).await.expect_err("no responders, once the server has read the messages");
+    eventually!(SOON, "the queue to drain", sink.settle(&filter).await.is_ok());
+    assert_eq!(sink.last().await.unwrap().0, 2000);
+    common::publish(&b, "s.x", &[], "end").await;
+    subscriber.gets("end").await;
 }
