@@ -10,6 +10,9 @@ pub enum Listing {
     Listed,
     /// The log has the operations for that sequence, and they do not list it.
     Unlisted,
+    /// They do not list it, but it [fits](fits_before) between what they list, and the stream replaces messages. A log lacks
+    /// the values that were overwritten before it was signed or compacted.
+    Replaced,
     /// The operations for that sequence are pruned or not available.
     Pruned,
 }
@@ -34,6 +37,14 @@ pub struct SourceEvidence {
 /// Whether a message is at or below a log's tail in both sequence and timestamp, so that the log may list it.
 pub fn precedes(message: Position, tail: Position) -> bool {
     message.seq <= tail.seq && message.time <= tail.time
+}
+
+/// Whether the stream with this id can have stored a message before `next`, the first one that its log lists from the
+/// message's sequence on.
+pub fn fits_before(message: Position, next: Position, stream_id: u64) -> bool {
+    // The id is no lower bound for a stream that was restored before it was first published.
+    let is_after_creation = message.time >= stream_id || next.time < stream_id;
+    message.seq < next.seq && message.time <= next.time && is_after_creation
 }
 
 impl SourceEvidence {
@@ -85,6 +96,17 @@ mod tests {
         let restored = evidence(1, 60, &[Listing::Pruned]);
         assert!(restored.is_same_stream());
         assert!(!SourceEvidence { has_returned: true, ..restored }.is_same_stream());
+    }
+
+    #[test]
+    fn a_replaced_value_identifies_the_stream_if_it_fits_into_the_log() {
+        assert!(evidence(1, 1, &[Listing::Replaced]).is_same_stream());
+        assert!(!evidence(1, 2, &[Listing::Replaced, Listing::Unlisted]).is_same_stream());
+        let at = |seq, time| Position { seq: SourceSeq(seq), time };
+        assert!(fits_before(at(1, 10), at(9, 90), 5));
+        assert!(fits_before(at(1, 10), at(9, 90), 100));
+        assert!(!fits_before(at(1, 10), at(9, 90), 20), "from an earlier stream of this name");
+        assert!(!fits_before(at(9, 10), at(9, 90), 5) && !fits_before(at(1, 91), at(9, 90), 5));
     }
 
     #[test]

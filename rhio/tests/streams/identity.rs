@@ -287,6 +287,47 @@ async fn a_restored_bucket_does_not_take_values_back() {
     finish(a, b).await;
 }
 
+/// The backup has only the first value of a key, and is restored while the author is stopped.
+async fn restored_first_value(is_signed: bool) {
+    let (mut a, mut b, source, copy) = buckets().await;
+    source.put("key", "1".into()).await.unwrap();
+    let older = backup(&a, "KV_K").await;
+    if is_signed {
+        start(&mut a, &mut b).await;
+        wait_for_value(&copy, "key", "1", SOON).await;
+    }
+    for value in 2..=9 {
+        source.put("key", value.to_string().into()).await.unwrap();
+    }
+    if !is_signed {
+        start(&mut a, &mut b).await;
+    }
+    wait_for_value(&copy, "key", "9", SOON).await;
+    a.rhio.terminate().await;
+    restore(&a, &older).await;
+    a.start().await;
+    source.put("other", "new".into()).await.unwrap();
+    wait_for_value(&copy, "other", "new", SOON).await;
+    assert_eq!(copy.get("key").await.unwrap().unwrap(), "9");
+
+    // An empty destination becomes equal to the source.
+    delete_stream(&b, "KV_K").await;
+    let copy = bucket(&b).await;
+    wait_for_value(&copy, "other", "new", SOON).await;
+    assert_eq!(copy.get("key").await.unwrap().unwrap(), "1");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_restored_value_that_was_signed_does_not_replace_a_later_one() {
+    restored_first_value(true).await;
+}
+
+#[tokio::test]
+async fn a_restored_value_that_was_never_signed_does_not_replace_a_later_one() {
+    restored_first_value(false).await;
+}
+
 #[tokio::test]
 async fn a_quiet_bucket_that_is_created_again_is_refilled() {
     let (mut a, mut b, source, copy) = buckets().await;

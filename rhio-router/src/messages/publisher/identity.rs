@@ -8,7 +8,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
-use rhio_identity::source::{Listing, SourceEvidence, precedes};
+use rhio_identity::source::{Listing, SourceEvidence, fits_before, precedes};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::Note;
 use rhio_nats::state::subject::StateSubject;
@@ -174,8 +174,12 @@ async fn compare(
         }
         let found = cx.state.find_by(&subject, |operation| operation.through().seq >= message.seq).await?;
         let operations = found.map(|stored| stored.operations(&cx.state)).transpose()?.unwrap_or_default();
-        let is_listed = operations.iter().flat_map(Operation::records).any(|entry| entry.position == message);
-        evidence.samples.push(if is_listed { Listing::Listed } else { Listing::Unlisted });
+        let mut listed = operations.iter().flat_map(Operation::records).map(|entry| entry.position);
+        evidence.samples.push(match listed.find(|next| next.seq >= message.seq) {
+            Some(next) if next == message => Listing::Listed,
+            Some(next) if source.info().replaces && fits_before(message, next, log.stream_id()) => Listing::Replaced,
+            _ => Listing::Unlisted,
+        });
     }
     Ok(evidence)
 }

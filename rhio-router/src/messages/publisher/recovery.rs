@@ -7,7 +7,7 @@ use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::record::Position;
-use rhio_core::seal::{self, Answer, KnownLog, Origin, OwnLog, OwnLogs, SourceEnd, Tail, Unsettled};
+use rhio_core::seal::{self, Answer, KnownLog, Origin, OwnLog, OwnLogs, SourceEnd, Tail, TailRecord, Unsettled};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_policy::publisher::recovery::Recovery;
 use tokio::time::Instant;
@@ -37,12 +37,14 @@ pub async fn find_log(
     cause: Recovery,
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
-    let (doubt, max_closed) = (cause.mismatch(), cause.max_closed());
+    let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
+    let (doubt, max_closed) = (cause.mismatch(), if is_rolled_back { 0 } else { cause.max_closed() });
     let wanted = seal::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
     let logs = Logs { cx, publication, server: cx.keeper() };
     let found = seal::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
     let (status, log) = (&publication.status, found.descriptor.id());
-    match found.origin {
+    let origin = if is_rolled_back { Origin::Begun(Unsettled::SourceForgot) } else { found.origin };
+    match origin {
         Origin::Continued => {}
         Origin::Spare => debug!(parent: status.span(), log = %log.short(), "resuming log"),
         Origin::Begun(Unsettled::First) => {
@@ -80,6 +82,22 @@ pub async fn find_log(
         }
     }
     Ok(found)
+}
+
+/// Whether the source replaces messages and was restored to before its log's end. It may hold values again that no log lists,
+/// so the logs are compacted: subscribers that are past those values skip them, and new ones get them.
+async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &Source) -> Result<bool, PublishError> {
+    if source.id() == source.created() || source.is_queue() || !source.info().replaces {
+        return Ok(false);
+    }
+    for log in cx.state.descriptors(cx.me).await?.into_iter().rev() {
+        if log.source() == Some(about)
+            && let Some((tail, _)) = own_end(cx, &log).await?
+        {
+            return Ok(matches!(seal::tail_record(&SourceStreamEnd(source), tail).await?, TailRecord::Forgotten(_)));
+        }
+    }
+    Ok(false)
 }
 
 /// This node's logs in its state stream, and the readers of one publication.
