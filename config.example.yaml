@@ -181,8 +181,8 @@
   # only at creation.
 #  state:
 #    stream: "RHIO"
-    # 1 to 5.
-#    replicas: 1
+    # 1 to 5. Default: 3 where the NATS cluster and the account have room, else 1.
+#    replicas: 3
     # "file", or "memory" (lost when the server restarts).
 #    storage: "file"
     # Size limit, for accounts that require one on every stream.

@@ -20,6 +20,7 @@ pub mod managed;
 mod polling;
 pub mod raw;
 pub mod reader;
+pub mod redundancy;
 mod refusal;
 pub mod replicas;
 pub mod scan;

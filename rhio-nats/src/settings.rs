@@ -126,7 +126,7 @@ pub struct ClientCert {
 pub struct State {
     /// Its name. Default `RHIO`.
     pub stream: String,
-    /// Its replicas, 1 to 5, for when rhio creates it. Default 1.
+    /// Its replicas, 1 to 5, for when rhio creates it. Default 0: three where the cluster and the account have room, else one.
     pub replicas: u8,
     /// Its storage, for when rhio creates it. Default file.
     pub storage: Storage,
@@ -160,7 +160,7 @@ impl Nats {
 impl Default for Nats {
     fn default() -> Self {
         let state =
-            State { stream: DEFAULT_STATE_STREAM.into(), replicas: 1, storage: Storage::default(), max_bytes: None };
+            State { stream: DEFAULT_STATE_STREAM.into(), replicas: 0, storage: Storage::default(), max_bytes: None };
         Self {
             endpoint: vec![Endpoint::default()],
             credentials: None,

@@ -64,6 +64,8 @@ pub struct StreamFacts {
     pub replaces: bool,
     /// Copies of it, 1 or more.
     pub replicas: u64,
+    /// Its server is part of a cluster.
+    pub is_clustered: bool,
     /// Nothing can be written to it.
     pub sealed: bool,
     /// It copies another stream and takes nothing else.
@@ -105,6 +107,11 @@ impl From<&Info> for StreamFacts {
                 .map(|limits| limits.inactive_threshold)
                 .filter(|threshold| !threshold.is_zero()),
             replicas: config.num_replicas.max(1) as u64,
+            // A lone leaf node reports its own name as the cluster's.
+            is_clustered: info
+                .cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.name.is_some() && cluster.name != cluster.leader),
             sealed: config.sealed,
             mirror: config.mirror.is_some(),
             messages: info.state.messages,
@@ -189,7 +196,12 @@ impl Survey {
             AccountErrorKind::JetStream(error) => AccountError::Refused(error.to_string()),
             _ => AccountError::Silent,
         })?;
-        Ok(AccountFacts::of(&account, state.replicas.into(), state.storage))
+        Ok(AccountFacts::of(&account, state.replicas.max(1).into(), state.storage))
+    }
+
+    /// Whether the streams' cluster advertises exactly two servers. A client has no other way to count them.
+    pub(crate) fn has_two_servers(&self) -> bool {
+        !self.client.is_far() && self.client.sdk.server_info().connect_urls.len() == 2
     }
 
     /// What the server says instead of answering such requests of JetStream's API as `STREAM.CREATE.S`; `None` when it lets

@@ -273,7 +273,7 @@ async fn create(client: &Client, state: &settings::State, spec: &Spec) -> Result
             "created a stream with a size limit because the account requires max_bytes"
         );
     };
-    match get_or_create(&context, &spec.config(state), on_limit).await {
+    match get_or_create(&context, &spec.config(state), Some(&state.stream), on_limit).await {
         Ok(stream) => Ok(stream),
         // Another process may have created it meanwhile.
         Err(error) => context.get_stream(name).await.map_err(|_| Error::of_creation(name, &error)),

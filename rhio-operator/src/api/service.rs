@@ -200,7 +200,7 @@ pub struct Nats {
     pub credentials_secret: Option<String>,
     /// Secret with `ca.crt`, and `tls.crt` and `tls.key` for a client certificate.
     pub tls_secret: Option<String>,
-    /// Replicas of rhio's state stream, if rhio creates it. The default is 1.
+    /// Replicas of rhio's state stream, if rhio creates it. The default is 3 where NATS has room, else 1.
     #[schemars(range(min = 1, max = 5))]
     pub state_replicas: Option<i32>,
     /// Must be null, as in the original rhio's examples. Use `credentialsSecret`.

@@ -6,9 +6,11 @@ use std::time::Duration;
 use rhio_core::subject::Filter;
 
 use crate::config::{Endpoint, State, Storage};
+use crate::control::redundancy::collection_streams;
 use crate::control::render::numbers::{bytes, count, counted};
 use rhio_nats::account::AccountFacts;
 use rhio_nats::client::Client;
+use rhio_nats::redundancy::{expected, shortfalls};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::survey::{AccountError, Retention, StreamError, StreamFacts, Survey};
 use rhio_nats::version;
@@ -75,7 +77,7 @@ async fn server(world: &World) -> CheckResult {
 
 async fn account(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let on_disk = State { storage: Storage::File, ..world.config.nats.state.clone() };
+    let on_disk = State { storage: Storage::File, ..planned(world, client).await };
     let account = match Survey::new(client, ANSWER).account(&on_disk).await {
         Ok(account) => account,
         Err(AccountError::Disabled) => return disabled(),
@@ -131,6 +133,7 @@ async fn state(world: &World) -> CheckResult {
     let found = match survey.stream(&config.stream).await {
         Ok(found) => found,
         Err(StreamError::Missing) => {
+            let config = &planned(world, client).await;
             return redundancy(world, client, config.replicas.into(), missing(&survey, config, own).await);
         }
         Err(error) => {
@@ -138,7 +141,27 @@ async fn state(world: &World) -> CheckResult {
             return forbidden.unwrap_or_else(|| CheckResult::fail(error.to_string(), "see the JetStream check"));
         }
     };
-    redundancy(world, client, found.replicas, existing(&found, own.as_deref()))
+    let result = existing(&found, own.as_deref());
+    let too_few = shortfalls(&survey, config, collection_streams(&world.config)).await.unwrap_or_default();
+    if too_few.is_empty() || result.outcome == Outcome::Fail {
+        return redundancy(world, client, found.replicas, result);
+    }
+    let details: Vec<_> = [result.detail].into_iter().chain(too_few.iter().map(ToString::to_string)).collect();
+    let commands = too_few.iter().map(|stream| stream.command(world.config.nats.domain.as_deref()));
+    let remedies: Vec<_> = result.remedy.into_iter().chain(commands).collect();
+    CheckResult::warn(details.join("; "), remedies.join("; "))
+}
+
+/// The state stream's settings, with the replicas that a new one would get.
+async fn planned(world: &World, client: &Client) -> State {
+    let config = &world.config.nats.state;
+    let is_clustered = client.is_clustered();
+    let replicas = if is_clustered || world.config.nats.domain.is_some() {
+        expected(&Survey::new(client, WHOSE), config, is_clustered).await
+    } else {
+        config.replicas.max(1)
+    };
+    State { replicas, ..config.clone() }
 }
 
 /// Adds a warning if the lease depends on one server of a NATS cluster.

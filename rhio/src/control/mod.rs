@@ -34,6 +34,7 @@ pub mod output;
 pub mod overview;
 pub mod progress;
 pub mod receipts;
+pub(crate) mod redundancy;
 pub mod remote;
 pub mod render;
 pub mod request;

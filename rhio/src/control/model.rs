@@ -141,6 +141,19 @@ pub struct Ha {
     pub term: u64,
 }
 
+/// One of rhio's own streams that has too few replicas in its NATS cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UnderReplicated {
+    /// The stream's name.
+    pub stream: String,
+    /// The replicas that it has.
+    pub replicas: u64,
+    /// The replicas that it should have.
+    pub wanted: u64,
+    /// The command that adds them.
+    pub remedy: String,
+}
+
 /// Response of `/api/v1/status` and `rhio.status`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
@@ -177,6 +190,9 @@ pub struct NodeStatus {
     /// Subjects for commands that this node's NATS user may not subscribe to, and that it therefore does not serve.
     #[serde(default)]
     pub denied_subjects: Vec<String>,
+    /// The state stream and the streams of collections, if they have too few replicas. They do not affect `health`.
+    #[serde(default)]
+    pub under_replicated: Vec<UnderReplicated>,
     /// Node health.
     pub health: Health,
     /// Known peers.

@@ -22,6 +22,7 @@ use super::health::{self, Evidence};
 use super::history::{INTERVAL, Recorder, Sample};
 use super::model;
 use super::progress::Progress;
+use super::redundancy::Redundancy;
 use super::role::{Role, RoleStatus};
 use super::running::Running;
 use super::times::rfc3339;
@@ -68,6 +69,7 @@ struct Configured {
     health_format: HealthFormat,
     /// The subscriptions that have a `local_subject`.
     mapped: Vec<SubscribeSubject>,
+    redundancy: Redundancy,
 }
 
 impl Configured {
@@ -122,6 +124,7 @@ impl Overview {
             api_token: config.api_token.clone(),
             health_format: config.health_format,
             mapped,
+            redundancy: Redundancy::new(config),
         };
         *self.configured.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configured);
     }
@@ -307,14 +310,16 @@ impl Overview {
 
     /// Everything.
     pub async fn status(&self) -> model::NodeStatus {
-        let operations = self.operation_count().await;
+        let configured = self.configured();
+        let (operations, under_replicated) =
+            tokio::join!(self.operation_count(), configured.redundancy.status(self.nats()));
         let revision = self.reload.revision().filter(|_| self.is_serving());
         let (publications, subscriptions) = (self.publications(), self.subscriptions());
         // The lists are empty if the router has stopped in between.
         let config_revision = revision.filter(|_| self.is_serving());
         let Status { peers, invites, .. } = self.snapshot();
         let peers: Vec<_> = peers.into_iter().map(describe::peer).collect();
-        let (now, configured) = (SystemTime::now(), self.configured());
+        let now = SystemTime::now();
         let invite = |(name, expires)| model::OpenInvite { name, expires: rfc3339(expires) };
         let role = self.role.get();
         let ha = model::Ha { replica: role.replica, leader: role.leader.map(|leader| leader.replica), term: role.term };
@@ -332,6 +337,7 @@ impl Overview {
             listens: self.listens.clone(),
             commands_enabled: configured.api_token.is_some(),
             denied_subjects: self.denied_subjects.read().unwrap_or_else(PoisonError::into_inner).clone(),
+            under_replicated,
             health: self.judge(&publications, &subscriptions, &peers),
             peers,
             invites: invites.into_iter().map(invite).collect(),

@@ -215,9 +215,11 @@ async fn an_account_that_has_room_for_three_replicas_alone_is_enough() {
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
     expect_outages(&mut a);
+    let default = a.rhio.config.nats_lines.clone();
+    a.rhio.rewrite_config(|config| config.nats_lines.push_str("  state: { replicas: 1 }\n"));
     let found = finding(&a, "state_stream").await;
     assert!(found["result"] == "fail" && found["remedy"].to_string().contains("nats.state.replicas"), "{found}");
-    a.rhio.rewrite_config(|config| config.nats_lines.push_str("  state: { replicas: 3 }\n"));
+    a.rhio.rewrite_config(|config| config.nats_lines = default);
     assert_eq!(finding(&a, "state_stream").await["result"], "ok");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "first").await;

@@ -34,5 +34,5 @@ pub(super) async fn get_or_create(context: &Context, wanted: &StreamConfig) -> R
             "created the state stream with a size limit because the account requires max_bytes"
         );
     };
-    creation::get_or_create(context, wanted, on_limit).await
+    creation::get_or_create(context, wanted, None, on_limit).await
 }

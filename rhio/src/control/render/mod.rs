@@ -107,8 +107,11 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         ("votes", status.validation.as_ref().map(collections::validation).unwrap_or_default()),
         ("commands", denied(&status.denied_subjects)),
     ];
+    let under_replicated = status.under_replicated.iter().map(|one| {
+        ("stream", format!("{} has {} of {} replicas: {}", one.stream, one.replicas, one.wanted, one.remedy))
+    });
     let mut lines = Vec::new();
-    for (name, fact) in facts.into_iter().filter(|(_, fact)| !fact.is_empty()) {
+    for (name, fact) in facts.into_iter().chain(under_replicated).filter(|(_, fact)| !fact.is_empty()) {
         let name = format!("{name:<9}");
         // Painted only now: colours have no width.
         let mut wrapped = wrapped(&plain(&fact), view.width, &name, "         ").into_iter();

@@ -137,6 +137,7 @@ fn idle() -> NodeStatus {
         config_revision: None,
         commands_enabled: false,
         denied_subjects: Vec::new(),
+        under_replicated: Vec::new(),
         invites: Vec::new(),
         network_id: "rhio-default-network-1".into(),
         time: "2026-01-01T03:12:00Z".into(),

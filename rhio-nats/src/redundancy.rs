@@ -1,0 +1,68 @@
+//! How many replicas rhio's own streams get, and which of them have too few.
+
+use std::fmt;
+
+use futures_util::{StreamExt, stream};
+
+use crate::creation::{FAULT_TOLERANT, preferred};
+use crate::settings::State;
+use crate::survey::Survey;
+
+/// Requests in flight at once.
+const MAX_REQUESTS: usize = 16;
+
+/// The replicas that a new state stream will probably get. Only its creation shows what the servers have room for.
+pub async fn expected(survey: &Survey, config: &State, is_clustered: bool) -> u8 {
+    if config.replicas > 0 {
+        return config.replicas;
+    }
+    let three = State { replicas: FAULT_TOLERANT as u8, ..config.clone() };
+    let account = survey.account(&three).await.unwrap_or_default();
+    let has_servers = account.is_tiered || is_clustered && !survey.has_two_servers();
+    let copies = if account.is_tiered { 1 } else { FAULT_TOLERANT as u64 };
+    let reserved = config.max_bytes.unwrap_or(0).saturating_mul(copies).saturating_add(account.reserved_storage);
+    let has_room = !account.lacks_replicas
+        && account.max_streams.is_none_or(|max| account.streams < max)
+        && account.max_storage.is_none_or(|max| reserved <= max);
+    if has_servers && has_room { three.replicas } else { 1 }
+}
+
+/// A stream with too few replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shortfall {
+    /// Its name.
+    pub stream: String,
+    /// The replicas that it has.
+    pub replicas: u64,
+    /// The replicas that it should have.
+    pub wanted: u64,
+}
+
+impl Shortfall {
+    /// The command that adds the replicas, in this JetStream domain.
+    pub fn command(&self, domain: Option<&str>) -> String {
+        let domain = domain.map(|domain| format!(" --js-domain {domain}")).unwrap_or_default();
+        format!("nats stream edit {} --replicas {}{domain}", self.stream, self.wanted)
+    }
+}
+
+impl fmt::Display for Shortfall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} has {} of {} replicas", self.stream, self.replicas, self.wanted)
+    }
+}
+
+/// Those among the state stream and `others` that have fewer replicas than configured, than the state stream, or, by default,
+/// than three. `None` if the state stream cannot be inspected. Other such streams are left out.
+pub async fn shortfalls(survey: &Survey, config: &State, others: Vec<String>) -> Option<Vec<Shortfall>> {
+    let state = survey.stream(&config.stream).await.ok()?;
+    let wanted = match config.replicas {
+        _ if !state.is_clustered => return Some(Vec::new()),
+        0 if survey.has_two_servers() => state.replicas,
+        configured => state.replicas.max(preferred(configured.into(), None) as u64),
+    };
+    let others = stream::iter(others).map(|name| async move { survey.stream(&name).await.ok() });
+    let others: Vec<_> = others.buffered(MAX_REQUESTS).collect().await;
+    let too_few = [state].into_iter().chain(others.into_iter().flatten()).filter(|found| found.replicas < wanted);
+    Some(too_few.map(|found| Shortfall { stream: found.name, replicas: found.replicas, wanted }).collect())
+}
