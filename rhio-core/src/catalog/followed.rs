@@ -201,7 +201,7 @@ impl<N> Followed<N> {
                     if flaw.is_some() {
                         break;
                     }
-                    plan.receive(operation.before().items, operation.entries(), now_ms);
+                    plan.receive_operation(operation, now_ms);
                     unsettled.push_back(end_of(operation));
                 }
                 copy.state_seq = seq;
@@ -339,7 +339,7 @@ impl<N> Followed<N> {
         }
         let stored: Vec<_> = self.unstored.drain(..std::mem::take(&mut self.storing)).collect();
         for operation in &stored {
-            self.plan.receive(operation.before().items, operation.entries(), now_ms);
+            self.plan.receive_operation(operation, now_ms);
             self.unsettled.push_back(end_of(operation));
         }
         self.stored_head = stored.last().map(Operation::head).or(self.stored_head);

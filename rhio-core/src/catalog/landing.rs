@@ -32,6 +32,7 @@ pub use listing::LiveObject;
 use nesting::Nesting;
 use order::Order;
 use queue::Queues;
+use recent_deletes::RecentDeletes;
 pub use refused::Refusal;
 use refused::{Reason, Refused};
 use renames::Renames;
@@ -51,6 +52,7 @@ mod nesting;
 mod order;
 mod queue;
 mod receive;
+mod recent_deletes;
 mod refused;
 mod renames;
 mod screening;
@@ -245,6 +247,7 @@ pub struct Plan {
     lag: Lag,
     /// Removals that nobody has confirmed.
     unconfirmed: usize,
+    recent_deletes: RecentDeletes,
     conflicts: BTreeSet<usize>,
     /// The local bucket is being compared with what should be there.
     check: Option<Check>,
@@ -290,6 +293,7 @@ impl Plan {
             here: Stock::default(),
             lag: Lag::default(),
             unconfirmed: 0,
+            recent_deletes: RecentDeletes::default(),
             conflicts: BTreeSet::new(),
             check: None,
             order: Order::default(),
@@ -325,6 +329,7 @@ impl Plan {
     #[must_use]
     pub fn succeed(mut old: Self) -> Self {
         old.start();
+        old.recent_deletes.inherits_hold |= old.deletes_held().is_some();
         let slots: Vec<_> = old.objects.iter_from(0).map(|(slot, _, _)| slot).collect();
         for slot in slots {
             old.clear_wish(slot);
@@ -465,8 +470,8 @@ impl Plan {
         } else if self.is_put_again(slot) {
             self.advance(slot);
             self.retry(slot, 0, |_| ());
-        } else {
-            self.settle_wish(slot);
+        } else if self.settle_wish(slot).is_some_and(|wish| wish.is_delete() && !wish.confirmed) {
+            self.recent_deletes.add();
         }
         self.tidy(slot);
         if let Some((entry, put)) = self.withdrawals.take_successor(key) {
@@ -602,16 +607,22 @@ impl Plan {
         selected.map(|(key, _)| key).or_else(|| self.selection.find(hash))
     }
 
-    /// Deletes that are too many at once to be carried out unasked. A restart forgets what was confirmed, and asks again
-    /// if what is left is still too much.
+    /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
+    /// [`FEW_DELETES`] and more than a fifth of the objects. A restart forgets what was confirmed.
     pub fn deletes_held(&self) -> Option<HeldBack> {
         let (count, of) = (self.unconfirmed, self.landed());
-        (count > FEW_DELETES && count.saturating_mul(5) > of).then_some(HeldBack { count, of })
+        if count == 0 {
+            return None;
+        }
+        let applied = self.recent_deletes.count();
+        let deleted = count + applied;
+        (deleted > FEW_DELETES && deleted.saturating_mul(5) > of + applied).then_some(HeldBack { count, of })
     }
 
     /// Lets the deletes that wait now be carried out.
     pub fn confirm_deletes(&mut self) {
         self.unconfirmed = 0;
+        self.recent_deletes.clear();
         for (_, object) in self.objects.iter_mut() {
             if let Some(wish) = object.wish_mut().filter(|wish| wish.is_delete()) {
                 wish.confirmed = true;

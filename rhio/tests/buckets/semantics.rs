@@ -329,18 +329,17 @@ async fn odd_keys_arrive_as_they_are(source: Kind, destination: Kind) {
     let mut wanted: Vec<&str> = odd.iter().map(String::as_str).collect();
     wanted.sort_unstable();
     wait_for_keys(&b, "inbox", &wanted).await;
-    // And each can go, a few at a time.
-    for (few, rest) in odd.chunks(10).scan(odd.len(), |left, few| {
-        *left -= few.len();
-        Some((few, *left))
-    }) {
-        for key in few {
-            delete(&a, "out", key).await;
-        }
-        if rest > 0 {
-            eventually!(SOON, format!("{few:?} to go"), keys(&b, "inbox").await.len() == rest);
-        }
+    // Each can be deleted. Together they are a mass delete.
+    b.rhio.allow_event("deletes-held");
+    put(&a, "out", "stays", "stays").await;
+    for key in &odd {
+        delete(&a, "out", key).await;
     }
+    eventually!(SOON, "all to be deleted", {
+        let _ = common::buckets::ask(&b, "rhio.deletes", "inbox").await;
+        let left = keys(&b, "inbox").await;
+        if left == ["stays"] { Ok(()) } else { Err(left) }
+    });
     finish(a, b).await;
 }
 

@@ -113,6 +113,28 @@ async fn a_mass_delete_waits_for_a_word() {
 }
 
 #[tokio::test]
+async fn a_mass_delete_in_small_batches_is_held_at_a_fifth() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    b.rhio.allow_event(HELD);
+    let objects = fill(&a, 60).await;
+    start(&mut a, &mut b).await;
+    wait_for_count(&b, 60).await;
+    for (batch, left) in objects.chunks(6).zip([54, 48, 48]) {
+        for key in batch {
+            delete(&a, "out", key).await;
+        }
+        wait_for_count(&b, left).await;
+    }
+    common::waits_with(&b, HELD, "confirm").await;
+    b.rhio.restart().await;
+    eventually!(SOON, "the hold to return", b.rhio.get("/api/v1/subscriptions").await.body.contains("6 of 48"));
+    assert_eq!(keys(&b, "inbox").await.len(), 48);
+    b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
+    wait_for_count(&b, 42).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_mass_delete_that_is_taken_back_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     b.rhio.allow_event(HELD);

@@ -220,6 +220,10 @@ async fn run_pair(name: String, mut dice: Dice, failovers: u64) -> Vec<Gap> {
     for (_, subject, _) in STREAMS {
         load.publishers.push(a.publisher(&[subject]).await.sizes(20..=2_000).run(rate()));
     }
+    // Five times the deletes of a minute, so that they are no mass delete.
+    for number in 0..10 * rate() {
+        load.source.put(&format!("static-{number}"), number.to_string()).await;
+    }
     let stop = CancellationToken::new();
     let writer = write_objects(bucket(&a), Dice(dice.draw(u64::MAX)), stop.clone());
     tokio::join!(load.messages_flow(&b), load.object_arrives("first"));

@@ -4,12 +4,24 @@ use super::state::{Object, Trust, What, Wish};
 use super::{Deletes, Plan, QUIET_MS};
 use crate::catalog::scope::ScopeMark;
 use crate::catalog::{CatalogEntry, Known, Put, Unread};
+use crate::log::operation::Operation;
 use crate::object::ObjectKey;
 
 impl Plan {
     /// Takes consecutive entries of the log, the first of which has this number; what was received before is skipped. It
     /// is the caller's duty to leave no gap: a log is a chain.
     pub fn receive(&mut self, first: u64, entries: &[CatalogEntry], now_ms: u64) {
+        self.recent_deletes.signed_at = now_ms / 1000;
+        self.receive_entries(first, entries, now_ms);
+    }
+
+    /// Like [`Plan::receive`], with the author's time for the mass delete guard.
+    pub(in crate::catalog) fn receive_operation(&mut self, operation: &Operation, now_ms: u64) {
+        self.recent_deletes.signed_at = operation.signed_at() / 1_000_000;
+        self.receive_entries(operation.before().items, operation.entries(), now_ms);
+    }
+
+    fn receive_entries(&mut self, first: u64, entries: &[CatalogEntry], now_ms: u64) {
         debug_assert!(first <= self.next, "entries are consecutive");
         self.now = now_ms;
         for (index, entry) in (first..).zip(entries) {
@@ -192,6 +204,7 @@ impl Plan {
             removals += usize::from(self.delete(slot, wish, was_settled, now_ms));
         }
         self.complete = Some((index, removals));
+        self.recent_deletes.inherits_hold = false;
         if removals == 0 {
             self.progress.insert(index);
         }
@@ -236,6 +249,7 @@ impl Plan {
             // Unless a later delete is why this one counts as settled: then the object may still be here.
             self.set_trust(slot, Trust::PresumedGone);
             self.presumed_gone.push(slot);
+            self.count_delete(true);
             return false;
         }
         if flying.is_none_or(|flying| flying.here.is_some()) {
@@ -244,6 +258,7 @@ impl Plan {
         if self.restored {
             self.doubt(slot, None);
         }
+        self.count_delete(false);
         self.deleting = match self.deleting {
             Some((first, last)) if now_ms < last.saturating_add(QUIET_MS) => Some((first, now_ms)),
             _ => Some((now_ms, now_ms)),

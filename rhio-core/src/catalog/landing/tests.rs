@@ -367,6 +367,53 @@ fn a_mass_delete_is_held_until_it_is_confirmed() {
     assert_eq!((landing.deletes_held(), work(&mut landing, u64::MAX).len()), (None, 0));
 }
 
+/// Deletes the first objects one by one, and applies what is not held.
+fn trickle(plan: &mut Plan, count: u64, interval_ms: u64) {
+    for number in 0..count {
+        plan.receive(plan.received(), &[delete(&number.to_string())], number * interval_ms);
+        work(plan, (number + 1) * interval_ms);
+    }
+}
+
+#[test]
+fn a_steady_mass_delete_is_held_at_a_fifth_and_slower_retention_is_not() {
+    let mut fast = filled(100);
+    trickle(&mut fast, 90, 2_000);
+    assert_eq!(fast.deletes_held(), Some(HeldBack { count: 70, of: 80 }));
+    let mut slow = filled(100);
+    trickle(&mut slow, 100, 6_000);
+    assert_eq!((slow.deletes_held(), slow.landed()), (None, 0));
+}
+
+#[test]
+fn a_hold_outlasts_its_minute_a_restart_and_an_epoch() {
+    const LATER: u64 = 3_600_000;
+    let held = Some(HeldBack { count: 2, of: 80 });
+    let puts: Vec<_> = (0..100).map(|number| put(&number.to_string(), 1)).collect();
+    let delete_some = |plan: &mut Plan| {
+        trickle(plan, 21, 2_000);
+        plan.receive(plan.received(), &[delete("21")], LATER);
+    };
+    let mut plan = filled(100);
+    delete_some(&mut plan);
+    assert_eq!(plan.deletes_held(), held);
+
+    let mut restarted = follow();
+    restarted.restore(plan.progress().clone());
+    say(&mut restarted, &puts);
+    delete_some(&mut restarted);
+    restarted.start();
+    assert_eq!(restarted.deletes_held(), held);
+
+    let mut plan = Plan::succeed(plan);
+    plan.receive(0, &[&puts[22..], &[CatalogEntry::Complete]].concat(), LATER);
+    assert_eq!(plan.deletes_held(), held);
+    plan.confirm_deletes();
+    assert_eq!(work(&mut plan, LATER + QUIET).len(), 2);
+    plan.receive(plan.received(), &[delete("22")], LATER + QUIET);
+    assert_eq!(plan.deletes_held(), None);
+}
+
 #[test]
 fn a_failed_removal_is_not_tried_again_while_deletes_are_held() {
     let mut landing = filled(100);

@@ -336,8 +336,8 @@ impl<'a> Session<'a> {
         subscription.set_holds_deletes(held.is_some());
         if let Some(held) = held {
             let message = format!(
-                "the author deleted {} of {} objects at once; these deletes are on hold until you confirm them with: \
-                 rhio confirm-deletes '{}'",
+                "the author deleted over a fifth of its objects in a short time; the deletes of {} of {} objects are on \
+                 hold until you confirm them with: rhio confirm-deletes '{}'",
                 held.count,
                 held.of,
                 subscription.destination()
