@@ -31,7 +31,8 @@ pub enum BucketError {
         /// The server's words.
         reason: String,
     },
-    /// The object is not there any more, or is another version than the one named.
+    /// The object is not there any more, or is another version than the one named. For a write: a concurrent request
+    /// interfered, and the write has to start over, with a new multipart upload if it had one.
     #[error("the object was modified or deleted during the operation")]
     Changed,
     /// A condition of the request does not hold: somebody else's object is there, or ours is not the one we thought.

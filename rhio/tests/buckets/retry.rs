@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use common::buckets::{Kind, content, pair_of, put, wait_for_object};
@@ -47,8 +47,16 @@ fn key(name: &str) -> ObjectKey {
 
 /// The first matching request meets this fate.
 fn once(matches: impl Fn(&Asked) -> bool + Send + 'static, fate: Fate) -> impl Fn(&Asked) -> Fate + Send + 'static {
-    let is_done = AtomicBool::new(false);
-    move |asked| if matches(asked) && !is_done.swap(true, Ordering::SeqCst) { fate.clone() } else { Fate::Pass }
+    first(1, matches, fate)
+}
+
+fn first(
+    count: usize,
+    matches: impl Fn(&Asked) -> bool + Send + 'static,
+    fate: Fate,
+) -> impl Fn(&Asked) -> Fate + Send + 'static {
+    let seen = AtomicUsize::new(0);
+    move |asked| if matches(asked) && seen.fetch_add(1, Ordering::SeqCst) < count { fate.clone() } else { Fate::Pass }
 }
 
 fn is_put_of(name: &'static str) -> impl Fn(&Asked) -> bool + Send + 'static {
@@ -85,6 +93,28 @@ async fn failed_writes_are_retried_without_a_second_transfer() {
     b.rhio.wait_for_event("s3_request_retried", SOON).await;
     assert_eq!(common::buckets::lines_with(&b, LogEvent::from("s3_request_retried")), 1);
     // Fails on any warning about an object.
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_write_that_gets_a_409_starts_over_with_its_condition() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
+    let proxy = S3Proxy::of(&mut b).await;
+    let conflict = Fate::refusal(409, "ConditionalRequestConflict");
+    let completions = first(2, Asked::is_completion, conflict.clone());
+    let puts = first(2, is_put_of("small"), conflict);
+    proxy.set(move |asked| if asked.is_completion() { completions(asked) } else { puts(asked) });
+    let large = content(1, 9 << 20);
+    put(&a, "out", "small", "small").await;
+    put(&a, "out", "large", large.clone()).await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "small", b"small").await;
+    wait_for_object(&b, "inbox", "large", &large).await;
+    for asked in proxy.requests().iter().filter(|asked| asked.is_completion() || is_put_of("small")(asked)) {
+        assert_eq!(asked.header("if-none-match"), Some("*"), "{} {}", asked.method, asked.path);
+    }
+    assert_eq!((proxy.count(Asked::is_creation), proxy.count(Asked::is_completion)), (3, 3));
+    assert_eq!(b.s3().bucket("inbox").uploads().await, []);
     finish(a, b).await;
 }
 

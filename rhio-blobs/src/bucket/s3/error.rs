@@ -80,7 +80,11 @@ impl Refused {
     /// What it means for a write with a condition.
     pub(super) fn of_write(self, condition: &Condition) -> BucketError {
         let gone = *condition != Condition::None && self.is_code("NoSuchKey");
-        if self.is_condition() || self.is_code("ConditionalRequestConflict") || gone {
+        // A concurrent request interfered. That says nothing about the condition, or about the server's support for it.
+        if self.is_code("ConditionalRequestConflict") {
+            return BucketError::Changed;
+        }
+        if self.is_condition() || gone {
             return BucketError::Conflict;
         }
         self.into_error()

@@ -199,7 +199,7 @@ async fn complete(
             upload.forget(cx).await?;
             Err(WriteError::Retry("the multipart upload disappeared before it was completed"))
         }
-        Err(error @ (BucketError::Conflict | BucketError::NotKept(_))) => {
+        Err(error @ (BucketError::Conflict | BucketError::Changed | BucketError::NotKept(_))) => {
             upload.abort(cx, bucket).await?;
             Err(error.into())
         }

@@ -108,6 +108,7 @@ impl<'a> ObjectWriter<'a> {
                     return Ok(Stored::Written(etag));
                 }
                 Err(WriteError::Bucket(BucketError::Conflict)) => {}
+                Err(WriteError::Bucket(BucketError::Changed)) => return Err(WriteError::CONCURRENT),
                 Err(WriteError::Bucket(BucketError::Retained(_))) if condition == Condition::Absent => {}
                 Err(error) => return Err(error),
             }

@@ -34,7 +34,7 @@ async fn probe(bucket: &S3Bucket, folder: String) -> Result<bool, BucketError> {
         match write(bucket, &probe, &Labels::default(), &Condition::Is(first)).await {
             Err(BucketError::Retained(_)) => return Ok(false),
             // Another node's probe has deleted it.
-            Err(BucketError::Conflict) => continue,
+            Err(BucketError::Conflict | BucketError::Changed) => continue,
             written => written?,
         };
         let stored = bucket.head(&probe).await?;
