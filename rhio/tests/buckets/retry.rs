@@ -119,6 +119,35 @@ async fn a_write_that_gets_a_409_starts_over_with_its_condition() {
 }
 
 #[tokio::test]
+async fn a_passing_refusal_costs_no_metadata_or_tags() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, None).await;
+    b.rhio.allow_event("bucket-unavailable");
+    let proxy = S3Proxy::of(&mut b).await;
+    start(&mut a, &mut b).await;
+    let bare = Fate::Answer(400, String::new());
+    let attributes = [("x-amz-meta-team", "a"), ("content-type", "text/csv"), ("x-amz-tagging", "t=1")];
+    for (name, bytes, count, fate) in [
+        ("bare", content(1, 10), 1, bare.clone()),
+        ("burst", content(2, 10), 4, bare.clone()),
+        ("copy", content(2, 10), 2, bare.clone()),
+        ("parts", content(3, 9 << 20), 2, bare),
+        ("vague", content(4, 10), 2, Fate::refusal(400, "InvalidRequest")),
+        ("denied", content(5, 10), 1, Fate::refusal(403, "AccessDenied")),
+    ] {
+        proxy.set(first(count, move |asked| asked.is_creation() || is_put_of(name)(asked), fate));
+        a.s3().bucket("out").put_with(name, bytes.clone(), &attributes).await;
+        wait_for_object(&b, "inbox", name, &bytes).await;
+        let inbox = b.s3().bucket("inbox");
+        let (headers, _) = inbox.head(name).await.expect("it exists");
+        for (header, value) in &attributes[..2] {
+            assert_eq!(headers.get(*header).map(String::as_str), Some(*value), "{name}");
+        }
+        assert_eq!(inbox.tags(name).await, [("t".to_owned(), "1".to_owned())], "{name}");
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_write_whose_response_is_lost_is_no_conflict() {
     let s3 = proxied(SOON).await;
     s3.proxy.set(once(is_put_of("k"), Fate::Mute));

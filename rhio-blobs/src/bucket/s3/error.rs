@@ -24,6 +24,16 @@ impl Refused {
         self.code == code
     }
 
+    /// Whether it is a 400 without an S3 error code, as a proxy sends.
+    pub(super) fn is_bare(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST && self.code.is_empty()
+    }
+
+    /// Whether the code does not say what is wrong with the request.
+    pub(super) fn is_vague(&self) -> bool {
+        matches!(&*self.code, "InvalidArgument" | "InvalidRequest" | "BadRequest" | "")
+    }
+
     /// Whether a quota, a spending cap or the disk is exhausted.
     pub(super) fn is_quota(&self) -> bool {
         let by_code = matches!(

@@ -28,6 +28,8 @@ pub(super) struct Negotiation<'a> {
     unquoted: bool,
     /// Both forms of the ETag have been tried.
     requoted: bool,
+    /// The current attempt repeats the previous one unchanged.
+    is_repeat: bool,
 }
 
 impl<'a> Negotiation<'a> {
@@ -42,7 +44,18 @@ impl<'a> Negotiation<'a> {
         let wanted = headers.iter().copied().chain(header_of(condition).filter(|_| !is_derived));
         let optional = OptionalHeaders::new(operation, wanted, &bucket.detected.support());
         let unquoted = bucket.detected.behavior().requires_unquoted_etags;
-        Self { bucket, operation, key, condition, source: None, optional, offer: None, unquoted, requoted: false }
+        Self {
+            bucket,
+            operation,
+            key,
+            condition,
+            source: None,
+            optional,
+            offer: None,
+            unquoted,
+            requoted: false,
+            is_repeat: false,
+        }
     }
 
     /// The request creates an object with these labels. `etag` is the one that it is expected to get.
@@ -97,7 +110,9 @@ impl<'a> Negotiation<'a> {
         if refused.is_condition() {
             return self.requote(refused).await;
         }
-        if self.optional.omit_next(refused, &self.bucket.detected.support()) {
+        let is_doubted = self.offer.as_ref().is_some_and(|offer| offer.doubts(refused, &self.bucket.detected));
+        self.is_repeat = is_doubted && !self.is_repeat;
+        if self.is_repeat || self.optional.omit_next(refused, &self.bucket.detected.support()) {
             return Ok(true);
         }
         self.optional.restore();

@@ -1,6 +1,6 @@
 //! The labels that an object is offered with: all of them first, and fewer where the server refuses some.
 //!
-//! No object stays away for an attribute. What is left out is told once for each kind.
+//! An omitted attribute is lost for good, so an ambiguous refusal has to repeat first. Omissions are logged once for each kind.
 
 use std::collections::BTreeMap;
 
@@ -117,6 +117,14 @@ impl<'a> Offer<'a> {
         attributes.chain(self.notes.iter().map(|(name, value)| (*name, value.as_str())))
     }
 
+    /// Whether the refusal may be a passing fault, so that the same request is worth a retry before anything is omitted.
+    pub(super) fn doubts(&self, refused: &Refused, detected: &Detected) -> bool {
+        let has_tags = self.attributes.contains_key(TAGS_ATTRIBUTE);
+        let is_expected = has_tags && detected.has_warned(Part::Tags.words()) && !refused.is_bare();
+        let is_vague = refused.status == StatusCode::BAD_REQUEST && refused.is_vague();
+        !is_expected && (is_vague || has_tags && refused.is_code("AccessDenied"))
+    }
+
     /// The server refused the object. Whether it is worth offering it again, with less.
     pub(super) fn reduce(&mut self, refused: &Refused) -> bool {
         let too_much =
@@ -128,13 +136,15 @@ impl<'a> Offer<'a> {
         }
         let parts: &[Part] = match &*refused.code {
             _ if too_much => &[Part::LongMetadata, Part::Metadata, Part::Tags, Part::Others],
+            // A proxy has no opinion on attributes, but may limit the size of headers.
+            _ if refused.is_bare() => &[Part::LongMetadata],
             // Tags take a permission of their own.
             "InvalidTag" | "AccessDenied" => &[Part::Tags],
             "MalformedDate" => &[Part::Expiry],
             // MinIO signs any white space as one space, others only spaces.
             "SignatureDoesNotMatch" => &[Part::Spaces],
-            "InvalidArgument" | "InvalidRequest" | "BadRequest" | "NotImplemented" | ""
-                if matches!(refused.status, StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED) =>
+            code if (refused.is_vague() || code == "NotImplemented")
+                && matches!(refused.status, StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED) =>
             {
                 &[Part::Tags, Part::Metadata, Part::Others]
             }

@@ -44,13 +44,15 @@ impl Header {
     /// Whether this header may be why a request was refused. Conditions and `Content-MD5` protect data, so a vague 400 is
     /// not enough to drop them.
     fn may_cause(self, refused: &Refused) -> bool {
-        let is_vague = matches!(&*refused.code, "InvalidArgument" | "InvalidRequest" | "BadRequest" | "");
+        let is_vague = refused.is_vague();
         let message = refused.message.to_ascii_lowercase();
         let is_unsupported = message.contains(self.name()) && message.contains("support");
         refused.status == StatusCode::NOT_IMPLEMENTED
             || refused.is_code("NotImplemented")
             || refused.status == StatusCode::BAD_REQUEST
                 && match self {
+                    // Without it, a copy loses its tags.
+                    Self::TaggingDirective if refused.is_bare() => false,
                     Self::ChecksumAlgorithm | Self::TaggingDirective => is_vague || is_unsupported,
                     Self::PartCrc => is_vague || message.contains("checksum") || refused.code.contains("Checksum"),
                     _ => is_unsupported,

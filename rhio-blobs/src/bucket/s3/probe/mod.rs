@@ -61,6 +61,10 @@ impl Detected {
         self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(topic)
     }
 
+    pub(super) fn has_warned(&self, topic: &'static str) -> bool {
+        self.warned.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
+    }
+
     /// The value of a field. While it is unknown, one caller at a time runs the probe.
     async fn once(
         &self,
