@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use common::bad_author::{LOCAL, Scene};
+use common::blob_peer::{Author, Blob, Manner, Then};
 use common::buckets::{
     Heard, Kind, content, delete, get, keys, lines_with, pair_of, put, sync, wait_for_keys, wait_for_object,
 };
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, counted, expect_outages, finish, start};
+use rhio_core::catalog::CatalogEntry;
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
 
@@ -358,6 +361,62 @@ async fn an_object_that_expires_while_the_subscriber_is_away_is_counted_and_name
     assert!(b.rhio.cli_ok(&["status"]).await.contains(expected[0]));
     write(&a, &["expired"]).await;
     eventually!(SOON, "a new version to clear it", subscription(&b).await["obstacle_count"] == 0);
+    finish(a, b).await;
+}
+
+/// The author has logged `object`, and has to read it from its bucket to serve it. The subscriber has not started.
+async fn uncached_object() -> (Cluster, Cluster, S3Proxy) {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
+    b.rhio.rewrite_config(|config| config.log_level = Some("DEBUG".into()));
+    let proxy = S3Proxy::of(&mut a).await;
+    write(&a, &["object", "stays"]).await;
+    a.start().await;
+    a.rhio.wait_for_event("catalog_complete", SOON).await;
+    a.rhio.restart().await;
+    (a, b, proxy)
+}
+
+/// An author that shuts down ends its streams in any order. This one ends only the content stream.
+#[tokio::test]
+async fn a_response_that_ends_early_once_is_no_peer_failure() {
+    let mut scene = Scene::new().await;
+    let blob = Blob::new(b"content".to_vec()).await;
+    let mut log = scene.log();
+    log.add(vec![blob.put("k"), CatalogEntry::Complete]);
+    let requests = AtomicUsize::new(0);
+    let ends_early: Manner = Box::new(move |_, response| {
+        if requests.fetch_add(1, Ordering::Relaxed) == 0 {
+            response.clear();
+        }
+        Then::End
+    });
+    let author = Author::new(log.answers(), vec![(blob, ends_early)]);
+    tokio::spawn(author.serve(scene.bad.accept().await));
+    wait_for_object(&scene.b, LOCAL, "k", b"content").await;
+    assert_eq!(lines_with(&scene.b, LogEvent::code("peer-unavailable").text("truncated")), 0);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn an_object_whose_delete_is_not_logged_yet_is_no_peer_failure() {
+    let (a, mut b, proxy) = uncached_object().await;
+    logged(&a, 1, write(&a, &["listed"])).await;
+    let (held, is_held) = tokio::sync::watch::channel(false);
+    proxy.set(move |asked| {
+        if !asked.is_listing() {
+            return Fate::Pass;
+        }
+        held.send_replace(true);
+        Fate::Hold
+    });
+    eventually!(SOON, "a listing to be held", *is_held.borrow());
+    delete(&a, "out", "object").await;
+    b.start().await;
+    let attempts = || lines_with(&b, LogEvent::containing("failed to fetch an object from a peer"));
+    eventually!(SOON, "three attempts", attempts() >= 3);
+    assert_eq!(subscription(&b).await["obstacles"], serde_json::json!([]));
+    proxy.heal();
+    eventually!(SOON, "it to be named", problems(&b, "object-missed").await.len() == 1);
     finish(a, b).await;
 }
 

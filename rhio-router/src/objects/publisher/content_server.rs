@@ -44,6 +44,9 @@ pub enum BlobError {
     /// Nothing that the peer may read has this content.
     #[error("no bucket that the peer may read has this content")]
     NotFound,
+    /// The object was deleted or replaced, and the catalog does not show that yet.
+    #[error("the object was modified or deleted")]
+    Gone,
     /// Enough others get it from here, and serve it as well.
     #[error("fan-out limit reached; replicas serve this content")]
     Crowded,
@@ -69,7 +72,7 @@ impl BlobError {
         match self {
             Self::Stream(error) => error.code(),
             Self::Serve(ServeError::Request(_)) => CloseCode::Protocol,
-            Self::NotFound => CloseCode::Refused,
+            Self::NotFound | Self::Gone => CloseCode::Refused,
             Self::Crowded => CloseCode::Crowded,
             Self::Unread(_) => CloseCode::Unread,
             Self::Import(_) | Self::Serve(_) | Self::Left | Self::Stopped => CloseCode::Unavailable,
@@ -135,7 +138,9 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
         }
         Err(error) => {
             debug!(peer = %peer, %error, "failed to serve object content");
-            abandon(&mut send, &mut recv, error.code());
+            // A refusal is final for a user's read, whose retry may find a newer version.
+            let is_retried = options.priority == Priority::User && matches!(error, BlobError::Gone);
+            abandon(&mut send, &mut recv, if is_retried { CloseCode::Unavailable } else { error.code() });
         }
     }
     outcome
@@ -321,7 +326,7 @@ pub async fn broke(
     };
     let Some(cause) = cause else {
         publication.doubt(&location.key);
-        return error;
+        return if is_there(location).await == Some(false) { BlobError::Gone } else { error };
     };
     match is_there(location).await {
         Some(true) => {
@@ -332,7 +337,7 @@ pub async fn broke(
         Some(false) => {
             // The bucket will tell what it holds by now.
             publication.look();
-            error
+            BlobError::Gone
         }
         None => {
             publication.pass_over(&location.key);

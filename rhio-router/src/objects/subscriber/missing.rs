@@ -25,6 +25,8 @@ const MAX_NOTICES: usize = 100;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a missed object is listed. Nothing brings it back, so only time clears it.
 const MISSED_WINDOW: Duration = Duration::from_secs(15 * 60);
+/// A race is reported after this many failures, which take about 30 s.
+const QUIET_RETRIES: u32 = 5;
 
 /// Lists held commit markers, and objects that the author deleted before they arrived.
 #[derive(Debug, Default)]
@@ -128,6 +130,15 @@ pub fn report_progress(subscription: &BucketSubscription, task: &Task) {
     subscription.status.progress(Count { messages: 1, bytes });
 }
 
+/// Whether an error belongs to normal operation: the catalog is about to announce a change, or the peer to disconnect.
+fn is_expected(error: &WriteError, failures: u32) -> bool {
+    match error {
+        WriteError::Superseded => true,
+        WriteError::Retry(_) => failures < QUIET_RETRIES,
+        _ => failures == 0 && (error.is_unavailable() || error.is_truncated()),
+    }
+}
+
 /// `failures` is how often the task has failed before.
 pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &WriteError, failures: u32) {
     let key = task.key();
@@ -137,9 +148,7 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Wr
         // The download has logged it, with the peer.
         let diagnostic = Diagnostic::from(error).with_message(format!("rejected the content of '{key}': {error}"));
         subscription.failures.meet(key.as_str(), &diagnostic);
-    } else if matches!(error, WriteError::Superseded | WriteError::Retry(_)) || error.is_unavailable() && failures == 0
-    {
-        // If it was overwritten during the download, the catalog is about to announce the next version.
+    } else if is_expected(error, failures) {
         debug!(parent: subscription.status.span(), %key, %error, "object not replicated yet");
     } else {
         let action = match task {

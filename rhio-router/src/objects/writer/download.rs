@@ -153,7 +153,8 @@ impl Delivery {
     fn record_failure(&mut self, peer: PublicKey, error: WriteError) {
         let (subscription, key) = (&self.remote.subscription, &self.remote.put.key);
         let is_author = peer == subscription.author;
-        if !error.is_crowded() {
+        let is_gone = is_author && error.is_not_found();
+        if !error.is_crowded() && !is_gone {
             subscription.sources.failed(peer);
         }
         if error.is_violation() {
@@ -170,6 +171,7 @@ impl Delivery {
         self.tried.insert(peer);
         self.remote.wanted.is_rare |= !is_author && error.is_unavailable();
         let error = match error {
+            _ if is_gone => WriteError::Retry("the author has deleted or replaced this version"),
             error if is_author => error,
             // A replica's lost connection does not end the session.
             error if error.is_connection() && subscription.provider() != Some(peer) => WriteError::Nowhere,

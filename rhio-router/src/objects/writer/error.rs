@@ -113,6 +113,16 @@ impl WriteError {
         }
     }
 
+    /// Whether the peer does not have this content for this node.
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, Self::Fetch(FetchError::Reset { code }) if CloseCode::from_code(*code) == CloseCode::Refused)
+    }
+
+    /// Whether the response ended early, as it does when the peer shuts down.
+    pub fn is_truncated(&self) -> bool {
+        matches!(self, Self::Fetch(FetchError::Ended { .. }))
+    }
+
     /// Whether the author is at its fan-out limit.
     pub fn is_crowded(&self) -> bool {
         matches!(self, Self::Fetch(FetchError::Reset { code }) if CloseCode::from_code(*code) == CloseCode::Crowded)
