@@ -483,6 +483,18 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
+    /// Gives this version of an application's object these labels, and marks it as adopted until it is written again.
+    #[doc(hidden)]
+    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
+        self.copy((key, version), key, labels, &Condition::Is(version.clone())).await
+    }
+
+    /// Whether an object has the mark of [`Bucket::adopt`].
+    #[doc(hidden)]
+    async fn is_adopted(&self, _: &ObjectKey) -> Result<bool, BucketError> {
+        Ok(false)
+    }
+
     /// Whether copying an object onto itself changes only its labels: it adds no version and keeps the storage class.
     async fn can_relabel(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(true)

@@ -1,7 +1,7 @@
 //! A group of subscribers keeps `copies` of each object between them, and hands copies over when it changes.
 
 use common::SOON;
-use common::buckets::{Kind, cluster, delete, get, keys, put, wait_for_object};
+use common::buckets::{Heard, Kind, cluster, delete, get, keys, put, wait_for_object};
 use common::peer::Peer;
 use common::s3_proxy::{Fate, S3Proxy};
 use rhio_core::id::PublicKey;
@@ -263,4 +263,37 @@ async fn members_that_write_to_one_bucket_delete_nothing() {
     let health = b.rhio.get("/api/v1/status").await.body;
     assert!(health.contains("Degraded"), "{health}");
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn an_object_that_was_adopted_before_the_shard_stays() {
+    let kinds = [("a", Kind::Versity), ("b", Kind::Versity), ("c", Kind::Folder), ("d", Kind::Folder)];
+    let [mut a, mut b, mut c, mut d] = group(kinds).await;
+    let objects = ["adopted", "fetched", "relabelled", "replaced"].map(String::from);
+    let [adopted, fetched, relabelled, replaced] = &objects;
+    for key in &objects {
+        put(&a, "out", key, text(key)).await;
+    }
+    for key in [adopted, relabelled, replaced] {
+        tokio::join!(put(&b, "inbox", key, text(key)), put(&c, "inbox", key, text(key)));
+    }
+    let arrivals = [Heard::at(&b).await, Heard::at(&c).await];
+    let successor = Shard::new([key_of(&d)], 1);
+    configure(&mut d, &successor);
+    tokio::join!(a.start(), b.start(), c.start(), d.start());
+    eventually!(SOON, "all objects", arrivals.iter().all(|heard| objects.iter().all(|key| heard.keys().contains(key))));
+    a.bucket("out").unwrap().put_with(relabelled, text(relabelled), &[("x-amz-meta-team", "a")]).await;
+    put(&a, "out", replaced, "a new version").await;
+    for (member, heard) in [&mut b, &mut c].into_iter().zip(&arrivals) {
+        eventually!(SOON, "the new metadata", heard.keys().iter().filter(|key| *key == relabelled).count() > 1);
+        wait_for_object(member, "inbox", replaced, b"a new version").await;
+        // The mark does not depend on the state stream.
+        member.rhio.terminate().await;
+        common::delete_stream(member, "RHIO").await;
+        configure(member, &successor);
+        member.start().await;
+        stores(member, &successor, &objects, &[adopted, relabelled]).await;
+    }
+    assert!(get(&d, "inbox", fetched).await.is_some());
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish(), d.rhio.finish());
 }

@@ -302,6 +302,18 @@ impl Bucket for FolderBucket {
         self.block(move |place| place.install(&file, &key, &labels, &condition).map(kept)).await
     }
 
+    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
+        let (from, source) = (key.clone(), version.clone());
+        let file = self.block(move |place| place.copied(&from, &source)).await?;
+        let (key, labels, condition) = (key.clone(), labels.clone(), Condition::Is(version.clone()));
+        self.block(move |place| place.install_adopted(&file, &key, &labels, &condition).map(kept)).await
+    }
+
+    async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        let key = key.clone();
+        self.block(move |place| place.is_adopted(&key)).await
+    }
+
     async fn delete(&self, key: &ObjectKey) -> Result<(), BucketError> {
         let key = key.clone();
         self.block(move |place| place.delete(&key, None)).await

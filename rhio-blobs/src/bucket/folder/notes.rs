@@ -40,6 +40,9 @@ pub(super) struct Note {
     /// The file was compared with all other notes, and is somebody else's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_strange: bool,
+    /// An application wrote the content.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_adopted: bool,
 }
 
 impl From<&Labels> for Note {
@@ -47,7 +50,7 @@ impl From<&Labels> for Note {
         let attributes = labels.attributes.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let origin = labels.origin.clone();
         let (hash, author) = origin.map(|origin| (origin.hash, origin.author)).unzip();
-        Self { attributes, hash, author, modified: labels.modified, changed: None, is_strange: false }
+        Self { attributes, hash, author, modified: labels.modified, ..Self::default() }
     }
 }
 
@@ -81,6 +84,18 @@ impl Place {
 
     /// What is noted for a file. `None` for one that somebody else wrote.
     pub(super) fn note(&self, key: &ObjectKey, file: &Metadata) -> Result<Option<Labels>, BucketError> {
+        Ok(self.read_note(key, file)?.map(Labels::from))
+    }
+
+    pub(super) fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        match fs::symlink_metadata(self.object(key)) {
+            Ok(file) => Ok(self.read_note(key, &file)?.is_some_and(|note| note.is_adopted)),
+            Err(e) if is_absent(&e) => Ok(false),
+            Err(e) => Err(self.error("stat the file", &e)),
+        }
+    }
+
+    fn read_note(&self, key: &ObjectKey, file: &Metadata) -> Result<Option<Note>, BucketError> {
         let path = self.stored_notes(key).join(mark(file));
         let text = match fs::metadata(&path) {
             Ok(found) if found.len() > MAX_NOTE => return Ok(None),
@@ -95,7 +110,7 @@ impl Place {
         // One that can't be read any more tells nothing.
         let Ok(note) = serde_json::from_slice::<Note>(&text) else { return Ok(None) };
         if note.changed.as_ref() == Some(&changed(file)) {
-            return Ok((!note.is_strange).then(|| note.into()));
+            return Ok((!note.is_strange).then_some(note));
         }
         if note.is_strange {
             return Ok(self.inherit_note(key, file));
@@ -104,12 +119,12 @@ impl Place {
         if same {
             self.seal_note(key, file);
         }
-        Ok(same.then(|| note.into()))
+        Ok(same.then_some(note))
     }
 
     /// What is noted for another file of this key that had the same content. That there is none is noted as well, so that the
     /// file is not read again.
-    fn inherit_note(&self, key: &ObjectKey, file: &Metadata) -> Option<Labels> {
+    fn inherit_note(&self, key: &ObjectKey, file: &Metadata) -> Option<Note> {
         let (folder, length) = (self.stored_notes(key), format!("{:x}-", file.size()));
         let notes = fs::read_dir(&folder).ok()?.flatten().filter(|note| {
             let name = note.file_name();
@@ -129,7 +144,7 @@ impl Place {
         let note = Note { changed: Some(changed(file)), is_strange, ..found.unwrap_or_default() };
         // Where it can't be written the same is found out again.
         let _ = serde_json::to_vec(&note).map(|text| self.replace_note(key, file, &text));
-        (!is_strange).then(|| note.into())
+        (!is_strange).then_some(note)
     }
 
     /// The hash of a file's content; `None` when it can't be read, or is not the one any more that was looked at.
@@ -142,7 +157,13 @@ impl Place {
     }
 
     /// Notes labels for a file that is not in place yet.
-    pub(super) fn write_note(&self, key: &ObjectKey, file: &Metadata, labels: &Labels) -> Result<(), BucketError> {
+    pub(super) fn write_note(
+        &self,
+        key: &ObjectKey,
+        file: &Metadata,
+        labels: &Labels,
+        is_adopted: bool,
+    ) -> Result<(), BucketError> {
         if *labels == Labels::default() {
             return Ok(());
         }
@@ -150,7 +171,7 @@ impl Place {
         let write = || {
             fs::create_dir_all(&folder)?;
             let mut note = File::create(folder.join(mark(file)))?;
-            note.write_all(&serde_json::to_vec(&Note::from(labels))?)?;
+            note.write_all(&serde_json::to_vec(&Note { is_adopted, ..Note::from(labels) })?)?;
             note.sync_all()?;
             // The folder itself may be new, and the one above it.
             folder.ancestors().take(3).try_for_each(sync_folder)

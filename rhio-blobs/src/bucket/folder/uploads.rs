@@ -189,7 +189,7 @@ impl Place {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Etag, BucketError> {
-        let etag = self.install_path(&folder.join(DATA), key, labels, condition)?;
+        let etag = self.install_path(&folder.join(DATA), key, labels, condition, false)?;
         // What stays has no content and counts as gone.
         let _ = fs::remove_dir_all(folder);
         Ok(etag)

@@ -130,7 +130,18 @@ impl Place {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Etag, BucketError> {
-        self.install_path(&file.0, key, labels, condition)
+        self.install_path(&file.0, key, labels, condition, false)
+    }
+
+    /// The same for a copy of an application's file.
+    pub(super) fn install_adopted(
+        &self,
+        file: &Temporary,
+        key: &ObjectKey,
+        labels: &Labels,
+        condition: &Condition,
+    ) -> Result<Etag, BucketError> {
+        self.install_path(&file.0, key, labels, condition, true)
     }
 
     /// Moves a file into its place, if the condition holds.
@@ -140,11 +151,12 @@ impl Place {
         key: &ObjectKey,
         labels: &Labels,
         condition: &Condition,
+        is_adopted: bool,
     ) -> Result<Etag, BucketError> {
         self.check()?;
         let looked = set_time(file, labels).and_then(|()| fs::symlink_metadata(file));
         let new = looked.map_err(|e| self.error("stat the file", &e))?;
-        self.write_note(key, &new, labels)?;
+        self.write_note(key, &new, labels, is_adopted)?;
         let path = self.object(key);
         let mut made = 0;
         let moved = {

@@ -20,6 +20,7 @@ impl S3Bucket {
         key: &ObjectKey,
         labels: &Labels,
         condition: &Condition,
+        mark: Option<&'static str>,
     ) -> Result<Written<Etag>, BucketError> {
         // Not every server knows the condition on the source.
         let from = self.head(source.0).await?.filter(|object| object.etag == *source.1).ok_or(BucketError::Changed)?;
@@ -38,6 +39,7 @@ impl S3Bucket {
         optional.extend((!headers::is_derived(source.1)).then_some(Header::SourceIfMatch));
         let mut negotiation = Negotiation::new(self, Operation::Copy, (key, condition), &optional)
             .with_labels(labels, sum::is_one(source.1).then_some(&*source.1.0))
+            .with_mark(mark)
             .with_source(source);
         let failure = loop {
             let request = negotiation.prepare(request.clone()).await?;

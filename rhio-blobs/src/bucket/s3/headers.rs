@@ -14,6 +14,8 @@ use crate::bucket::{Etag, Labels, Object, Origin};
 /// What an object of ours was written for: the key, as half of its hash, and the digest of its attributes. What the server
 /// should call it follows: the MD5 of its content, or `p` for an object of parts.
 const FOR_ATTRIBUTE: &str = "x-amz-meta-rhio-for";
+/// Marks an object whose content an application wrote.
+pub(super) const ADOPTED_ATTRIBUTE: &str = "x-amz-meta-rhio-adopted";
 /// Stands for the name of an object of parts, which is not known before they are written.
 pub(super) const PARTS: &str = "p";
 /// How an object is encrypted: with `aws:kms` its version is no MD5, nor with a key that came with it.

@@ -138,7 +138,16 @@ impl Bucket for S3Bucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.copy_object(source, key, labels, condition).await
+        self.copy_object(source, key, labels, condition, None).await
+    }
+
+    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
+        self.copy_object((key, version), key, labels, &Condition::Is(version.clone()), Some(headers::ADOPTED_ATTRIBUTE))
+            .await
+    }
+
+    async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        Ok(self.ask_for(key).await?.is_some_and(|response| response.headers().contains_key(headers::ADOPTED_ATTRIBUTE)))
     }
 
     async fn can_relabel(&self, key: &ObjectKey) -> Result<bool, BucketError> {

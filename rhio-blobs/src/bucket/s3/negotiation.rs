@@ -64,6 +64,14 @@ impl<'a> Negotiation<'a> {
         self
     }
 
+    /// Adds a metadata flag of rhio's to the labels.
+    pub(super) fn with_mark(mut self, mark: Option<&'static str>) -> Self {
+        if let (Some(offer), Some(mark)) = (&mut self.offer, mark) {
+            offer.mark(mark);
+        }
+        self
+    }
+
     pub(super) fn with_source(mut self, source: (&'a ObjectKey, &'a Etag)) -> Self {
         self.source = Some(source);
         self

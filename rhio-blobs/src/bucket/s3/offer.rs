@@ -111,6 +111,11 @@ impl<'a> Offer<'a> {
         self
     }
 
+    /// Adds a flag that is never omitted.
+    pub(super) fn mark(&mut self, name: &'static str) {
+        self.notes.push((name, "1".to_owned()));
+    }
+
     /// As headers.
     pub(super) fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         let attributes = self.attributes.iter().map(|(name, value)| (*name, *value));

@@ -160,6 +160,14 @@ impl Bucket for FencedBucket {
         self.mutate(Mutation::Write, key, self.inner.copy(source, key, labels, condition)).await
     }
 
+    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
+        self.mutate(Mutation::Write, key, self.inner.adopt(key, version, labels)).await
+    }
+
+    async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        self.inner.is_adopted(key).await
+    }
+
     async fn complete(
         &self,
         upload: &Upload,

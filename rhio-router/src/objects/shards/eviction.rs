@@ -36,7 +36,9 @@ pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(None) };
     let is_authors = object.own_origin().is_some_and(|origin| origin.author == subscription.author.to_string());
-    let is_marked = is_authors && !adoption::resolve(cx, destination.bucket(), key, &mut object).await?;
+    let is_marked = is_authors
+        && !adoption::resolve(cx, destination.bucket(), key, &mut object).await?
+        && !destination.bucket().is_adopted(key).await?;
     Ok(is_marked.then_some(object))
 }
 

@@ -49,11 +49,16 @@ pub async fn in_place(
     put: &Put,
     labels: &Labels,
     etag: &Etag,
+    is_adopted: bool,
 ) -> Result<Option<Etag>, WriteError> {
     if !destination.subscription.strategy().can_copy(put.size) {
         return Ok(None);
     }
-    match destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await {
+    let copied = match is_adopted {
+        true => destination.bucket().adopt(&put.key, etag, labels).await,
+        false => destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await,
+    };
+    match copied {
         Ok(written) => verify::by_head(destination, put, written).await.map(Some),
         Err(BucketError::Conflict | BucketError::Changed) => Err(WriteError::CONCURRENT),
         Err(error) if error.is_general() => Err(error.into()),

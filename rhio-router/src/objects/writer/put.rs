@@ -182,10 +182,13 @@ impl<'a> ObjectWriter<'a> {
                 Break(Stored::Written(object.etag))
             }
             PutAction::Adopt => Break(Stored::Written(self.adopt(object).await?)),
-            PutAction::UpdateMetadata => match copy::in_place(destination, put, &self.labels, &object.etag).await? {
-                Some(etag) => Break(Stored::Written(etag)),
-                None => Continue(Condition::Is(object.etag)),
-            },
+            PutAction::UpdateMetadata => {
+                let stays_adopted = is_adopted || bucket.is_adopted(&put.key).await?;
+                match copy::in_place(destination, put, &self.labels, &object.etag, stays_adopted).await? {
+                    Some(etag) => Break(Stored::Written(etag)),
+                    None => Continue(Condition::Is(object.etag)),
+                }
+            }
             PutAction::Overwrite => Continue(Condition::Is(object.etag)),
             PutAction::Repair => self.repair(object).await?,
         })
@@ -196,9 +199,9 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
         let marked = match bucket.can_relabel(&put.key).await {
-            // A handover deletes only marked objects.
+            // After a downgrade, a handover would delete a marked object.
             Ok(_) if destination.subscription.shard().is_some() => None,
-            Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag).await?,
+            Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, true).await?,
             Ok(false) => None,
             Err(BucketError::Changed) => return Err(WriteError::CONCURRENT),
             Err(error) => return Err(error.into()),
