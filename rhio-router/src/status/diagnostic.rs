@@ -391,6 +391,10 @@ causes! {
     ShardDeleteDenied: "shard-delete-denied" =>
         "A copy was handed over, but the bucket denies its deletion.",
         "allow rhio's S3 credentials to delete objects in this bucket; rhio retries within 5 minutes";
+    ShardCopyUnlisted: "shard-copy-unlisted" =>
+        "A leaving shard member stores objects that no other member can fetch, because the catalog does not offer them.",
+        "move them out of this member's bucket, or delete them there, before you retire it; rhio checks again within 5 \
+         minutes";
     ShardPaused: "shard-handover-paused" =>
         "A copy is not deleted while its subscription is paused.",
         "resume the subscription (rhio resume)";

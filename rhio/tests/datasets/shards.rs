@@ -127,7 +127,8 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
     }
 
     // `d` leaves. The others have not heard of that, and then one of them is down.
-    let (stored, surplus) = (keys(&d, "inbox").await, not_b.len() + not_c.len());
+    delete(&d, "inbox", deleted).await;
+    let (stored, surplus) = (keys(&d, "inbox").await, not_b.len() + not_c.len() + [adopted].len());
     configure(&mut d, &two);
     waits_with(&d, surplus, "shard-config-differs").await;
     c.rhio.terminate().await;
@@ -145,7 +146,7 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
     waits_with(&d, surplus, "shard-handover-paused").await;
     assert_eq!(keys(&d, "inbox").await, stored);
     d.rhio.cli_ok(&["resume", "inbox"]).await;
-    stores(&d, &two, &objects, &[adopted, modified, deleted, own]).await;
+    stores(&d, &two, &objects, &[adopted, modified, own]).await;
     assert_eq!(get(&d, "inbox", modified).await.unwrap(), b"an application's version");
 
     // It joins again, and fetches what it has deleted. `b` tracks fewer copies than it has to hand over, and one is outdated.
@@ -158,7 +159,7 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
     a.start().await;
     wait_for_object(&c, "inbox", &not_b[0], b"a new version").await;
     d.start().await;
-    stores(&d, &three, &objects, &[deleted, own]).await;
+    stores(&d, &three, &objects, &[own]).await;
     stores(&b, &three, &objects, &[deleted]).await;
     stores(&c, &three, &objects, &[]).await;
     for member in [&b, &c, &d] {
@@ -296,4 +297,48 @@ async fn an_object_that_was_adopted_before_the_shard_stays() {
     }
     assert!(get(&d, "inbox", fetched).await.is_some());
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish(), d.rhio.finish());
+}
+
+#[tokio::test]
+async fn a_leaving_member_counts_and_names_the_copies_that_the_author_has_deleted() {
+    let [mut a, mut b, mut c] = group(["a", "b", "c"].map(|name| (name, Kind::Folder))).await;
+    let (both, rest) = (Shard::new([key_of(&b), key_of(&c)], 1), Shard::new([key_of(&c)], 1));
+    let objects = keys_where("key-", 4, |key| both.owns(&key_of(&b), key));
+    let [adopted, early, late, live] = &objects[..] else { panic!() };
+    let own = &"own".to_owned();
+    for key in &objects {
+        put(&a, "out", key, text(key)).await;
+    }
+    put(&b, "inbox", adopted, text(adopted)).await;
+    put(&b, "inbox", own, "an application's").await;
+    b.rhio.set_env("RHIO_TEST_HANDOVER_SECONDS", "0");
+    b.rhio.allow_events(["shard-copy-unlisted", "shard-member-unreachable", "shard-access-denied"]);
+    configure(&mut b, &both);
+    tokio::join!(a.start(), b.start());
+    stores(&b, &both, &objects, &[own]).await;
+    b.rhio.wait_for_event("object_adopted", SOON).await;
+    delete(&a, "out", adopted).await;
+    delete(&a, "out", early).await;
+    configure(&mut b, &rest);
+    waits_with(&b, 4, "shard-copy-unlisted").await;
+    delete(&a, "out", late).await;
+    eventually!(
+        SOON,
+        "the deletes to be logged",
+        a.rhio.get("/api/v1/catalog").await.json()["objects"].as_array().map(Vec::len) == Some(1)
+    );
+    configure(&mut c, &rest);
+    c.start().await;
+    waits_with(&b, 3, "shard-copy-unlisted").await;
+    eventually!(SOON, "all to be named", {
+        let status = String::from_utf8(b.rhio.cli(&["status"]).await.stdout).unwrap();
+        if [adopted, early, late].iter().all(|key| status.contains(*key)) { Ok(()) } else { Err(status) }
+    });
+    assert!(b.rhio.get("/api/v1/status").await.body.contains("Degraded"));
+    assert!(get(&c, "inbox", live).await.is_some());
+    for key in [adopted, early, late] {
+        delete(&b, "inbox", key).await;
+    }
+    stores(&b, &rest, &objects, &[own]).await;
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }

@@ -42,6 +42,14 @@ pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option
     Ok(is_marked.then_some(object))
 }
 
+/// Whether the object under a local key is a copy of one of the author's, fetched or adopted.
+pub async fn is_copy(destination: &Destination, key: &ObjectKey) -> Result<bool, WriteError> {
+    let Destination { cx, subscription, .. } = destination;
+    let Some(mut object) = destination.bucket().head(key).await? else { return Ok(false) };
+    adoption::resolve(cx, destination.bucket(), key, &mut object).await?;
+    Ok(object.own_origin().is_some_and(|origin| origin.author == subscription.author.to_string()))
+}
+
 /// Runs writes to the bucket unless the subscription is paused. A pause or a stop aborts them after [`DRAIN_TIMEOUT`].
 pub async fn permitted<T>(subscription: &BucketSubscription, writes: impl Future<Output = T>) -> Result<T, Diagnostic> {
     let paused = || Diagnostic::new(ErrorCode::ShardPaused, "the subscription is paused");

@@ -7,5 +7,6 @@ mod eviction;
 mod owners;
 mod probe;
 pub mod server;
+mod unlisted;
 mod wire;
 pub mod worker;

@@ -23,6 +23,7 @@ use tracing::info;
 use super::eviction::{self, permitted};
 use super::owners::{self, Attempt};
 use super::probe;
+use super::unlisted::Unlisted;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
@@ -112,6 +113,7 @@ struct Handover<'a> {
     pass: Pass,
     /// The copies of the last listing that are not tracked.
     untracked: Reasons,
+    unlisted: Unlisted,
     /// The last listing had keys that the catalog lacks.
     has_unlisted: bool,
     /// The catalog was incomplete then, so the count may be too low.
@@ -123,9 +125,20 @@ struct Handover<'a> {
 
 impl<'a> Handover<'a> {
     fn new(destination: &'a Arc<Destination>, shard: Shard, generation: u64) -> Self {
-        let (pass, untracked, has_unlisted, awaits_catalog, probed) = Default::default();
+        let (pass, untracked, unlisted, has_unlisted, awaits_catalog, probed) = Default::default();
         let last_progress = Instant::now();
-        Self { destination, shard, generation, pass, untracked, has_unlisted, awaits_catalog, probed, last_progress }
+        Self {
+            destination,
+            shard,
+            generation,
+            pass,
+            untracked,
+            unlisted,
+            has_unlisted,
+            awaits_catalog,
+            probed,
+            last_progress,
+        }
     }
 
     async fn run(mut self) -> Infallible {
@@ -148,6 +161,11 @@ impl<'a> Handover<'a> {
                     let attempts = self.begin(batch.to_vec()).await;
                     self.hand_over(attempts).await;
                 }
+            }
+            if self.unlisted.count > 0 {
+                // Only a listing shows that an operator has removed them.
+                list_at.get_or_insert_with(|| Instant::now() + MAX_BUCKET_BACKOFF);
+                self.pass.is_costly |= self.pass.tracked.is_empty();
             }
             self.publish_status();
             deleted += self.pass.deleted;
@@ -197,6 +215,7 @@ impl<'a> Handover<'a> {
         let subscription = &self.destination.subscription;
         let mut reasons = Reasons::default();
         self.pass.reasons.0.iter().chain(&self.untracked.0).for_each(|(reason, count)| reasons.add(reason, *count));
+        reasons.0.extend(self.unlisted.reason());
         let is_counted = !self.pass.is_partial && !self.awaits_catalog;
         let pending = is_counted.then(|| reasons.0.iter().map(|(_, count)| count).sum());
         let is_stalled = self.last_progress.elapsed() >= stall_timeout();
@@ -214,7 +233,7 @@ impl<'a> Handover<'a> {
         let failure = |error: BucketError| {
             Diagnostic::from(&error).with_message(format!("failed to find the copies to hand over: {error}"))
         };
-        (self.untracked, self.has_unlisted, self.awaits_catalog, self.probed) = Default::default();
+        (self.untracked, self.unlisted, self.has_unlisted, self.awaits_catalog, self.probed) = Default::default();
         self.pass.is_partial = true;
         let mut token = None;
         loop {
@@ -223,16 +242,14 @@ impl<'a> Handover<'a> {
             if page.objects.iter().any(|object| Some(&object.key) == probe.as_ref()) {
                 self.remove_probe().await;
             }
-            let keys = page.objects.iter().filter_map(|object| subscription.keys.remote(object.key.as_str()));
+            let objects = page.objects.iter().filter(|object| Some(&object.key) != probe.as_ref());
+            let keys = objects.filter_map(|object| subscription.keys.remote(object.key.as_str()));
             let surplus: Vec<_> = keys.filter(|key| !subscription.selects(key.as_str())).collect();
             for batch in surplus.chunks(MAX_OBJECTS) {
                 let attempts = self.begin(batch.to_vec()).await;
-                let inspect = |attempt: Attempt| async move {
-                    let marked = async { eviction::marked(destination, &subscription.keys.local(&attempt.key)?).await };
-                    // After an error it is inspected again before the delete.
-                    let is_foreign = matches!(marked.await, Ok(None));
-                    (!is_foreign).then_some(attempt)
-                };
+                let this = &*self;
+                let inspect =
+                    |attempt: Attempt| async move { this.needs_handover(&attempt.key).await.then_some(attempt) };
                 let found: Vec<_> = stream::iter(attempts).map(inspect).buffered(MAX_CONCURRENT).collect().await;
                 self.hand_over(found.into_iter().flatten().collect()).await;
             }
@@ -243,6 +260,29 @@ impl<'a> Handover<'a> {
             }
             self.publish_status();
         }
+    }
+
+    fn is_leaving(&self) -> bool {
+        !self.shard.members().contains(&self.destination.cx.me)
+    }
+
+    /// Whether the object under an unselected key has to reach its owners. An adopted one is never deleted, so it matters only
+    /// at a leaving member.
+    async fn needs_handover(&self, key: &ObjectKey) -> bool {
+        let Ok(local) = self.destination.subscription.keys.local(key) else { return false };
+        let found = match self.is_leaving() {
+            true => eviction::is_copy(self.destination, &local).await,
+            false => eviction::marked(self.destination, &local).await.map(|object| object.is_some()),
+        };
+        // After an error it is inspected again before a delete.
+        found.unwrap_or(true)
+    }
+
+    async fn count_unlisted(&mut self, keys: Vec<ObjectKey>) {
+        let this = &*self;
+        let inspect = |key: ObjectKey| async move { this.needs_handover(&key).await.then_some(key) };
+        let found: Vec<_> = stream::iter(keys).map(inspect).buffered(MAX_CONCURRENT).collect().await;
+        found.iter().flatten().for_each(|key| self.unlisted.add(key));
     }
 
     /// Asks the owners, and deletes the copies that all of them confirm.
@@ -294,6 +334,11 @@ impl<'a> Handover<'a> {
         };
         self.has_unlisted |= hashes.contains(&None);
         self.awaits_catalog |= !is_complete && hashes.contains(&None);
+        if is_complete && self.is_leaving() {
+            let unlisted: Vec<_> =
+                keys.iter().zip(&hashes).filter(|(_, hash)| hash.is_none()).map(|(key, _)| key.clone()).collect();
+            self.count_unlisted(unlisted).await;
+        }
         let begin = |(key, hash): (ObjectKey, Option<_>)| {
             let is_pinned = subscription.pins.covers(key.as_str());
             let round = Round::begin(&self.shard, &cx.me, key.as_str(), is_pinned, self.generation)?;
