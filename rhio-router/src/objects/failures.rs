@@ -87,6 +87,7 @@ impl ObjectFailures {
                 ErrorCode::NotAnObject
                     | ErrorCode::ObjectChanging
                     | ErrorCode::MarkerHeld
+                    | ErrorCode::PrefixUnmatched
                     | ErrorCode::ObjectMissed
                     | ErrorCode::AwaitingVerdict
                     | ErrorCode::ObjectInvalid

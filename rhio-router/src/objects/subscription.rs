@@ -80,6 +80,8 @@ pub struct BucketSubscription {
     pub handover: Handover,
     /// Objects that are not replicated, with the reasons.
     pub failures: ObjectFailures,
+    /// Findings about the whole subscription, by the setting that they concern.
+    pub notices: ObjectFailures,
     pub control: Control,
     pub status: EntryStatus,
     pub stop: CancellationToken,
@@ -140,6 +142,7 @@ impl BucketSubscription {
             losses: Arc::default(),
             handover: Handover::default(),
             failures: ObjectFailures::default(),
+            notices: ObjectFailures::default(),
             control: Control::new(status.clone()),
             status,
             stop,

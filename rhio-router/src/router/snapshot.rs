@@ -129,6 +129,8 @@ pub struct SubscriptionStatus {
     pub objects: Count,
     /// Whether deletes wait for confirmation.
     pub holds_deletes: bool,
+    /// Findings about a bucket subscription as a whole.
+    pub notices: Vec<ObjectFailure>,
     /// How it writes to its bucket, and what that bucket's server supports.
     pub write_strategy: Option<String>,
     /// The copies that await their handover; `None` without `shard`.
@@ -198,7 +200,7 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
     }
     for entry in objects.registry.subscriptions() {
         degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
-        degrade(entry.status.name(), entry.handover.status().conditions());
+        degrade(entry.status.name(), [entry.handover.status().conditions(), entry.notices.conditions()].concat());
         let until = until(entry.author, Interest::Bucket(entry.remote.clone()));
         status.subscriptions.push(bucket_subscription(cx, &entry, until));
     }
@@ -302,6 +304,7 @@ fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> Subscrip
         report: status.report(),
         objects: Count::default(),
         holds_deletes: false,
+        notices: Vec::new(),
         write_strategy: None,
         handover: None,
         held_back: None,
@@ -329,6 +332,7 @@ fn stream_subscription(cx: &Context, subscription: &Subscription, forwardable_un
         report: subscription.status.report(),
         objects: Count::default(),
         holds_deletes: false,
+        notices: Vec::new(),
         write_strategy: None,
         handover: None,
         held_back: None,
@@ -356,6 +360,7 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription, forwarda
         report: subscription.status.report(),
         objects: subscription.here(),
         holds_deletes: subscription.holds_deletes(),
+        notices: subscription.notices.list(None, MAX_FAILURES),
         held_back: subscription.held_back(),
         handover: subscription.shard().map(|_| subscription.handover.status()),
         write_strategy: subscription

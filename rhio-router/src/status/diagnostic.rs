@@ -344,6 +344,9 @@ causes! {
         "The object expired or was deleted at the author before it was replicated.",
         "if it is needed, put it again at the source, and keep objects there for longer than a subscriber may be \
          offline; this clears after 15 minutes";
+    PrefixUnmatched: "prefix-matches-nothing" =>
+        "No object in the author's catalog has the subscription's prefix.",
+        "check the subscription's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
     MarkerHeld: "commit-marker-held" =>
         "A commit marker is waiting for data that was written before it.",
         "no action needed while that data is being transferred; if it is listed as failing, fix its error \

@@ -15,7 +15,11 @@ pub(super) async fn waiting(world: &World) -> Vec<(Item, CheckResult)> {
         let name = entry.label.as_ref().unwrap_or(&entry.name);
         finding("subscription", name, entry.code.as_deref()?, entry.waits_for.as_deref()?, entry.remedy.as_deref())
     });
-    publications.chain(subscriptions).collect()
+    let notices = status.subscriptions.iter().flat_map(|entry| {
+        let item = || Item::named("subscription", "subscription", entry.label.as_ref().unwrap_or(&entry.name));
+        entry.notices.iter().map(move |notice| (item(), CheckResult::warn(&notice.problem, &notice.remedy)))
+    });
+    publications.chain(subscriptions).chain(notices).collect()
 }
 
 fn finding(

@@ -274,6 +274,7 @@ pub fn subscription(entry: SubscriptionStatus, names: &Names) -> model::Subscrip
         restarts: report.restarts,
         paused: state == EntryState::Paused,
         held_deletes: entry.holds_deletes,
+        notices: obstacles(entry.notices),
         write_strategy: entry.write_strategy.clone(),
         handover: entry.handover.clone().map(handover),
         held_back: entry

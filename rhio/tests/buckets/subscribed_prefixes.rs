@@ -379,3 +379,19 @@ async fn only_a_replica_of_the_whole_bucket_serves_other_readers() {
     wait_for_keys(&b, "inbox", &["a/1", "b/1", "b/large"]).await;
     finish(b, c).await;
 }
+
+#[tokio::test]
+async fn a_prefix_that_matches_nothing_gets_a_notice() {
+    let (mut a, mut b) = nodes(Kind::Folder).await;
+    fill(&a, &["team/1"]).await;
+    subscribe(&mut b, &[(&a, "taem/", "")]);
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "the notice", lags(&b, &[0]).await[0]["notices"][0]["code"] == "prefix-matches-nothing");
+    for command in ["status", "check"] {
+        let output = b.rhio.cli_ok(&[command]).await;
+        assert!(output.contains("has the prefix 'taem/'") && !output.contains("Degraded"), "{output}");
+    }
+    fill(&a, &["taem/1"]).await;
+    eventually!(SOON, "the notice to go", lags(&b, &[0]).await[0]["notices"] == json!([]));
+    finish(a, b).await;
+}

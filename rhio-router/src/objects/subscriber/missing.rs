@@ -98,6 +98,17 @@ impl AuthorBacklog {
     }
 }
 
+/// Keeps a notice while the prefix selects nothing. The plan must have the provider's whole catalog.
+pub fn check_prefix(subscription: &BucketSubscription, plan: &Plan) {
+    const NAME: &str = "prefix";
+    let BucketSubscription { keys, remote, notices, .. } = subscription;
+    if keys.prefix.is_empty() || !plan.is_complete() || plan.live_objects().next().is_some() {
+        return notices.clear(NAME);
+    }
+    let message = format!("no object in the author's bucket '{remote}' has the prefix '{}'", keys.prefix);
+    notices.meet(NAME, &Diagnostic::new(ErrorCode::PrefixUnmatched, message));
+}
+
 fn report(subscription: &BucketSubscription, key: &ObjectKey, diagnostic: &Diagnostic) {
     if subscription.failures.meet(key.as_str(), diagnostic) {
         subscription.status.diagnostic(diagnostic);

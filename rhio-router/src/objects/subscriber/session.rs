@@ -363,6 +363,7 @@ impl<'a> Session<'a> {
         if let Some(listed) = self.catalog.listed().filter(|_| !self.catalog.lacks_operations()) {
             let is_complete = !provider.is_replica() && listed.pending == Some(0);
             subscription.handover.set_caught_up(listed.descriptor.id(), is_complete);
+            missing::check_prefix(subscription, &self.catalog.plan);
         }
         // Only the catalog is watched here, and a pause does not stop that.
         self.stall.came(self.last_progress);

@@ -301,6 +301,9 @@ pub struct Subscription {
     pub restarts: u64,
     /// Whether a mass delete is held until an operator confirms it.
     pub held_deletes: bool,
+    /// Findings about a bucket subscription as a whole, each named after the setting that it concerns.
+    #[serde(default)]
+    pub notices: Vec<Obstacle>,
     /// How objects are written, and what the destination's server supports, as text for display; `null` for subjects.
     #[serde(default)]
     pub write_strategy: Option<String>,

@@ -222,6 +222,10 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
+        for notice in &entry.notices {
+            notes.push((Tone::Odd, notice.problem.clone()));
+            notes.push((Tone::Plain, format!("→ {}", notice.remedy)));
+        }
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
             notes.push((Tone::Odd, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
             notes.push((Tone::Plain, format!("→ {}", reason.remedy)));

@@ -48,6 +48,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
         restarts: 0,
         paused: false,
         held_deletes: false,
+        notices: Vec::new(),
         write_strategy: None,
         handover: None,
         held_back: None,
