@@ -176,6 +176,10 @@ impl BucketSubscription {
         !self.bucket.name().is_empty()
     }
 
+    pub fn takes_pins(&self) -> bool {
+        self.fetch == Fetch::OnDemand && self.has_bucket()
+    }
+
     fn selection(&self) -> Selection {
         match &self.configured {
             Selection::Pins(_) => Selection::Pins(self.pins.list()),

@@ -8,7 +8,7 @@ use rhio_policy::slots::overlap;
 use super::Router;
 use super::subscription_commands::not_stored;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, has_room};
+use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_room};
 use crate::settings::Fetch;
 use crate::status::command_error::CommandError;
 
@@ -33,14 +33,10 @@ fn find<'a>(router: &Router, path: &'a str) -> Result<(Vec<Arc<BucketSubscriptio
     Ok((found, prefix))
 }
 
-fn takes_pins(subscription: &BucketSubscription) -> bool {
-    subscription.fetch == Fetch::OnDemand && subscription.has_bucket()
-}
-
 pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
     let (found, prefix) = find(router, path)?;
     let mut replies = Vec::new();
-    for subscription in found.iter().filter(|entry| takes_pins(entry)) {
+    for subscription in found.iter().filter(|entry| entry.takes_pins()) {
         let pinned = subscription.pins.update(&router.layers.objects.state, |pins| {
             pins.contains(prefix) || has_room(pins, prefix) && pins.insert(prefix.to_owned())
         });
@@ -71,8 +67,9 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
 
 pub async fn unpin(router: &Router, path: &str) -> Result<String, CommandError> {
     let (found, prefix) = find(router, path)?;
-    let mut was_pinned = false;
-    for subscription in found.iter().filter(|entry| takes_pins(entry)) {
+    // A lost pin can be unpinned too, which ends its notice.
+    let mut was_pinned = found.iter().any(|entry| entry.notices.get(NOTICE).is_some());
+    for subscription in found.iter().filter(|entry| entry.takes_pins()) {
         let removed = subscription.pins.update(&router.layers.objects.state, |pins| pins.remove(prefix));
         was_pinned |= removed.await.map_err(not_stored)?;
     }

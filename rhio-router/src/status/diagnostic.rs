@@ -347,6 +347,9 @@ causes! {
     PrefixUnmatched: "prefix-matches-nothing" =>
         "No object in the author's catalog has the subscription's prefix.",
         "check the subscription's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
+    PinsLost: "pins-lost" =>
+        "An on-demand subscription's bucket has replicated objects, but the state stream has no record of them or of any pins.",
+        "pin the prefixes again with 'rhio pin'; to go on without pins, run 'rhio unpin NODE/BUCKET'";
     MarkerHeld: "commit-marker-held" =>
         "A commit marker is waiting for data that was written before it.",
         "no action needed while that data is being transferred; if it is listed as failing, fix its error \

@@ -174,6 +174,43 @@ async fn pins_and_fetch_select_what_is_stored() {
 }
 
 #[tokio::test]
+async fn pins_that_are_lost_with_the_state_stream_are_restored_or_reported() {
+    let (mut a, mut b) = common::buckets::linked(Kind::Folder, Kind::Folder).await;
+    tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
+    a.publish_bucket("out");
+    put(&a, "out", "p/1", "1").await;
+    subscribe(&mut b, &a, "local_bucket: inbox, fetch: on_demand");
+    b.rhio.allow_events(["pins-lost", "state_stream_recreated", "state-failed", "state-damaged"]);
+    b.rhio.allow_text("state stream");
+    tokio::join!(a.start(), b.start());
+    let bucket = format!("{}/out", a.rhio.public_key());
+    let prefix = format!("{bucket}/p/");
+    lists(&b, "p/1").await;
+    b.rhio.cli_ok(&["pin", &prefix]).await;
+    lists(&b, "p/1+").await;
+
+    common::delete_stream(&b, "RHIO").await;
+    put(&a, "out", "p/2", "2").await;
+    lists(&b, "p/1+ p/2+").await;
+    b.rhio.restart().await;
+    lists(&b, "p/1+ p/2+").await;
+    assert!(subscription(&b).await["pins"][0] == "p/" && !b.rhio.has_event("pins-lost"));
+
+    for remedy in [["pin", &prefix], ["unpin", &bucket]] {
+        b.rhio.terminate().await;
+        common::delete_stream(&b, "RHIO").await;
+        b.start().await;
+        eventually!(SOON, "the report", subscription(&b).await["notices"][0]["code"] == "pins-lost");
+        b.rhio.restart().await;
+        eventually!(SOON, "it to outlast a restart", subscription(&b).await["notices"][0]["code"] == "pins-lost");
+        assert!(b.rhio.get("/api/v1/status").await.body.contains("Degraded"));
+        b.rhio.cli_ok(&remedy).await;
+        eventually!(SOON, "it to end", subscription(&b).await["notices"] == serde_json::json!([]));
+    }
+    common::finish(a, b).await;
+}
+
+#[tokio::test]
 async fn the_author_redirects_no_reader_to_a_partial_replica() {
     let [mut a, mut b, mut c] = futures_util::future::join_all(["a", "b", "c"].map(|name| cluster(name, Kind::Folder)))
         .await

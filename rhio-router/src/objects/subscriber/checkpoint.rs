@@ -21,7 +21,7 @@ use crate::objects::fencing::suspects::{Fence, Opened};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
-use crate::settings::{Deletes, Fetch};
+use crate::settings::Deletes;
 use crate::status::{Count, LogEnd};
 
 use rhio_nats::state::subject::StateSubject;
@@ -154,8 +154,8 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
 /// Recovers the catalog and its checkpoint, and advertises the catalog to peers.
 pub async fn load(destination: &Destination) -> Result<(FollowedBucket, Option<Opened>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
-    if subscription.fetch == Fetch::OnDemand && subscription.has_bucket() {
-        subscription.pins.update(&cx.state, |_| ()).await?;
+    if subscription.takes_pins() {
+        subscription.pins.load(&cx.state).await?;
     }
     let is_new = subscription.has_bucket() && claim_slot(destination).await?;
     let opened = match fence {

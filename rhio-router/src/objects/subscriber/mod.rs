@@ -5,6 +5,7 @@ pub mod author_listing;
 pub mod checkpoint;
 pub mod error;
 pub mod live;
+mod lost_pins;
 pub mod missing;
 pub mod repair;
 pub mod replica_source;

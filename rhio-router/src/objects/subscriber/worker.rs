@@ -16,7 +16,7 @@ use super::checkpoint::{FollowedBucket, load, reset, show};
 use super::error::SubscribeError;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
-use super::{missing, replicas};
+use super::{lost_pins, missing, replicas};
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::Opened;
 use crate::objects::partial_readers;
@@ -42,6 +42,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Job {
         let subscriber = BucketSubscriber { subscription, destination: Arc::clone(&destination) };
         tokio::select! {
             () = supervisor::run(Subscriber::new(replication, subscriber)) => {}
+            never = lost_pins::run(&destination) => match never {},
             never = shards::worker::run(&destination, handover_start) => match never {},
         }
         if let Some(fence) = destination.fence.as_ref().filter(|_| !destination.cx.lease.is_held()) {

@@ -9,13 +9,15 @@ use tokio::sync::{Mutex, watch};
 /// The most pins of one subscription, and their total length. Every checkpoint repeats them.
 pub const MAX_PINS: usize = 256;
 pub const MAX_PINS_LEN: usize = 32 * 1024;
+/// The name of the notice about lost pins.
+pub const NOTICE: &str = "pins";
 
 #[derive(Debug)]
 pub struct Pins {
     subject: StateSubject,
     prefixes: watch::Sender<BTreeSet<String>>,
-    /// Whether the record has been read. The lock serialises updates.
-    is_loaded: Mutex<bool>,
+    is_recorded: watch::Sender<bool>,
+    updating: Mutex<()>,
 }
 
 impl Pins {
@@ -23,7 +25,8 @@ impl Pins {
         Self {
             subject: StateSubject::Pins(state_key),
             prefixes: watch::Sender::default(),
-            is_loaded: Mutex::new(false),
+            is_recorded: watch::Sender::default(),
+            updating: Mutex::default(),
         }
     }
 
@@ -39,26 +42,43 @@ impl Pins {
         self.prefixes.borrow().iter().any(|pin| key.starts_with(pin))
     }
 
-    /// Changes the pins once that is durable. It also stores them again if the state stream has lost them.
+    /// Completes once a record has been read or written. It may list no pins.
+    pub async fn recorded(&self) {
+        let _ = self.is_recorded.subscribe().wait_for(|is_recorded| *is_recorded).await;
+    }
+
+    /// Reads the pins, or stores them again if the state stream has lost them. Without a record it creates none.
+    pub async fn load(&self, state: &StateStore) -> Result<(), StateError> {
+        let is_recorded = *self.is_recorded.borrow();
+        if is_recorded || self.read(state).await?.is_some() {
+            self.update(state, |_| ()).await?;
+        }
+        Ok(())
+    }
+
+    async fn read(&self, state: &StateStore) -> Result<Option<BTreeSet<String>>, StateError> {
+        match state.record(&self.subject).await? {
+            (_, None) => state.inherited_record(&self.subject).await,
+            (_, stored) => Ok(stored),
+        }
+    }
+
+    /// Changes the pins once that is durable.
     pub async fn update<T>(
         &self,
         state: &StateStore,
         change: impl FnOnce(&mut BTreeSet<String>) -> T,
     ) -> Result<T, StateError> {
-        let mut is_loaded = self.is_loaded.lock().await;
+        let _updating = self.updating.lock().await;
         let (note, stored) = state.record::<BTreeSet<String>>(&self.subject).await?;
-        let current = match &stored {
-            _ if *is_loaded => self.list(),
-            Some(stored) => stored.clone(),
-            None => state.inherited_record(&self.subject).await?.unwrap_or_default(),
-        };
-        let mut pins = current.clone();
+        let is_recorded = *self.is_recorded.borrow();
+        let mut pins = if is_recorded { self.list() } else { self.read(state).await?.unwrap_or_default() };
         let result = change(&mut pins);
-        if pins != current || pins != stored.unwrap_or_default() {
+        if stored.as_ref() != Some(&pins) {
             state.write_record(note, &pins).await?;
         }
-        *is_loaded = true;
         self.prefixes.send_if_modified(|before| std::mem::replace(before, pins.clone()) != pins);
+        self.is_recorded.send_replace(true);
         Ok(result)
     }
 }

@@ -1,0 +1,99 @@
+//! Reports pins that were lost with the state stream while rhio was not running.
+//!
+//! Only the bucket can show that: it has replicas that the state knows nothing about. A search that finds none records an
+//! empty set of pins, so it runs once.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use rhio_core::catalog::landing::Plan;
+use rhio_core::object::ObjectKey;
+use tokio::time::{sleep, timeout};
+
+use crate::objects::subscription::BucketSubscription;
+use crate::objects::subscription::pins::NOTICE;
+use crate::objects::writer::destination::Destination;
+use crate::objects::writer::error::WriteError;
+use crate::runtime::timeouts::RESPONSE_TIMEOUT;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs beside the subscription's worker, and is dropped with it.
+pub async fn run(destination: &Destination) -> Infallible {
+    let subscription = &destination.subscription;
+    if subscription.takes_pins() {
+        tokio::select! {
+            biased;
+            () = subscription.pins.recorded() => subscription.notices.clear(NOTICE),
+            never = check_with_retries(destination) => match never {},
+        }
+    }
+    pending().await
+}
+
+async fn check_with_retries(destination: &Destination) -> Infallible {
+    let subscription = &destination.subscription;
+    // Until then the subscription's status shows what it waits for.
+    let _ = subscription.handover.caught_up.subscribe().wait_for(Option::is_some).await;
+    let mut changes = subscription.queries.changes();
+    while subscription.queries.read(Plan::is_complete).await != Some(true) {
+        let _ = changes.changed().await;
+    }
+    while let Err(error) = check(destination).await {
+        let message = format!("failed to check for lost pins: {error}; retrying");
+        subscription.status.diagnostic(&Diagnostic::from(&error).with_message(message));
+        sleep(RETRY_INTERVAL).await;
+    }
+    pending().await
+}
+
+async fn check(destination: &Destination) -> Result<(), WriteError> {
+    let Destination { cx, subscription, .. } = destination;
+    // A checkpoint with stored objects shows that the state is intact, as after a change from `fetch: all`.
+    if read(subscription, Plan::landed).await? == 0
+        && let Some(key) = find_replica(subscription).await?
+    {
+        let message = format!("the pins are lost: replicated objects such as '{key}' no longer follow the author");
+        let diagnostic = Diagnostic::new(ErrorCode::PinsLost, message);
+        subscription.notices.meet(NOTICE, &diagnostic);
+        subscription.status.diagnostic(&diagnostic);
+        return Ok(());
+    }
+    Ok(subscription.pins.update(&cx.state, |_| ()).await?)
+}
+
+/// A key of the catalog whose local object came from the author.
+async fn find_replica(subscription: &BucketSubscription) -> Result<Option<ObjectKey>, WriteError> {
+    let BucketSubscription { bucket, keys, author, .. } = subscription;
+    let mut token = None;
+    loop {
+        let page = bucket.list(token.as_deref()).await?;
+        let mut stored: Vec<_> = page.objects.iter().filter_map(|object| keys.remote(object.key.as_str())).collect();
+        let in_catalog = move |plan: &Plan| {
+            stored.retain(|key| plan.live_object(key).is_some());
+            stored
+        };
+        for key in read(subscription, in_catalog).await? {
+            let object = bucket.head(&keys.local(&key)?).await?;
+            if object
+                .is_some_and(|object| object.own_origin().is_some_and(|origin| origin.author == author.to_string()))
+            {
+                return Ok(Some(key));
+            }
+        }
+        token = page.next;
+        if token.is_none() {
+            return Ok(None);
+        }
+    }
+}
+
+async fn read<T: Send + 'static>(
+    subscription: &BucketSubscription,
+    query: impl FnOnce(&Plan) -> T + Send + 'static,
+) -> Result<T, WriteError> {
+    let response = timeout(RESPONSE_TIMEOUT, subscription.queries.read(query)).await;
+    response.ok().flatten().ok_or(WriteError::Retry("the subscription is loading its catalog"))
+}
