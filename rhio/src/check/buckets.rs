@@ -24,6 +24,25 @@ use super::{CheckResult, Item, Outcome, Plan};
 
 /// How long a server may take to list a bucket's first objects.
 const LIST: Duration = Duration::from_secs(8);
+/// The storage classes of AWS S3 and Google Cloud Storage. Other servers may define their own.
+const STORAGE_CLASSES: &[&str] = &[
+    "STANDARD",
+    "STANDARD_IA",
+    "ONEZONE_IA",
+    "INTELLIGENT_TIERING",
+    "REDUCED_REDUNDANCY",
+    "GLACIER",
+    "GLACIER_IR",
+    "DEEP_ARCHIVE",
+    "EXPRESS_ONEZONE",
+    "OUTPOSTS",
+    "SNOW",
+    "FSX_ONTAP",
+    "FSX_OPENZFS",
+    "NEARLINE",
+    "COLDLINE",
+    "ARCHIVE",
+];
 
 /// What is done with a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +130,15 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
                 CheckResult::fail(format!("{about}, but the configuration has no 's3'"), "add the section 's3'"),
             ),
         }
+    }
+    if let Some(class) = config.s3.as_ref().and_then(|s3| s3.storage_class.as_deref())
+        && !STORAGE_CLASSES.contains(&class)
+    {
+        let result = CheckResult::warn(
+            "unknown storage class; every write fails if the server rejects it",
+            format!("unless your server defines it, use one of {}", STORAGE_CLASSES.join(", ")),
+        );
+        plan.known(Item::named("s3_storage_class", "s3.storage_class", class), result);
     }
     if let Some(subject) = config.s3.as_ref().and_then(|s3| s3.events.clone()) {
         let shared = Arc::clone(world);

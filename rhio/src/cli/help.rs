@@ -62,6 +62,7 @@ Checks, by their name in --json:
   overlap                no subject is published from two streams
   publish_bucket,
   subscribe_bucket       the bucket can be listed; write access is not tested
+  s3_storage_class       a storage class that rhio does not know
   s3_events              the subject, but not that the S3 server publishes to it
   blobs_dir, import_dir  the directories are usable
   relay                  it responds with a trusted certificate; admission is not tested

@@ -169,3 +169,13 @@ async fn a_streamed_put_spares_an_object_that_appears_where_conditions_are_ignor
     assert_eq!(get(&b, "inbox", "k").await.unwrap(), b"the application's");
     finish(a, b).await;
 }
+
+#[tokio::test]
+async fn check_names_an_unknown_storage_class() {
+    let mut node = common::buckets::cluster("b", Kind::Versity).await;
+    for (class, is_named) in [("STANDARD_1A", true), ("STANDARD_IA", false)] {
+        node.rhio.rewrite_config(|config| config.s3_options = vec![format!("storage_class: {class}")]);
+        let report = String::from_utf8(node.rhio.cli(&["check"]).await.stdout).unwrap();
+        assert_eq!(report.contains("unknown storage class") && report.contains(class), is_named, "{report}");
+    }
+}
