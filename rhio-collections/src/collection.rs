@@ -258,7 +258,9 @@ impl Collection {
     fn resolve(&self, next: impl FnOnce(&Resolved) -> Resolved) -> bool {
         self.0.resolved.send_if_modified(|current| {
             let next = next(current);
-            let is_changed = next.definition != current.definition || !next.authors().eq(current.authors());
+            let is_changed = next.definition != current.definition
+                || !next.authors().eq(current.authors())
+                || next.revoked() != current.revoked();
             *current = Arc::new(next);
             is_changed
         })
@@ -289,7 +291,11 @@ impl Local for Collection {
     }
 
     fn other_members(&self) -> Vec<(String, Option<PublicKey>)> {
-        self.members().into_iter().skip(1).map(|member| (member.name, member.key)).collect()
+        self.0.resolved.borrow().peers()
+    }
+
+    fn revoked(&self) -> Vec<PublicKey> {
+        self.0.resolved.borrow().revoked()
     }
 
     fn store(&self) -> &Store {

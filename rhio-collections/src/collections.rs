@@ -18,7 +18,7 @@ use crate::collection::{Collection, Registry};
 use crate::spec::Spec;
 use crate::status::{Failure, Recovery, State, Status};
 use crate::store::Store;
-use crate::sync::{self, MemberState, MemberStatus, Peers};
+use crate::sync::{self, Local, MemberState, MemberStatus, Peers};
 use crate::worker;
 
 /// What an operator sees of a collection.
@@ -72,14 +72,16 @@ impl Running {
         if status.generation == 0 {
             return members;
         }
-        for (role, listed) in
-            [("member", self.collection.members()), ("former member", self.collection.former_members())]
-        {
-            for name in listed.into_iter().filter(|member| member.key.is_none()).map(|member| member.name) {
-                let problem =
-                    format!("{role} '{name}' is neither in 'nodes' nor a joined peer, so its writes are ignored here");
+        let former = self.collection.former_members().into_iter().map(|member| (member.name, member.key));
+        for (role, listed) in [("member", self.collection.other_members()), ("former member", former.collect())] {
+            for (name, _) in listed.into_iter().filter(|(_, key)| key.is_none()) {
+                let effect = match self.collection.member_key(&name) {
+                    Some(key) => format!("it has no access; to retire it, move it to 'former_members' as {key}"),
+                    None => "its writes are ignored here".to_owned(),
+                };
+                let problem = format!("{role} '{name}' is neither in 'nodes' nor a joined peer, so {effect}");
                 let (name, problem) = (Some(name), Some(problem));
-                members.retain(|member| member.key.is_some() || member.name != name);
+                members.retain(|member| member.name != name);
                 members.push(MemberStatus { name, problem, state: MemberState::Unresolved, ..MemberStatus::default() });
             }
         }

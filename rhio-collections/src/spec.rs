@@ -39,7 +39,8 @@ impl Spec {
     }
 }
 
-/// A spec whose unresolved names have the keys that they had last.
+/// A spec whose unresolved names have the keys that they had last. Such a key keeps stored deltas valid, and
+/// grants no access.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Resolved {
     pub(crate) spec: Spec,
@@ -79,6 +80,18 @@ impl Resolved {
     /// The keys of the other members, without former ones.
     pub(crate) fn other_keys(&self) -> Vec<PublicKey> {
         self.members.iter().skip(1).filter_map(|member| member.key).collect()
+    }
+
+    /// The keys of members whose names no longer resolve, unless the spec lists them in another way.
+    pub(crate) fn revoked(&self) -> Vec<PublicKey> {
+        let listed = || self.spec.members.iter().chain(&self.spec.former_members);
+        self.other_keys().into_iter().filter(|key| listed().all(|member| member.key != Some(*key))).collect()
+    }
+
+    /// The other members, without remembered keys.
+    pub(crate) fn peers(&self) -> Vec<(String, Option<PublicKey>)> {
+        let is_current = |key: &PublicKey| self.spec.members.iter().any(|member| member.key == Some(*key));
+        self.members.iter().skip(1).map(|member| (member.name.clone(), member.key.filter(is_current))).collect()
     }
 
     /// The keys of the other nodes, by name.

@@ -169,7 +169,9 @@ impl<L: Local> Client<'_, L> {
         if theirs.seen != summary.seen {
             missing = Seen::decode(&data).map_err(|_| Failure::invalid())?.difference(&seen);
             let definition = self.local.definition();
-            missing.retain_authors(|author| definition.members.contains(author));
+            // A removed peer must not write through another member. A recovery needs its old deltas.
+            let revoked = if progress.is_recovering { Vec::new() } else { self.local.revoked() };
+            missing.retain_authors(|author| definition.members.contains(author) && !revoked.contains(author));
         }
         let mut wanted = missing.clone();
         self.unobtainable.take_if(|(_, at)| at.elapsed() >= SEARCH_RETRY);
@@ -286,6 +288,10 @@ impl<L: Local> Client<'_, L> {
     }
 
     async fn request(&self, query: Query, data: &[u8]) -> Result<(Response, Bytes), Failure> {
+        // This task outlives a removal by up to one poll of the members.
+        if !self.local.is_member(&self.peer) {
+            return Err(Failure::NotReady);
+        }
         let is_fetch = matches!(query, Query::Fetch { .. });
         let request = wire::encode(&Request { collection: self.collection.clone(), query }, data);
         let response = self.peers.request(self.peer, request).await.map_err(Failure::Peer)?;
@@ -391,7 +397,7 @@ impl<L: Local> Client<'_, L> {
 }
 
 fn outlook(local: &impl Local, peers: &dyn Peers, author: &PublicKey) -> Outlook {
-    if local.other_members().iter().all(|(_, key)| key.as_ref() != Some(author)) {
+    if !local.is_member(author) {
         return Outlook::Never;
     }
     match peers.replication(&deltas_stream(&local.definition().name), author) {

@@ -13,8 +13,14 @@ use crate::store::Store;
 pub trait Local: Send + Sync {
     /// The definition in effect.
     fn definition(&self) -> Arc<Definition>;
-    /// Names and keys of the members, without this node and former members.
+    /// Names and keys of the members, without this node and former members. Only these keys have access.
     fn other_members(&self) -> Vec<(String, Option<PublicKey>)>;
+    /// The last keys of members whose names no longer resolve.
+    fn revoked(&self) -> Vec<PublicKey>;
+    /// Whether this is the current key of another member.
+    fn is_member(&self, peer: &PublicKey) -> bool {
+        self.other_members().iter().any(|(_, key)| key.as_ref() == Some(peer))
+    }
     /// Its streams.
     fn store(&self) -> &Store;
     /// How far the fold is. It does no IO.

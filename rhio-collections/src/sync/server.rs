@@ -29,7 +29,7 @@ pub async fn serve<L: Local>(
     };
     // A non-member cannot tell whether the collection exists.
     let Some((local, state)) = find(&collection) else { return wire::encode(&Response::Refused, &[]) };
-    if local.other_members().iter().all(|(_, key)| *key != Some(peer)) {
+    if !local.is_member(&peer) {
         state.note_unlisted(peer);
         return wire::encode(&Response::Refused, &[]);
     }

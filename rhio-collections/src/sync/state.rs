@@ -27,7 +27,7 @@ pub enum MemberState {
     Syncing,
     /// There is no connection.
     Unreachable,
-    /// Its name has no key, so its deltas do not count. It may be a former member.
+    /// Its name does not resolve, so it has no access. It may be a former member.
     Unresolved,
     /// It does not list this node, or has no such collection.
     Refused,

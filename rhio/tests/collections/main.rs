@@ -8,6 +8,7 @@
     reason = "a test fails by a panic"
 )]
 
+mod access;
 mod anti_entropy;
 mod api;
 mod clients;
