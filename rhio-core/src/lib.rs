@@ -13,6 +13,8 @@ pub mod fork;
 pub mod headers;
 pub mod id;
 pub mod invitation;
+#[doc(hidden)]
+pub mod json;
 pub mod log;
 pub mod manifest;
 pub mod nearby;

@@ -3,7 +3,9 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use rhio_core::json::check_integers;
 use rhio_crdt::{Definition, Delta, DeltaId, EntityState, Op, Resolver, Seen, SignedDelta, Write, plan};
+use serde_json::Value;
 
 const DELTAS: &str = include_str!("../../../rhio-crdt/tests/vectors/deltas.jsonl");
 const DERIVED: &str = include_str!("../../../rhio-crdt/tests/vectors/derived.txt");
@@ -77,4 +79,18 @@ pub fn seen(input: &[u8]) {
 
 pub fn seen_sets() -> Vec<Vec<u8>> {
     derived("seen ")
+}
+
+/// What serde_json prints passes, and an integer after it is found under any name.
+pub fn json_integers(input: &[u8]) {
+    let _ = check_integers(input);
+    let value: Value = serde_json::from_slice(input).unwrap_or_default();
+    let name = String::from_utf8_lossy(input);
+    let text = format!("{{{}: [{value}, 89490200001234567891]}}", Value::from(&*name));
+    let path = check_integers(text.as_bytes()).expect_err("a rounded integer").path;
+    assert_eq!(path, format!("/{}/1", name.replace('~', "~0").replace('/', "~1")));
+}
+
+pub fn json_texts() -> Vec<Vec<u8>> {
+    vec![br#"{"a\"/\u00e4": [true, -1.5e+30, {"b": "\\"}, [], 18446744073709551617], "c": null}"#.to_vec()]
 }

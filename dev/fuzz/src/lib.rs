@@ -46,7 +46,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 35] = [
+pub const TARGETS: [Target; 36] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
@@ -70,6 +70,7 @@ pub const TARGETS: [Target; 35] = [
     Target { name: "delta", run: collections::delta, seeds: collections::deltas },
     Target { name: "entity_state", run: collections::entity_state, seeds: collections::entity_states },
     Target { name: "seen", run: collections::seen, seeds: collections::seen_sets },
+    Target { name: "json_integers", run: collections::json_integers, seeds: collections::json_texts },
     Target { name: "anti_entropy", run: anti_entropy::run, seeds: anti_entropy::seeds },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
     Target { name: "content_chunks", run: chunks::run, seeds: chunks::seeds },

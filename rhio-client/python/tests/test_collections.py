@@ -105,6 +105,8 @@ def test_each_write_is_applied_once_although_its_response_is_lost(node):
         users.create(ada, id=created.id)
     with pytest.raises(rhio_client.InvalidError) as invalid:
         users.patch(created.id, {"name": 5})
+    with pytest.raises(rhio_client.InvalidError, match="as a string"):
+        users.patch(created.id, {"sim": 89490200001234567891})
     with pytest.raises(rhio_client.CollectionError) as refused:
         rhio_client.Collections(node.url, "wrong").collection("users").delete(created.id)
     assert (invalid.value.status, invalid.value.path.endswith("/name"), refused.value.status) == (422, True, 401)

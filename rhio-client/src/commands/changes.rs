@@ -3,6 +3,8 @@
 use std::io::IsTerminal;
 
 use clap::Args;
+use rhio_core::json::check_integers;
+use rhio_core::text::visible;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 
@@ -68,15 +70,20 @@ impl Input {
     }
 }
 
-pub fn assignment(text: &str) -> Result<Assignment, &'static str> {
+pub fn assignment(text: &str) -> Result<Assignment, String> {
     let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
     match serde_json::from_str(value) {
-        Ok(value) => Ok((name.to_owned(), value)),
+        Ok(parsed) => check_exact(&format!("{{{}:{value}}}", Value::from(name))).map(|()| (name.to_owned(), parsed)),
         Err(_) if value.starts_with(['{', '[', '"']) => {
-            Err("the value starts like JSON but is not; quote it as a JSON string")
+            Err("the value starts like JSON but is not; quote it as a JSON string".into())
         }
         Err(_) => Ok((name.to_owned(), value.into())),
     }
+}
+
+/// The node gets the parsed value, so it cannot tell that an integer was rounded.
+fn check_exact(json: &str) -> Result<(), String> {
+    check_integers(json.as_bytes()).map_err(|error| visible(error.to_string().as_bytes()))
 }
 
 async fn standard_input() -> Result<String, Failure> {
@@ -97,6 +104,7 @@ fn parse(document: &str) -> Result<Changes, Failure> {
     }
     let object = serde_json::from_str(document);
     let mut object: Properties = object.map_err(|error| Failure::usage(&format!("expected a JSON object: {error}")))?;
+    check_exact(document).map_err(|message| Failure::usage(&message))?;
     let is_of_body = |(name, value): (&String, &Value)| match name.as_str() {
         "properties" | "add" => value.is_object(),
         "id" | "version" => value.is_string(),

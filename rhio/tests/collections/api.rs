@@ -377,3 +377,26 @@ async fn nats_serves_the_configured_and_permitted_collections() {
     assert!(!a.rhio.has_text("ermissions Violation"));
     a.rhio.finish().await;
 }
+
+#[tokio::test]
+async fn an_integer_that_would_be_rounded_is_refused() {
+    let [a] = sharing(["a"], users()).await;
+    let client = a.client().await;
+    wait_for_service(&client, "users").await;
+    let url = format!("/api/v1{}", entity("x"));
+    for (fields, path) in [
+        (r#""properties": {"sim": 89490200001234567891}"#, "/properties/sim"),
+        (r#""properties": {"a": "\\", "\ud83d\ude00/\"": [{}, [1, 2], -9223372036854775809]}"#, "/properties/😀~1\"/2"),
+        (r#""add": {"visits": 18446744073709551616}"#, "/add/visits"),
+    ] {
+        let body = format!(r#"{{"id": "x", {fields}}}"#);
+        assert_error(&a.rhio.request("PATCH", &url, Some(TOKEN), &body).await, 422, Some(path), "as a string");
+        let (status, error) = try_request(&client, "users.create", body).await.unwrap();
+        assert_eq!((status, error["path"].as_str()), (422, Some(path)));
+    }
+    let exact = r#"{"id": "x", "properties": {"89490200001234567891": ["\"89490200001234567891", 18446744073709551615,
+        -9223372036854775808, 100000000000000000000, 18446744073709552000, 89490200001234567891.0, 0.89490200001234567891]}}"#;
+    let response = a.rhio.request("PUT", &url, Some(TOKEN), exact).await;
+    assert_eq!((response.status, response.json()), (201, serde_json::from_str(exact).unwrap()));
+    finish([a]).await;
+}

@@ -1,6 +1,6 @@
 //! `rhio collection`, `rhio vote` and `rhio votes`, and the library below them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::process::{Output, Stdio};
 use std::sync::Arc;
@@ -228,4 +228,27 @@ async fn the_commands_write_read_and_vote_and_escape_what_a_peer_wrote() {
     let listed = objects.list(&datasets::Query::new("self/out")).await.unwrap();
     assert_eq!(listed.objects[0].verdict, Some(Verdict::Invalid));
     finish([a, b]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_client_rounds_an_integer() {
+    const SIM: u128 = 89_490_200_001_234_567_891;
+    let [a] = sharing(["a"], users()).await;
+    let document = format!(r#"{{"sim": {SIM}}}"#);
+    let assignment = format!("sim={SIM}");
+    let inputs: [(&[&str], &str); 4] =
+        [(&[&document], ""), (&["-"], &document), (&["--set", &assignment], ""), (&["--add", &assignment], "")];
+    for (arguments, input) in inputs {
+        let output = run(&a, &[&["collection", "patch", "users", "x"], arguments].concat(), input).await;
+        let error = text(&output.stderr);
+        assert!(
+            output.status.code() == Some(2) && error.contains("sim") && error.contains("as a string"),
+            "{output:?}"
+        );
+    }
+    let users = Client::http(&a.rhio.http_url(), Some(TOKEN)).unwrap().collection::<BTreeMap<String, u128>>("users");
+    let error = users.put("x", &[("sim".to_owned(), SIM)].into()).await.unwrap_err();
+    assert_eq!((error.status(), error.path()), (Some(422), Some("/properties/sim")));
+    assert_eq!(users.count_deltas(&Query::new()).await.unwrap(), 0);
+    finish([a]).await;
 }

@@ -125,7 +125,7 @@ impl Server {
 
     async fn respond(&self, collection: &str, request: &service::Request) -> Result<(), Error> {
         let (operation, payload) = (operation(request.subject())?, request.payload());
-        let decode = || Request::decode(operation, decode_fields(payload)?);
+        let decode = || Request::decode(operation, decode_fields(operation, payload)?);
         let output = self.executor.execute(collection, payload.len(), decode).await?;
         let json = encode(operation, &output, self.client.max_payload().saturating_sub(HEADER_LEN))?;
         if let Err(error) = request.answer("application/json", json).await {

@@ -2,6 +2,7 @@
 
 use rhio_collections::Error;
 use rhio_collections::query::{DeltaQuery, ListQuery, ReadOptions};
+use rhio_core::json::check_integers;
 use rhio_crdt::{MAX_DEPTH, MAX_ENTITY_BYTES, Op, Properties, Write, WriteError, check_id};
 use serde_json::Value;
 
@@ -91,13 +92,19 @@ pub fn check_len(len: usize) -> Result<(), Error> {
 /// Parses a body. An empty one has no fields.
 ///
 /// # Errors
-/// When it is too deep or not a JSON object.
-pub fn decode_fields(body: &[u8]) -> Result<Fields, Error> {
+/// When it is too deep or not a JSON object, or a write has an integer that would be rounded.
+pub fn decode_fields(operation: Operation, body: &[u8]) -> Result<Fields, Error> {
     if body.trim_ascii().is_empty() {
         return Ok(Fields::new());
     }
     match serde_json::from_slice(body) {
-        Ok(Value::Object(fields)) => Ok(fields),
+        Ok(Value::Object(fields)) => {
+            if matches!(operation, Operation::Write(_)) {
+                check_integers(body)
+                    .map_err(|error| Error { path: Some(error.path.clone()), ..Error::new(422, error.to_string()) })?;
+            }
+            Ok(fields)
+        }
         Ok(_) => Err(Error::bad_request(r#"the request must be a JSON object, such as {"properties": {…}}"#)),
         Err(error) if error.to_string().starts_with("recursion limit") => {
             Err(Error::new(422, format!("the request exceeds the limit of {MAX_DEPTH} levels of nesting")))

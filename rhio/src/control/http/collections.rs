@@ -92,7 +92,7 @@ async fn serve(executor: &Executor, operation: Operation, request: HttpRequest) 
 
 /// Collects the fields from the body, the path, the query and the headers.
 fn decode(operation: Operation, parts: &Parts, id: Option<String>, body: &[u8]) -> Result<Request, Error> {
-    let mut fields = decode_fields(body)?;
+    let mut fields = decode_fields(operation, body)?;
     check_names("field", &fields, &[operation.content()])?;
     if let Some(id) = id {
         if fields.get("id").is_some_and(|other| !other.is_null() && *other != id) {
