@@ -32,6 +32,8 @@ pub struct CollectionStatus {
     pub error: Option<Failure>,
     /// Set from a loss of deltas until it has caught up with a member.
     pub recovery: Option<Recovery>,
+    /// Why direct get could not be turned off for a replicated KV bucket.
+    pub stale_reads: Option<String>,
     /// Entities that exist.
     pub entities: u64,
     /// Admitted, distinct deltas.
@@ -187,6 +189,7 @@ impl Collections {
                 state: status.state,
                 error: status.error,
                 recovery: status.recovery,
+                stale_reads: status.stale_reads,
                 entities: status.entities,
                 deltas: status.deltas.values().sum(),
                 rejected: status.rejected,

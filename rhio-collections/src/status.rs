@@ -48,6 +48,8 @@ pub struct Failure {
 pub(crate) struct Status {
     pub(crate) state: State,
     pub(crate) error: Option<Failure>,
+    /// Why followers still serve KV gets.
+    pub(crate) stale_reads: Option<String>,
     /// Changes whenever the fold is reloaded or starts over.
     pub(crate) generation: u64,
     pub(crate) recovery: Option<Recovery>,

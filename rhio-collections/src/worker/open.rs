@@ -142,6 +142,7 @@ impl Session {
             duplicates: Vec::new(),
             flush_at: None,
             is_live: false,
+            reconfigured_at: None,
             rejection_logged: None,
         };
         // Stores a new definition before anything is folded under it.

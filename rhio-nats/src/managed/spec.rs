@@ -49,7 +49,8 @@ impl Spec {
             max_bytes: -1,
             max_messages_per_subject: if self.layout == Layout::Log { -1 } else { 1 },
             discard: DiscardPolicy::New,
-            allow_direct: true,
+            // KV clients use direct get where it is allowed, and any replica serves that, even one that lags.
+            allow_direct: !is_bucket,
             allow_rollup: is_bucket,
             deny_delete: is_bucket,
             ..Config::default()

@@ -70,6 +70,9 @@ pub struct StreamInfo {
     pub bytes: u64,
     /// Distinct subjects that it holds.
     pub num_subjects: u64,
+    /// Whether followers serve direct gets.
+    #[serde(skip)]
+    pub has_stale_reads: bool,
 }
 
 #[derive(Deserialize)]
@@ -78,13 +81,15 @@ struct Described<S> {
     domain: String,
     #[serde(default)]
     total: usize,
-    config: Replicas,
+    config: Settings,
     state: S,
 }
 
 #[derive(Deserialize)]
-struct Replicas {
+struct Settings {
     num_replicas: usize,
+    #[serde(default)]
+    allow_direct: bool,
 }
 
 /// An open stream. Reads never come from a replica that lags.
@@ -156,7 +161,22 @@ impl ManagedStream {
     /// # Errors
     /// When the stream is missing or NATS fails.
     pub async fn info(&self) -> Result<StreamInfo, Error> {
-        Ok(self.describe(Bytes::new()).await?.state)
+        let Described { config, state, .. } = self.describe::<StreamInfo>(Bytes::new()).await?;
+        Ok(StreamInfo { has_stale_reads: config.allow_direct && config.num_replicas > 1, ..state })
+    }
+
+    /// Turns `allow_direct` off, and keeps all other settings, also those that the client library does not know.
+    ///
+    /// # Errors
+    /// When NATS fails or refuses.
+    pub async fn disable_direct_get(&self) -> Result<(), Error> {
+        #[derive(Deserialize)]
+        struct Info {
+            config: serde_json::Map<String, serde_json::Value>,
+        }
+        let Info { mut config } = self.request("INFO", Bytes::new()).await?;
+        config.insert("allow_direct".into(), false.into());
+        self.request::<IgnoredAny>("UPDATE", serde_json::Value::Object(config).to_string().into()).await.map(drop)
     }
 
     /// The sorted subjects that have a message and match a filter, which must match few.

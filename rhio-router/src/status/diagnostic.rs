@@ -428,6 +428,10 @@ causes! {
         "A collection cannot read or write its streams.",
         "rhio retries automatically; if this persists, run `rhio check`, and check JetStream's limits and the \
          permissions of rhio's NATS user";
+    CollectionStaleReads: "collection-stale-reads" =>
+        "A collection's replicated KV bucket allows direct get, so a get can miss an acknowledged write.",
+        "let rhio's NATS user update that stream (docs/reference/permissions.md), or turn off its allow_direct \
+         (nats stream edit)";
     CollectionSyncFailed: "collection-sync-failed" =>
         "Comparing a collection with another member, or fetching its deltas, fails.",
         "rhio retries automatically; if this persists, check that member's status and log";

@@ -15,8 +15,11 @@ pub fn describe(status: rhio_collections::CollectionStatus) -> CollectionStatus 
         }
     });
     let failure = status.error.map(|failure| (ErrorCode::CollectionFailed, failure.message));
-    let (code, error) =
-        failure.or(recovery.map(|message| (ErrorCode::CollectionRecovering, message.to_owned()))).unzip();
+    let recovery = recovery.map(|message| (ErrorCode::CollectionRecovering, message.to_owned()));
+    let stale_reads = status.stale_reads.map(|cause| {
+        (ErrorCode::CollectionStaleReads, format!("KV gets may be stale; failed to turn off allow_direct: {cause}"))
+    });
+    let (code, error) = failure.or(recovery).or(stale_reads).unzip();
     CollectionStatus {
         state: match status.state {
             State::Starting => CollectionState::Starting,
