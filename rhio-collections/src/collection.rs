@@ -199,7 +199,7 @@ impl Collection {
     }
 
     /// Writes the index, which otherwise lags behind acknowledged writes. Returns the sequence of the delta stream that
-    /// it covers.
+    /// it covers. While storage is full, the status lists what it lacks up to there.
     pub async fn applied(&self) -> Result<u64, Error> {
         self.request(&self.0.queue_space, 0, |reply, permit| Request::Barrier(Barrier::Flush(reply), permit)).await
     }

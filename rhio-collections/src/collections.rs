@@ -32,6 +32,8 @@ pub struct CollectionStatus {
     pub error: Option<Failure>,
     /// Set from a loss of deltas until it has caught up with a member.
     pub recovery: Option<Recovery>,
+    /// The storage limit that keeps it from accepting writes.
+    pub full: Option<String>,
     /// Why direct get could not be turned off for a replicated KV bucket.
     pub stale_reads: Option<String>,
     /// Entities that exist.
@@ -189,6 +191,7 @@ impl Collections {
                 state: status.state,
                 error: status.error,
                 recovery: status.recovery,
+                full: status.blocked.or(status.shortage.map(|it| it.cause)).map(|cause| cause.to_string()),
                 stale_reads: status.stale_reads,
                 entities: status.entities,
                 deltas: status.deltas.values().sum(),

@@ -157,7 +157,7 @@ impl Collection {
     ) -> Result<(Vec<Found>, Option<String>), Error> {
         let view = View::new(self, options)?;
         let mut page = Page::new(query.limit, self.store().max_payload())?;
-        let mut walk = IdWalk::open(self.store(), query).await?;
+        let mut walk = IdWalk::open(self.store(), &self.status().unindexed.ids, query).await?;
         let expands = with_properties && options.expand;
         let batch = if expands || view.is_filtered() { SLOW_BATCH } else { STATE_BATCH };
         while let Some(ids) = walk.peek(page.wanted().min(batch)).await? {

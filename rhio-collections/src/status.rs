@@ -1,11 +1,13 @@
 //! What a collection's worker reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use rhio_core::id::PublicKey;
 use rhio_nats::fault::ServerFault;
 use serde::{Deserialize, Serialize};
 
+use crate::store::StoreError;
 use crate::sync::Source;
 
 /// Whether a collection serves requests.
@@ -43,11 +45,31 @@ pub struct Failure {
     pub fault: Option<ServerFault>,
 }
 
+/// What the index lacks because storage is full. A query takes it before it reads the index.
+#[derive(Debug, Default)]
+pub(crate) struct Unindexed {
+    pub(crate) ids: Vec<String>,
+    pub(crate) duplicates: BTreeSet<u64>,
+}
+
+/// The delta stream has no space for a write.
+#[derive(Clone, Debug)]
+pub(crate) struct Shortage {
+    pub(crate) cause: StoreError,
+    /// The free space that ends it.
+    pub(crate) bytes: u64,
+}
+
 /// The worker's state and counters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
     pub(crate) state: State,
     pub(crate) error: Option<Failure>,
+    pub(crate) shortage: Option<Shortage>,
+    /// Why the index or the KV bucket cannot be written.
+    pub(crate) blocked: Option<StoreError>,
+    /// As of the last flush that a query requested.
+    pub(crate) unindexed: Arc<Unindexed>,
     /// Why followers still serve KV gets.
     pub(crate) stale_reads: Option<String>,
     /// Changes whenever the fold is reloaded or starts over.

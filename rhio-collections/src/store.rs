@@ -178,6 +178,11 @@ impl Store {
         }
     }
 
+    /// Bytes of deltas that the account's limit still admits; `None` if they are unlimited or unknown.
+    pub(crate) async fn free_account_bytes(&self) -> Option<u64> {
+        self.streams().ok()?.deltas.free_account_bytes().await
+    }
+
     /// Opens the only connection that writes, after any earlier one has ended. Read the checkpoint afterwards.
     pub async fn writer(&self) -> Result<Writer, StoreError> {
         let streams = self.streams()?;

@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 use super::options::Filter;
 use crate::collection::Collection;
 use crate::error::Error;
+use crate::status::Unindexed;
 use crate::store::{Record, Scan, Store, StoreError};
 use crate::worker::admission::admit;
 
@@ -19,6 +20,7 @@ const BATCH_BYTES: usize = 1 << 20;
 
 pub(super) struct History<'a> {
     selector: Selector,
+    unindexed: Arc<Unindexed>,
     /// `None` at the end.
     scan: Option<Scan>,
     next: u64,
@@ -39,7 +41,7 @@ impl<'a> History<'a> {
         let scan = if next.max(1) <= last { Some(store.scan(entity, next).await?) } else { None };
         let is_all_admitted = collection.is_ready() && collection.status().rejected == 0;
         let selector = Selector { store: store.clone(), definition: collection.definition(), filter, is_all_admitted };
-        Ok(Self { selector, scan, next, last, _permit })
+        Ok(Self { selector, unindexed: collection.status().unindexed, scan, next, last, _permit })
     }
 
     /// The matching deltas among the next `count` or so messages, with their sequences; `None` at the end.
@@ -50,7 +52,8 @@ impl<'a> History<'a> {
         }
         let selector = self.selector.clone();
         let verifying = spawn_blocking(move || records.iter().filter_map(|record| selector.select(record)).collect());
-        let deltas: Vec<(u64, Delta)> = verifying.await.map_err(|_| Error::unavailable("rhio is shutting down"))?;
+        let mut deltas: Vec<(u64, Delta)> = verifying.await.map_err(|_| Error::unavailable("rhio is shutting down"))?;
+        deltas.retain(|(seq, _)| !self.unindexed.duplicates.contains(seq));
         let seqs: Vec<_> = deltas.iter().map(|(seq, _)| *seq).collect();
         let marked = deltas.into_iter().zip(self.selector.store.duplicates(&seqs).await?);
         Ok(Some(marked.filter_map(|(delta, is_duplicate)| (!is_duplicate).then_some(delta)).collect()))

@@ -27,6 +27,8 @@ type Place = (u16, String);
 
 pub(super) struct IdWalk<'a> {
     store: &'a Store,
+    /// The ids that the index may lack, with their shards.
+    unindexed: Vec<(u16, String)>,
     prefix: &'a str,
     is_sorted: bool,
     /// The hex digits that the shards of one request share.
@@ -39,13 +41,14 @@ pub(super) struct IdWalk<'a> {
 }
 
 impl<'a> IdWalk<'a> {
-    pub async fn open(store: &'a Store, query: &'a ListQuery) -> Result<Self, Error> {
+    pub async fn open(store: &'a Store, unindexed: &[String], query: &'a ListQuery) -> Result<Self, Error> {
         let cursor = query.cursor.as_deref().filter(|cursor| !cursor.is_empty());
         let cursor = cursor.map(|cursor| decode(cursor).ok_or_else(invalid_cursor)).transpose()?;
         let size = size(store).await?;
         let ((is_sorted, done), depth) = (cursor.unwrap_or((size <= MAX_SORTED, Place::default())), depth(store, size));
         let (prefix, resume) = (query.prefix.as_deref().unwrap_or_default(), Some(done.clone()));
-        Ok(Self { store, prefix, is_sorted, depth, done, queue: VecDeque::new(), resume })
+        let unindexed = unindexed.iter().map(|id| (shard(id), id.clone())).collect();
+        Ok(Self { store, unindexed, prefix, is_sorted, depth, done, queue: VecDeque::new(), resume })
     }
 
     /// Up to `count` next ids, possibly none; `None` at the end.
@@ -95,7 +98,10 @@ impl<'a> IdWalk<'a> {
 
     /// The remaining ids in the group of shards that holds `group`.
     async fn read(&self, group: u16) -> Result<Vec<Place>, Error> {
-        let ids = self.store.ids(group, self.depth).await?.into_iter().filter(|id| id.starts_with(self.prefix));
+        let mut ids = self.store.ids(group, self.depth).await?;
+        let is_in_group = |shard: u16| u32::from(shard ^ group) >> (4 * (SHARD_DEPTH - self.depth)) == 0;
+        ids.extend(self.unindexed.iter().filter(|(shard, _)| is_in_group(*shard)).map(|(_, id)| id.clone()));
+        let ids = ids.into_iter().filter(|id| id.starts_with(self.prefix));
         let places = ids.map(|id| (if self.is_sorted { 0 } else { shard(&id) }, id));
         Ok(places.filter(|place| *place > self.done).collect())
     }

@@ -35,6 +35,8 @@ pub(super) struct Cache {
     young: HashMap<String, Entry>,
     old: HashMap<String, Entry>,
     young_bytes: usize,
+    /// The part of that which was dirty at the last rotation.
+    pinned_bytes: usize,
 }
 
 impl Cache {
@@ -68,27 +70,46 @@ impl Cache {
         Some(entry)
     }
 
-    /// Encodes the changed entries and marks them clean. `encode` also returns the state's size.
-    pub(super) fn take_dirty<T>(&mut self, encode: impl Fn(&Entry) -> (T, usize)) -> Vec<(String, T)> {
+    /// Encodes the changed entries. `encode` also returns the state's size.
+    pub(super) fn encode_dirty<T>(&mut self, encode: impl Fn(&Entry) -> (T, usize)) -> Vec<(String, T)> {
         let mut dirty = Vec::new();
         for (id, entry) in self.young.iter_mut().filter(|(_, entry)| entry.is_dirty) {
             let (encoded, size) = encode(entry);
             self.young_bytes -= entry.memory();
-            (entry.size, entry.is_dirty) = (size, false);
+            entry.size = size;
             self.young_bytes += entry.memory();
             dirty.push((id.clone(), encoded));
         }
         dirty
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.young_bytes > GENERATION_BYTES
+    /// Records that the index has an entity's state.
+    pub(super) fn mark_clean(&mut self, id: &str) {
+        if let Some(entry) = self.young.get_mut(id) {
+            entry.is_dirty = false;
+            self.pinned_bytes = self.pinned_bytes.saturating_sub(entry.memory());
+        }
     }
 
-    /// Drops the old generation. No entry may be dirty.
+    pub(super) fn dirty_ids(&self) -> impl Iterator<Item = &String> {
+        self.young.iter().filter(|(_, entry)| entry.is_dirty).map(|(id, _)| id)
+    }
+
+    /// The memory that the last rotation could not release.
+    pub(super) fn pinned_bytes(&self) -> usize {
+        self.pinned_bytes
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.young_bytes > GENERATION_BYTES + self.pinned_bytes
+    }
+
+    /// Drops the old generation. Dirty entries stay young.
     pub(super) fn rotate(&mut self) {
         std::mem::swap(&mut self.young, &mut self.old);
         self.young.clear();
-        self.young_bytes = 0;
+        self.young.extend(self.old.extract_if(|_, entry| entry.is_dirty));
+        self.young_bytes = self.young.values().map(Entry::memory).sum();
+        self.pinned_bytes = self.young_bytes;
     }
 }

@@ -63,6 +63,9 @@ enum Stage {
 impl Session {
     /// Commits the first batch of `queue`. A fault before the append leaves the queue as it is.
     pub(super) async fn commit(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
+        if let Some(cause) = &self.blocked {
+            queue.drain(..).for_each(|pending| pending.reply(Err(Error::not_applied(cause))));
+        }
         let mut weight = 0;
         let fits = |pending: &&Pending| {
             let has_room = weight < MAX_BATCH_WEIGHT;
@@ -146,6 +149,11 @@ impl Session {
                     stored.push(Message { anchor: Anchor::new(seq, &bytes), size: bytes.len(), delta: Ok(delta) })
                 }
                 Err(rejection) => {
+                    if let Rejection::Refused(cause) = &rejection
+                        && cause.is_full()
+                    {
+                        self.report_shortage(cause.clone(), bytes.len());
+                    }
                     (write.result, write.stage) = (Err(refusal(&rejection)), Stage::Refused);
                     refused.insert(delta.entity);
                 }

@@ -15,7 +15,7 @@ use super::checkpoint::Anchor;
 use super::index::FLUSH_DELAY;
 use super::session::{Fault, Session, retry};
 use crate::collection::Change;
-use crate::store::{Record, Slot, StoreError};
+use crate::store::{Record, Slot, StoreError, StreamInfo};
 
 const MAX_BATCH: usize = 512;
 const MAX_BATCH_BYTES: usize = 2 << 20;
@@ -64,10 +64,11 @@ impl Session {
         Ok(records)
     }
 
-    /// Applies everything that the delta stream holds. Entities must be loaded again afterwards.
-    pub(super) async fn catch_up(&mut self) -> Result<(), Fault> {
+    /// Applies everything that the delta stream holds, and returns its state. Entities must be loaded again afterwards.
+    pub(super) async fn catch_up(&mut self) -> Result<StreamInfo, Fault> {
         let info = self.check_deltas().await?;
-        self.fold_until(info.last_seq, info.messages, &mut Own::new()).await
+        self.fold_until(info.last_seq, info.messages, &mut Own::new()).await?;
+        Ok(info)
     }
 
     /// Applies messages until a sequence or a number of messages is reached. The last sequences may have no message.

@@ -89,7 +89,8 @@ impl Session {
     /// Flushes and evicts as needed. Entities must be loaded again afterwards.
     pub(super) async fn flush_if_due(&mut self) -> Result<(), Fault> {
         let is_due = self.flush_at.is_some_and(|at| at <= Instant::now());
-        if is_due || self.cache.is_full() || self.progress.messages - self.stored.messages >= MAX_LAG {
+        let is_lagging = self.blocked.is_none() && self.progress.messages - self.stored.messages >= MAX_LAG;
+        if is_due || is_lagging || self.cache.is_full() {
             self.flush().await?;
         }
         if self.cache.is_full() {
@@ -98,22 +99,36 @@ impl Session {
         Ok(())
     }
 
-    /// Writes the changed states, then the checkpoint. The old checkpoint first gets a horizon, so that a session after
-    /// a crash can tell whether the stream still has the deltas in those states.
+    /// Writes all that is only in memory. If storage is full, the session is blocked and retries later.
     pub(super) async fn flush(&mut self) -> Result<(), Fault> {
         self.flush_at = None;
-        let max_payload = self.store.max_payload();
-        let states = self.cache.take_dirty(|entry| Stored::encode(entry.first, &entry.state, max_payload));
-        let states = states.iter().map(|(id, payload)| Op::State { id, payload: payload.clone(), expected: None });
-        let ops: Vec<_> = states.chain(self.duplicates.drain(..).map(|seq| Op::Duplicate { seq })).collect();
-        if !ops.is_empty() {
+        match self.write_changes().await {
+            Ok(()) => {
+                self.unblock();
+                Ok(())
+            }
+            Err(Fault::Store(error)) if error.is_full() => self.block(error),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    /// Writes the changed states, then the checkpoint. The old checkpoint first gets a horizon, so that a session after
+    /// a crash can tell whether the stream still has the deltas in those states.
+    async fn write_changes(&mut self) -> Result<(), Fault> {
+        self.retry_view().await?;
+        if self.cache.dirty_ids().next().is_some() || !self.duplicates.is_empty() {
             let here = Horizon { anchor: self.progress.anchor, entities: self.progress.entities };
             let mut intent = self.stored.clone();
             intent.horizon = Some(self.progress.horizon.unwrap_or(here));
             self.write_checkpoint(intent).await?;
+
+            let max_payload = self.store.max_payload();
+            let states = self.cache.encode_dirty(|entry| Stored::encode(entry.first, &entry.state, max_payload));
+            let states = states.iter().map(|(id, payload)| Op::State { id, payload: payload.clone(), expected: None });
+            let ops: Vec<_> = states.chain(self.duplicates.drain(..).map(|seq| Op::Duplicate { seq })).collect();
             self.write_index(&ops).await?;
         }
-        if self.progress != self.stored {
+        if self.progress != self.stored || self.blocked.is_some() || self.stored_seq == 0 {
             self.write_checkpoint(self.progress.clone()).await?;
         }
         Ok(())
@@ -125,16 +140,29 @@ impl Session {
         Ok(())
     }
 
+    /// What full storage refuses is kept for the next flush.
     async fn write_index(&mut self, ops: &[Op<'_>]) -> Result<(), Fault> {
-        let expected = self.index_seq + 1..=self.index_seq + ops.len() as u64;
-        for result in self.writer.write(ops).await? {
+        let results = self.writer.write(ops).await?;
+        let expected = self.index_seq + 1..=self.index_seq + results.iter().flatten().count() as u64;
+        let mut outcome = Ok(());
+        for (op, result) in ops.iter().zip(results) {
             match result {
-                Ok(seq) if expected.contains(&seq) => {}
+                Ok(seq) if expected.contains(&seq) => {
+                    if let Op::State { id, .. } = op {
+                        self.cache.mark_clean(id);
+                    }
+                }
                 Ok(_) | Err(Rejection::Conflict) => return Err(Fault::index_changed()),
+                Err(Rejection::Refused(error)) if error.is_full() => {
+                    if let Op::Duplicate { seq } = op {
+                        self.duplicates.push(*seq);
+                    }
+                    outcome = Err(error.into());
+                }
                 Err(rejection) => return Err(Fault::store(rejection)),
             }
         }
         self.index_seq = *expected.end();
-        Ok(())
+        outcome
     }
 }

@@ -11,11 +11,13 @@
 //! | `view` | writes and repairs the KV bucket |
 //! | `fold` | applies the delta stream |
 //! | `index` | loads and flushes states |
+//! | `capacity` | keeps serving reads while storage is full |
 //! | `session` | the state that these share, and the checks for lost data |
 //! | `admission`, `cache`, `checkpoint`, `recovery`, `stored` | decisions and formats, without IO |
 
 pub(crate) mod admission;
 mod cache;
+mod capacity;
 mod checkpoint;
 mod commit;
 mod draft;
@@ -206,8 +208,9 @@ impl Worker {
             if audit_at <= Instant::now() {
                 is_behind = false;
                 session.writer.check_open()?;
-                session.catch_up().await?;
+                let deltas = session.catch_up().await?;
                 session.check_index().await?;
+                session.check_capacity(&deltas).await?;
                 session.repair_view().await?;
                 let stage = self.next_stage(session, false);
                 self.enter_stage(session, stage).await?;
@@ -327,7 +330,7 @@ impl Worker {
         session.catch_up().await?;
         if self.barriers.iter().any(|(barrier, _)| matches!(barrier, Barrier::Flush(_))) {
             session.check_index().await?;
-            session.flush().await?;
+            session.prepare_query().await?;
         }
         self.barriers.drain(..).for_each(|(barrier, _)| reply(barrier, session));
         Ok(())

@@ -1,5 +1,6 @@
 //! Opens a session: resumes from the checkpoint if all that it describes is still there, and rebuilds otherwise.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rhio_crdt::Definition;
@@ -13,7 +14,7 @@ use super::session::{Fault, Session, holds};
 use crate::collection::Collection;
 use crate::spec::Resolved;
 use crate::status::{Recovery, State};
-use crate::store::{Op, Part, Store, StoreError, StreamInfo};
+use crate::store::{Op, Part, Rejection, Store, StoreError, StreamInfo};
 
 /// What the streams hold at the start.
 struct Found {
@@ -102,6 +103,7 @@ impl Session {
         collection.report(|status| {
             (status.generation, status.recovery) = (status.generation + 1, recovery);
             status.caught_up.clear();
+            status.blocked = None;
         });
 
         let resumed = carryover.damage.as_deref().map_or_else(|| found.resume(&definition), Err);
@@ -119,8 +121,13 @@ impl Session {
                 let mut empty = Checkpoint::new(&definition, &found.deltas);
                 (empty.names, empty.recovery) = (resolved.names(), recovery);
                 let first = writer.write(&[Op::Checkpoint { payload: empty.encode(), expected: Some(0) }]).await?;
-                let seq = first.into_iter().next().ok_or_else(Fault::index_changed)?.map_err(Fault::store)?;
-                (empty.clone(), empty, seq, seq)
+                match first.into_iter().next().ok_or_else(Fault::index_changed)? {
+                    Ok(seq) => (empty.clone(), empty, seq, seq),
+                    Err(Rejection::Refused(error)) if error.is_full() => {
+                        (empty.clone(), empty, 0, found.index.last_seq)
+                    }
+                    Err(rejection) => return Err(Fault::store(rejection)),
+                }
             }
         };
         (progress.names, progress.recovery) = (resolved.names(), recovery);
@@ -140,13 +147,17 @@ impl Session {
             stored_seq,
             index_seq,
             duplicates: Vec::new(),
+            unwritten: BTreeMap::new(),
+            blocked: None,
             flush_at: None,
             is_live: false,
             reconfigured_at: None,
             rejection_logged: None,
         };
-        // Stores a new definition before anything is folded under it.
+        // Stores a new definition before anything is folded under it. If storage is full, the next flush stores it
+        // with the horizon, before any state.
         session.flush().await?;
+        session.stored = session.progress.clone();
         carryover.progress = Some(session.progress.clone());
         if std::mem::take(&mut carryover.has_loss) {
             warn!(

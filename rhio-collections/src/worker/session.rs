@@ -1,8 +1,10 @@
 //! The state of one session, and the checks that its streams still hold what it has read and written.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rhio_crdt::Definition;
 use rhio_nats::fault::ServerFault;
 use tokio::time::{Instant, timeout};
@@ -53,14 +55,18 @@ pub(super) struct Session {
     pub(super) cache: Cache,
     /// The fold so far.
     pub(super) progress: Checkpoint,
-    /// The checkpoint in the index.
+    /// The checkpoint in the index, apart from a new definition that is not stored yet.
     pub(super) stored: Checkpoint,
-    /// Its sequence there.
+    /// Its sequence there; 0 if storage was too full for the first one.
     pub(super) stored_seq: u64,
     /// The index's last sequence.
     pub(super) index_seq: u64,
     /// Duplicates whose markers the index lacks.
     pub(super) duplicates: Vec<u64>,
+    /// KV updates that full storage refused, by key. No checkpoint is written before them.
+    pub(super) unwritten: BTreeMap<String, Option<Bytes>>,
+    /// Set from when full storage refuses a write to the index or the KV bucket until a flush succeeds.
+    pub(super) blocked: Option<StoreError>,
     /// When the index is written next, if it lags.
     pub(super) flush_at: Option<Instant>,
     /// False during the initial replay, whose changes the view may have already.
@@ -81,7 +87,7 @@ impl Session {
     /// Verifies that the index is as this session left it.
     pub(super) async fn check_index(&self) -> Result<(), Fault> {
         let info = self.info(Part::Index).await?;
-        let is_intact = info.last_seq == self.index_seq && self.stored.fits_index(&info);
+        let is_intact = info.last_seq == self.index_seq && (self.stored_seq == 0 || self.stored.fits_index(&info));
         if is_intact { Ok(()) } else { Err(Fault::index_changed()) }
     }
 

@@ -10,7 +10,7 @@ use tracing::info;
 use super::session::{Fault, Session};
 use super::stored::view_value;
 use crate::status::State;
-use crate::store::{Op, Part, Record, Scan, StreamInfo, is_deleted, record_id, view_key};
+use crate::store::{Op, Part, Record, Rejection, Scan, StreamInfo, is_deleted, record_id, view_key};
 
 const MAX_PAGE: usize = 512;
 const MAX_PAGE_BYTES: usize = 2 << 20;
@@ -28,6 +28,9 @@ impl Session {
             return Ok(());
         }
         let mut updates: Vec<Update> = ids.iter().map(|id| (kv_key(id), self.value(id))).collect();
+        for (key, _) in &updates {
+            self.unwritten.remove(key);
+        }
         if !self.is_live {
             let keys: Vec<_> = updates.iter().map(|(key, _)| key).collect();
             let mut found = self.store.views(&keys).await?.into_iter();
@@ -40,9 +43,17 @@ impl Session {
     pub(super) async fn repair_view(&mut self) -> Result<(), Fault> {
         let info = self.info(Part::View).await?;
         self.prevent_stale_reads(&info).await;
+        if self.blocked.is_some() {
+            return Ok(());
+        }
         self.progress.view.observe(&info);
         let mark = self.progress.view;
         if !mark.is_stale && info.last_seq == mark.seq {
+            return Ok(());
+        }
+        // No further checkpoint is written until the repair is complete.
+        self.flush().await?;
+        if self.blocked.is_some() {
             return Ok(());
         }
         let is_rebuild = mark.is_stale && self.progress.index_entries > 0;
@@ -50,8 +61,6 @@ impl Session {
             info!(code = "collection_view_rebuild", collection = self.collection.name(), "rebuilding the KV bucket");
             self.collection.report(|status| status.state = State::Rebuilding);
         }
-        // No checkpoint is written until the repair is complete.
-        self.flush().await?;
         (self.progress.view.seq, self.progress.view.is_stale) = (info.last_seq, false);
         let from = if mark.is_stale { 1 } else { mark.seq + 1 };
         let shown = if info.messages > 0 { Box::pin(self.check_keys(from, info.last_seq)).await? } else { 0 };
@@ -144,13 +153,40 @@ impl Session {
         Ok(())
     }
 
+    /// Writes the updates that full storage refused, and fails at the first page that is refused again.
+    pub(super) async fn retry_view(&mut self) -> Result<(), Fault> {
+        while !self.unwritten.is_empty() {
+            let updates: Vec<_> = std::iter::from_fn(|| self.unwritten.pop_first()).take(MAX_PAGE).collect();
+            self.try_write_view(&updates).await?;
+        }
+        Ok(())
+    }
+
     async fn write_view(&mut self, updates: &[Update]) -> Result<(), Fault> {
+        match self.try_write_view(updates).await {
+            Err(Fault::Store(error)) if error.is_full() => self.block(error),
+            outcome => outcome,
+        }
+    }
+
+    /// What full storage refuses is kept for the next flush.
+    async fn try_write_view(&mut self, updates: &[Update]) -> Result<(), Fault> {
         let ops: Vec<_> = updates.iter().map(|(key, value)| Op::View { key, value: value.clone() }).collect();
-        let results = self.writer.write(&ops).await?;
-        let mut seqs = results.into_iter().collect::<Result<Vec<_>, _>>().map_err(Fault::store)?;
+        let mut seqs = Vec::with_capacity(ops.len());
+        let mut outcome = Ok(());
+        for ((key, value), result) in updates.iter().zip(self.writer.write(&ops).await?) {
+            match result {
+                Ok(seq) => seqs.push(seq),
+                Err(Rejection::Refused(error)) if error.is_full() => {
+                    self.unwritten.insert(key.clone(), value.clone());
+                    outcome = Err(error.into());
+                }
+                Err(rejection) => return Err(Fault::store(rejection)),
+            }
+        }
         seqs.sort_unstable();
         seqs.into_iter().for_each(|seq| self.progress.view.wrote(seq));
-        Ok(())
+        outcome
     }
 
     fn value(&self, id: &str) -> Option<Bytes> {

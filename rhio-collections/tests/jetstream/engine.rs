@@ -9,7 +9,9 @@ use futures_util::future::{BoxFuture, join_all};
 use p2panda_core::SigningKey;
 use rhio_collections::store::Slot;
 use rhio_collections::sync::{PeerError, Peers, Replication};
-use rhio_collections::{Change, Collection, CollectionStatus, Collections, Member, Spec, State, Written};
+use rhio_collections::{
+    Change, Collection, CollectionStatus, Collections, DeltaQuery, ListQuery, Member, Spec, State, Written,
+};
 use rhio_core::id::PublicKey;
 use rhio_crdt::{Definition, DeltaId, EntityState, Op, Resolver, Schema, SignedDelta, Write, plan};
 use rhio_nats::lease::Lease;
@@ -441,4 +443,43 @@ async fn a_backlog_is_folded_and_a_crash_during_its_rebuild_loses_nothing() {
     assert_eq!((node.get("e0").await["n"].clone(), node.get("e1").await["n"].clone()), (json!(3), json!(2)));
     let status = node.status();
     assert_eq!((status.entities, status.deltas, status.rebuilds, status.view_repairs), (1000, COUNT + 1, 0, 0));
+}
+
+#[tokio::test]
+async fn changes_that_a_full_index_or_bucket_refuses_survive_eviction_and_a_crash() {
+    const ENTITIES: u64 = 130;
+    for name in [INDEX, VIEW] {
+        let server = NatsServer::start(NatsOptions::new()).await;
+        let node = Node::start(&server, spec()).await;
+        let config = node.stream(name).await.cached_info().config.clone();
+        node.js.update_stream(stream::Config { max_messages: 4, ..config.clone() }).await.unwrap();
+        // More than both generations of the cache hold, and a duplicate.
+        let large = json!({ "text": "x".repeat(55_000) });
+        let mut deltas: Vec<_> = (1..ENTITIES).map(|n| delta(2, n, &patch(&n.to_string(), large.clone()))).collect();
+        deltas.extend([(); 2].map(|()| delta(2, ENTITIES, &add("sum", 5))));
+        for batch in deltas.chunks(16) {
+            node.fetched(batch).await;
+        }
+        let assert_complete = async |node: &Node| {
+            let all = ListQuery { limit: Some(1000), ..ListQuery::default() };
+            assert_eq!(node.collection.ids(&all, &Default::default()).await.unwrap().ids.len() as u64, ENTITIES);
+            let of_sum = DeltaQuery { entity: Some("sum".into()), ..DeltaQuery::default() };
+            assert_eq!(node.collection.count_deltas(&of_sum).await.unwrap(), 1);
+            assert_eq!(node.get("sum").await, json!({ "n": 5 }));
+            assert_eq!((node.status().entities, node.status().rebuilds), (ENTITIES, 0));
+        };
+        assert_complete(&node).await;
+        node.crash().await;
+
+        let node = Node::start(&server, spec()).await;
+        assert_complete(&node).await;
+        assert!(node.status().full.unwrap().contains(name));
+        let error = node.collection.write(add("sum", 1)).await.unwrap_err();
+        assert_eq!((error.status, error.maybe_applied), (503, false), "{error}");
+        node.js.update_stream(config).await.unwrap();
+        eventually!(SOON, "the flush succeeds", node.status().full.is_none());
+        assert_eq!(node.stream(VIEW).await.cached_info().state.messages, ENTITIES);
+        node.crash().await;
+        assert_complete(&Node::start(&server, spec()).await).await;
+    }
 }

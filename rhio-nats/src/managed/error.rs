@@ -30,6 +30,11 @@ impl Error {
         self.fault == ServerFault::Missing
     }
 
+    /// Whether a stream, the account or the server is out of storage.
+    pub fn is_full(&self) -> bool {
+        matches!(self.fault, ServerFault::Full(Limit::Bytes | Limit::Messages | Limit::Storage))
+    }
+
     /// Names the stream.
     pub(super) fn on(self, stream: &str) -> Self {
         Self::new(self.fault, format!("stream {stream}: {}", self.message))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_nats::jetstream::stream::Stream;
+use async_nats::jetstream::stream::{StorageType, Stream};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -13,6 +13,7 @@ use tracing::info;
 
 use super::error::Error;
 use super::spec::{Layout, Spec};
+use crate::account::AccountFacts;
 use crate::client::Client;
 use crate::creation::get_or_create;
 use crate::fault::{ServerFault, Setting};
@@ -25,6 +26,7 @@ use crate::scan::Scan;
 use crate::settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A direct get that nobody serves may get no response at all; the leader's API then tells why.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Reads in flight on one connection.
@@ -70,6 +72,9 @@ pub struct StreamInfo {
     pub bytes: u64,
     /// Distinct subjects that it holds.
     pub num_subjects: u64,
+    /// Bytes that its own limits still admit; `None` if they are unlimited.
+    #[serde(skip)]
+    pub free_bytes: Option<u64>,
     /// Whether followers serve direct gets.
     #[serde(skip)]
     pub has_stale_reads: bool,
@@ -90,6 +95,8 @@ struct Settings {
     num_replicas: usize,
     #[serde(default)]
     allow_direct: bool,
+    max_bytes: i64,
+    max_msgs: i64,
 }
 
 /// An open stream. Reads never come from a replica that lags.
@@ -162,7 +169,26 @@ impl ManagedStream {
     /// When the stream is missing or NATS fails.
     pub async fn info(&self) -> Result<StreamInfo, Error> {
         let Described { config, state, .. } = self.describe::<StreamInfo>(Bytes::new()).await?;
-        Ok(StreamInfo { has_stale_reads: config.allow_direct && config.num_replicas > 1, ..state })
+        let left = |max: i64, used| (max > 0).then(|| max.unsigned_abs().saturating_sub(used));
+        let free_bytes = match left(config.max_msgs, state.messages) {
+            Some(0) => Some(0),
+            _ => left(config.max_bytes, state.bytes),
+        };
+        Ok(StreamInfo { free_bytes, has_stale_reads: config.allow_direct && config.num_replicas > 1, ..state })
+    }
+
+    /// Bytes that the account's limit still admits to this stream; `None` if they are unlimited or unknown.
+    pub async fn free_account_bytes(&self) -> Option<u64> {
+        let responses = self.ask(&self.api.subject("INFO"), vec![Bytes::new()], ACCOUNT_TIMEOUT).await.ok()?;
+        let config = &self.stream.cached_info().config;
+        let storage = match config.storage {
+            StorageType::File => settings::Storage::File,
+            StorageType::Memory => settings::Storage::Memory,
+        };
+        let account = AccountFacts::of(&parse(responses.first()?).ok()?, config.num_replicas, storage);
+        let replicas = config.num_replicas.max(1) as u64;
+        let limit = account.max_storage?.saturating_mul(if account.is_tiered { replicas } else { 1 });
+        Some(limit.saturating_sub(account.storage) / replicas)
     }
 
     /// Turns `allow_direct` off, and keeps all other settings, also those that the client library does not know.

@@ -428,6 +428,9 @@ causes! {
         "A collection cannot read or write its streams.",
         "rhio retries automatically; if this persists, run `rhio check`, and check JetStream's limits and the \
          permissions of rhio's NATS user";
+    CollectionFull: "collection-full" =>
+        "A collection refuses writes because one of its streams, the account or the server is out of storage.",
+        "raise the stream's limit (nats stream edit), or free or add JetStream storage; do not purge the delta stream";
     CollectionStaleReads: "collection-stale-reads" =>
         "A collection's replicated KV bucket allows direct get, so a get can miss an acknowledged write.",
         "let rhio's NATS user update that stream (docs/reference/permissions.md), or turn off its allow_direct \

@@ -87,7 +87,8 @@ async fn stream(survey: &Survey, name: String, prefix: String) -> Result<bool, C
 fn reported(collection: &CollectionStatus) -> CheckResult {
     match collection_status::conditions(collection).next() {
         Some((_, problem)) => {
-            let outcome = if problem.cause() == ErrorCode::CollectionFailed { Outcome::Fail } else { Outcome::Warn };
+            let is_failure = matches!(problem.cause(), ErrorCode::CollectionFailed | ErrorCode::CollectionFull);
+            let outcome = if is_failure { Outcome::Fail } else { Outcome::Warn };
             CheckResult { outcome, detail: problem.to_string(), remedy: Some(problem.remedy().to_owned()) }
         }
         None => CheckResult::ok(format!("{}, {}", collection.state.name(), counted(collection.deltas, "delta"))),

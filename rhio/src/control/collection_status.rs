@@ -16,10 +16,11 @@ pub fn describe(status: rhio_collections::CollectionStatus) -> CollectionStatus 
     });
     let failure = status.error.map(|failure| (ErrorCode::CollectionFailed, failure.message));
     let recovery = recovery.map(|message| (ErrorCode::CollectionRecovering, message.to_owned()));
+    let full = status.full.map(|cause| (ErrorCode::CollectionFull, format!("writes are refused: {cause}")));
     let stale_reads = status.stale_reads.map(|cause| {
         (ErrorCode::CollectionStaleReads, format!("KV gets may be stale; failed to turn off allow_direct: {cause}"))
     });
-    let (code, error) = failure.or(recovery).or(stale_reads).unzip();
+    let (code, error) = failure.or(recovery).or(full).or(stale_reads).unzip();
     CollectionStatus {
         state: match status.state {
             State::Starting => CollectionState::Starting,

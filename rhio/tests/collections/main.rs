@@ -11,6 +11,7 @@
 mod access;
 mod anti_entropy;
 mod api;
+mod capacity;
 mod clients;
 mod cluster;
 mod convergence;

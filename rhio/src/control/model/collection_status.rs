@@ -42,7 +42,7 @@ pub struct CollectionStatus {
     pub name: String,
     /// What it is doing.
     pub state: CollectionState,
-    /// Its last failure, until it is ready again; or a loss of deltas, until it has caught up.
+    /// Its most severe problem: a failure, a loss of deltas, full storage or stale KV gets.
     pub error: Option<String>,
     /// Stable error code.
     pub code: Option<String>,
