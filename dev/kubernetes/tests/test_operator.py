@@ -43,6 +43,10 @@ def columns(namespace, kind, name):
     return {found[0].strip(): row[found.start() : found.end()].strip() for found in re.finditer(r"\S+ *", header)}
 
 
+def configuration(namespace):
+    return json.loads(namespace.get("configmap", SERVICE)["data"]["config.yaml"])
+
+
 def send_spare_message(pair):
     count = pair.author.nats.count(SPARE_STREAM) + 1
     pair.author.nats.publish(f"{SPARE_STREAM}.a", [b"spare"])
@@ -274,6 +278,26 @@ def test_foreign_objects_are_left_alone_and_a_refused_resource_recovers(cluster)
     namespace.apply({**service(site), "metadata": {"name": "copy"}})
     wait_for_status(namespace, "rhio", "copy", state="Invalid", reason="KeyInUse")
     assert len(namespace.get("statefulsets")["items"]) == 1
+
+
+def test_neither_side_of_a_restored_conflict_runs(cluster):
+    site, operator = lone_site(cluster)
+    namespace = site.namespace
+    narrow = resource("rms", "narrow", streamName=STREAM, subjects=[f"{STREAM}.>"], allow=[SOME_KEY])
+    namespace.apply(service(site), narrow)
+    wait_until_ready(site)
+    namespace.apply(publication(STREAM))
+    wait_for_status(namespace, "rms", STREAM, reason="Conflict")
+
+    with operator.stopped():
+        namespace.kubectl("delete", "rms", "--all")
+        namespace.apply(publication(STREAM), narrow)
+    for name in (STREAM, "narrow"):
+        wait_for_status(namespace, "rms", name, state="Invalid", reason="AmbiguousConflict")
+    assert configuration(namespace)["publish"]["nats_subjects"] == []
+
+    namespace.kubectl("delete", "rms", STREAM)
+    wait_for_status(namespace, "rms", "narrow", Ready=True)
 
 
 def test_an_operator_for_one_namespace_has_no_access_to_others(cluster):

@@ -1,7 +1,7 @@
 //! Which resources enter a service's configuration. The daemon refuses an invalid file as a whole, so each resource is
 //! checked with the daemon's own rules first.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::Problem;
@@ -11,6 +11,9 @@ use crate::api::{Configuration, Resource};
 
 /// Largest configuration, in bytes. A ConfigMap holds 1 MiB.
 const MAX_CONFIG: usize = 900 << 10;
+
+/// The reason for refusing both sides of a conflict that has no known winner.
+pub const TIED: &str = "AmbiguousConflict";
 
 /// A resource and the decision about it.
 #[derive(Clone, Debug)]
@@ -39,13 +42,16 @@ pub struct Standing {
     pub is_running: bool,
     /// It was refused for a conflict with this resource.
     pub rival: Option<String>,
+    /// That conflict had no winner.
+    pub is_tied: bool,
 }
 
 /// Decides on each resource, and returns them by kind and name. `unassigned` names the namespace's resources that
 /// belong to no service.
 ///
-/// Of two that conflict, the running one wins, else the older: neither a new resource nor an edit displaces one that
-/// works. The loser stays out while the winner is invalid, or a typo there would apply the loser's `allow`.
+/// Of two that conflict, the running one wins: neither a new resource nor an edit displaces one that works. If neither
+/// runs or has won before, both are refused, because a restore from a backup resets their ages. A refused resource stays
+/// out while its rival is invalid, or a typo there would apply the wrong `allow`.
 pub fn admit(
     service: &Configuration,
     mut resources: Vec<Arc<Resource>>,
@@ -64,6 +70,7 @@ pub fn admit(
     let (mut waiting, mut refused): (Vec<_>, Vec<_>) = undecided.partition(|member| member.refusal.is_none());
     // The service's own error is not theirs, and keeps the configuration from being applied.
     let is_checkable = check(service, &[]).is_ok();
+    reopen_ties(service, &mut waiting, &standing);
     let mut members: Vec<Member> = Vec::new();
     loop {
         let admitted: HashSet<_> = members.iter().map(|member| member.resource.to_string()).collect();
@@ -76,11 +83,13 @@ pub fn admit(
             (false, false) => members.append(&mut candidates),
         }
     }
+    refuse_ties(service, &mut members, &mut refused, &standing);
     members.append(&mut refused);
     members.extend(waiting.into_iter().map(|member| {
         let rival = member.rival.as_deref().unwrap_or_default();
         let message = format!("it conflicted with {rival}, which is not applied now; correct or delete one of them");
-        Member { refusal: Some(Problem::new("Conflict", message)), ..member }
+        let reason = if standing(&member.resource).is_tied { TIED } else { "Conflict" };
+        Member { refusal: Some(Problem::new(reason, message)), ..member }
     }));
     // The order of priority changes as resources start, and must not change the file.
     members.sort_by(|a, b| (a.resource.kind, &a.resource.name).cmp(&(b.resource.kind, &b.resource.name)));
@@ -90,6 +99,58 @@ pub fn admit(
 /// The entries of the members that are not refused.
 pub fn accepted(members: &[Member]) -> impl Iterator<Item = &Entry> + Clone {
     members.iter().filter(|member| member.refusal.is_none()).flat_map(|member| &member.entries)
+}
+
+/// Lets tied resources compete again, unless a chain of ties leads to one that is invalid or unassigned.
+fn reopen_ties(service: &Configuration, waiting: &mut [Member], standing: &impl Fn(&Resource) -> Standing) {
+    let rivals: HashSet<_> = waiting.iter().filter_map(|member| member.rival.clone()).collect();
+    let tie = |member: &Member| member.rival.clone().filter(|_| standing(&member.resource).is_tied);
+    let valid: HashMap<_, _> = waiting
+        .iter()
+        .filter(|member| rivals.contains(&member.resource.to_string()) && check(service, &[member]).is_ok())
+        .map(|member| (member.resource.to_string(), tie(member)))
+        .collect();
+    for member in waiting {
+        let Some(rival) = tie(member) else { continue };
+        let chain = std::iter::successors(Some(&rival), |rival| valid.get(*rival)?.as_ref());
+        if chain.take(valid.len() + 1).all(|rival| valid.contains_key(rival)) {
+            member.rival = None;
+        }
+    }
+}
+
+/// Refuses the admitted resources that won a conflict by their order alone.
+fn refuse_ties(
+    service: &Configuration,
+    admitted: &mut [Member],
+    refused: &mut [Member],
+    standing: &impl Fn(&Resource) -> Standing,
+) {
+    let candidates = admitted.to_vec();
+    for loser in refused {
+        let earlier = standing(&loser.resource);
+        let Some(conflict) = loser.refusal.clone().filter(|it| it.reason == "Conflict") else { continue };
+        if loser.rival.is_none() || (loser.rival == earlier.rival && !earlier.is_tied) {
+            continue;
+        }
+        // The daemon's error names only one of the resources that it conflicts with.
+        let mut winners = Vec::new();
+        bisect(service, candidates.clone(), &mut vec![loser.clone()], &mut winners);
+        winners.retain(|winner| winner.rival.is_some());
+        if let Some(running) = winners.iter().find(|winner| standing(&winner.resource).is_running) {
+            loser.rival = Some(running.resource.to_string());
+            continue;
+        }
+        let tied = |conflict: &Problem| {
+            Problem::new(TIED, format!("{conflict}; neither runs until one is corrected or deleted"))
+        };
+        loser.refusal = Some(tied(&conflict));
+        for winner in winners {
+            if let Some(member) = admitted.iter_mut().find(|it| Arc::ptr_eq(&it.resource, &winner.resource)) {
+                *member = Member { refusal: winner.refusal.as_ref().map(tied), ..winner };
+            }
+        }
+    }
 }
 
 /// Has the effect of adding the candidates one by one, with a single check if all are valid.
@@ -112,7 +173,7 @@ fn bisect(service: &Configuration, mut candidates: Vec<Member>, accepted: &mut V
 /// Why the daemon would refuse a configuration.
 struct Refusal {
     message: String,
-    /// The resource that the message names.
+    /// The resource that the last member conflicts with.
     names: Option<String>,
 }
 
@@ -139,13 +200,16 @@ fn explain(problem: &rhio::config::Problem, members: &[&Member]) -> Refusal {
         let items = of_kind.flat_map(|member| (0..member.entries.len()).map(|index| (&member.resource, index)));
         for (position, (resource, index)) in items.enumerate() {
             let key = format!("{}.{}[{position}]", list.section, list.key);
+            let is_last = members.last().is_some_and(|last| Arc::ptr_eq(&last.resource, resource));
+            if !is_last && (problem.key().starts_with(&key) || message.contains(&key)) {
+                names = Some(resource.to_string());
+            }
             if let Some(field) = problem.key().strip_prefix(&key) {
                 place = format!("spec.{}[{index}]{}", list.field, camel_case(&field.replacen('.', ", ", 1)));
             }
             if let Some((before, after)) = message.split_once(&key) {
                 let field = |letter: char| letter == '.' || letter == '_' || letter.is_ascii_lowercase();
                 message = format!("{before}{resource}{}", after.trim_start_matches(field));
-                names = Some(resource.to_string());
             }
         }
     }

@@ -5,7 +5,7 @@ use super::entries;
 use super::history::{READY, condition};
 use crate::api::{Kind, ReplicationStatus, Resource, State, Summary};
 use crate::plan::Problem;
-use crate::plan::admission::{Member, Standing};
+use crate::plan::admission::{Member, Standing, TIED};
 use crate::plan::entries::Entry;
 
 /// What is known of the service that a resource belongs to.
@@ -26,6 +26,7 @@ pub fn standing(resource: &Resource, previous: &ReplicationStatus, service: &str
     Standing {
         is_running: is_current(previous.summary.applied_generation),
         rival: previous.conflicts_with.clone().filter(|_| is_current(previous.summary.observed_generation)),
+        is_tied: previous.summary.condition(READY).is_some_and(|ready| ready.reason.as_deref() == Some(TIED)),
     }
 }
 

@@ -1,10 +1,14 @@
 //! Which resources enter the configuration, and what it then says.
 
+use std::sync::Arc;
+
 use rhio_operator::api::{Kind, Resource, ServiceSpec};
+use rhio_operator::plan::Problem;
 use rhio_operator::plan::admission::{Member, Standing, accepted, admit};
 use rhio_operator::plan::config;
 use rhio_operator::plan::credentials::{Credentials, Purpose, SecretData};
 use rhio_operator::plan::membership::service_of;
+use rhio_operator::report::replication::{self, Context};
 use serde_json::{Value, json};
 
 use crate::support::{PEER, members, resource, service, stream};
@@ -16,7 +20,7 @@ fn refusals(members: &[Member]) -> Vec<String> {
 }
 
 fn running(name: &str) -> impl Fn(&Resource) -> Standing {
-    move |resource| Standing { is_running: resource.name == name, rival: None }
+    move |resource| Standing { is_running: resource.name == name, ..Standing::default() }
 }
 
 fn secret(entries: &[(&str, &str)]) -> SecretData {
@@ -84,7 +88,7 @@ fn invalid_resources_fail_alone_among_many() {
         resource(Kind::StoreSubscription, "no-key", 9, json!({"publicKey": "", "buckets": []})),
         resource(Kind::StoreSubscription, "no-node", 9, json!({"node": "paris", "buckets": []})),
     ]);
-    let members = members(&resources);
+    let members = admit(&service().configuration, resources, &[], running("ok-42"));
     assert_eq!(accepted(&members).count(), 101);
     let expected = [
         ("bad-subject InvalidSpec: spec.subjects[1]", "t..b"),
@@ -103,7 +107,6 @@ fn invalid_resources_fail_alone_among_many() {
 #[test]
 fn a_running_resource_wins_a_conflict_with_an_older_one_that_was_edited() {
     let resources = vec![stream("edited", 0, &["s.a"]), stream("running", 1, &["s.a"])];
-    assert!(refusals(&members(&resources))[0].starts_with("running Conflict"));
     let members = admit(&service().configuration, resources, &[], running("running"));
     assert!(refusals(&members)[0].starts_with("edited Conflict"));
 }
@@ -116,7 +119,7 @@ fn the_loser_of_a_conflict_stays_out_until_the_winner_is_deleted_or_gives_way() 
     assert_eq!(rival.as_deref(), Some("ReplicatedMessageStream/winner"));
     let admitted = |winner: Option<_>, unassigned: &[String]| {
         let standing =
-            |it: &Resource| Standing { is_running: false, rival: rival.clone().filter(|_| it.name == "loser") };
+            |it: &Resource| Standing { rival: rival.clone().filter(|_| it.name == "loser"), ..Standing::default() };
         let members = admit(&service, winner.into_iter().chain([loser.clone()]).collect(), unassigned, standing);
         assert_eq!(members[0].rival, rival.clone().filter(|_| members[0].refusal.is_some()));
         members.iter().filter(|it| it.refusal.is_none()).map(|it| it.resource.name.clone()).collect::<Vec<_>>()
@@ -126,6 +129,52 @@ fn the_loser_of_a_conflict_stays_out_until_the_winner_is_deleted_or_gives_way() 
     assert_eq!(admitted(Some(winner("s.a")), &[]), ["winner"]);
     assert_eq!(admitted(Some(winner("s.b")), &[]), ["loser", "winner"]);
     assert_eq!(admitted(None, &[]), ["loser"]);
+}
+
+/// Admits with the statuses that `earlier` results in while no pod runs.
+fn readmit(earlier: &[Member], resources: &[Arc<Resource>]) -> Vec<Member> {
+    let context = Context { service: "site", revision: Ok("1"), report: Err(&Problem::new("NoPods", "")) };
+    admit(&service().configuration, resources.to_vec(), &[], |resource| {
+        let member = earlier.iter().find(|member| std::ptr::eq(&*member.resource, resource));
+        let status = member.map(|member| replication::assigned(member, context, &Default::default()));
+        replication::standing(resource, &status.unwrap_or_default(), "site")
+    })
+}
+
+#[test]
+fn neither_side_of_a_restored_conflict_runs_until_it_is_resolved() {
+    let narrow =
+        |subject| resource(Kind::Stream, "narrow", 1, json!({"streamName": "S", "subjects": [subject], "allow": []}));
+    for second in 0..3 {
+        let open = stream("open", second, &["s.a"]);
+        let both = [narrow("s.a"), open.clone()];
+        let tied = members(&both);
+        assert_eq!(accepted(&tied).count(), 0);
+        assert!(refusals(&tied).iter().all(|line| line.contains("AmbiguousConflict")), "{tied:?}");
+        // An edit or a failed write leaves only one of the statuses.
+        for statuses in [&tied[..], &tied[..1], &tied[1..]] {
+            assert_eq!(refusals(&readmit(statuses, &both)), refusals(&tied));
+        }
+        let typo = readmit(&tied, &[narrow("s..a"), open.clone()]);
+        assert_eq!(accepted(&typo).count(), 0);
+        assert_eq!(accepted(&readmit(&typo, &both)).count(), 0);
+        assert_eq!(accepted(&readmit(&tied, &both[..1])).count(), 1);
+        assert_eq!(accepted(&readmit(&tied, &[narrow("s.b"), open])).count(), 2);
+    }
+}
+
+#[test]
+fn a_tie_covers_every_resource_in_the_conflict_and_no_other() {
+    let chain =
+        [stream("a", 0, &["s.a"]), stream("b", 1, &["s.a", "s.c"]), stream("c", 2, &["s.c"]), stream("d", 3, &["s.d"])];
+    let subjects = |members: &[Member]| accepted(members).map(|entry| entry.id.name.clone()).collect::<Vec<_>>();
+    assert_eq!(subjects(&members(&chain)), ["s.d"]);
+    assert_eq!(subjects(&admit(&service().configuration, chain.to_vec(), &[], running("c"))), ["s.a", "s.c", "s.d"]);
+
+    let mut copies = ["a", "b", "c"].map(|name| stream(name, 0, &["s.a"]));
+    let tied = members(&copies);
+    copies[2] = stream("c", 0, &["s..a"]);
+    assert_eq!(subjects(&readmit(&tied, &copies)), [""; 0]);
 }
 
 #[test]
