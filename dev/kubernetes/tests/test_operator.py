@@ -248,6 +248,48 @@ def test_a_service_can_be_stopped_and_its_reconciliation_paused(cluster):
     wait_until_ready(site)
 
 
+def test_restrictions_apply_while_a_secret_is_missing_or_the_service_is_invalid(cluster):
+    pair = start_sites(cluster)
+    operator, _ = start_operators(pair)
+    author, subscriber = (site.namespace for site in pair.sites)
+    resources = declare(pair)
+    author.apply(publication(SPARE_STREAM))
+    subscriber.apply(subscription(SPARE_STREAM, [SPARE_STREAM]))
+    patch(author, "rhio", SERVICE, clusterConfig={"listenerClass": "external-unstable"})
+    wait_for_status(author, "rhio", SERVICE, Ready=True)
+    wait_until_ready(*pair.sites)
+    before = processes(pair.author)
+
+    # The next operator has never seen the Secret.
+    with operator.stopped():
+        author.kubectl("delete", "secret", "nats-auth")
+    wait_for_status(author, "rhio", SERVICE, reason="SecretMissing")
+    author.kubectl("delete", "rms", STREAM)
+    wait_for_status(subscriber, "rmss", STREAM, state="Waiting")
+    pair.author.nats.publish(f"{STREAM}.a", [b"withheld"])
+    send_spare_message(pair)
+
+    invalid = {"gracefulShutdownTimeout": "-1s", "listenerClass": "cluster-internal"}
+    patch(author, "rhio", SERVICE, clusterConfig=invalid, configuration={"nodes": []})
+    wait_for_status(author, "rhio", SERVICE, reason="InvalidSpec")
+    wait_for_status(subscriber, "rmss", SPARE_STREAM, state="Waiting")
+    pair.author.nats.publish(f"{SPARE_STREAM}.a", [b"withheld"])
+    wait_for("an internal Service", lambda: author.get("service", SERVICE)["spec"]["type"] == "ClusterIP")
+    assert processes(pair.author) == before
+
+    patch(author, "rhio", SERVICE, clusterOperation={"stopped": True})
+    wait_for_status(author, "rhio", SERVICE, state="Invalid", Stopped=True)
+    assert not author.pods(DAEMONS)
+    assert [pair.subscriber.nats.count(stream) for stream in (STREAM, SPARE_STREAM)] == [0, 1]
+
+    author.apply(*pair.author.nats.secrets(), publication(STREAM))
+    valid = {"gracefulShutdownTimeout": None}
+    settings = resources["author"][0]["spec"]["configuration"]
+    patch(author, "rhio", SERVICE, clusterConfig=valid, configuration=settings, clusterOperation={"stopped": False})
+    wait_until_ready(*pair.sites)
+    send_spare_message(pair)
+
+
 def test_foreign_objects_are_left_alone_and_a_refused_resource_recovers(cluster):
     site, _ = lone_site(cluster)
     namespace = site.namespace

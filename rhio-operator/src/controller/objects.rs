@@ -18,6 +18,7 @@ use super::cache::{Cache, Change, ObjectKey};
 use super::cluster::{Cluster, Failure, ObjectKind};
 use crate::plan::credentials::SecretData;
 use crate::plan::pods::Rollout;
+use crate::plan::restriction::RESTRICTION_MANAGER;
 use crate::plan::workload::MANAGER;
 use crate::plan::{Problem, takeover};
 
@@ -46,6 +47,9 @@ pub struct Stored {
     pub rollout: Rollout,
 }
 
+/// An object in the cluster, if there is one.
+type Existing = Option<Arc<DynamicObject>>;
+
 struct Outcome<T> {
     /// Hash of the applied manifest.
     input: Option<blake3::Hash>,
@@ -55,17 +59,22 @@ struct Outcome<T> {
 }
 
 impl<T: Clone> Outcome<T> {
-    fn is_valid(&self, input: Option<blake3::Hash>, change: Option<Change>) -> bool {
-        self.input == input
-            && match &self.result {
-                Ok((version, _)) => change.is_none_or(|change| change == Change::Version(version.clone())),
-                Err(Error::Transient(_)) => self.time.elapsed() < RETRY_TRANSIENT,
-                Err(Error::Refused(_)) => change.is_none() && self.time.elapsed() < RETRY_PERMANENT,
-            }
+    fn is_valid(&self, change: Option<&Change>) -> bool {
+        match &self.result {
+            Ok((version, _)) => change.is_none_or(|change| *change == Change::Version(version.clone())),
+            Err(Error::Transient(_)) => self.time.elapsed() < RETRY_TRANSIENT,
+            Err(Error::Refused(_)) => change.is_none() && self.time.elapsed() < RETRY_PERMANENT,
+        }
     }
 
     fn value(&self) -> Result<T, Error> {
         self.result.clone().map(|(_, value)| value)
+    }
+}
+
+fn expire<T: Clone>(outcomes: &mut HashMap<ObjectKey, Outcome<T>>, key: &ObjectKey, change: Option<&Change>) {
+    if outcomes.get(key).is_some_and(|outcome| !outcome.is_valid(change)) {
+        outcomes.remove(key);
     }
 }
 
@@ -76,12 +85,22 @@ pub struct Objects {
     cache: Arc<Cache>,
     secrets: HashMap<ObjectKey, Outcome<SecretData>>,
     applied: HashMap<ObjectKey, Outcome<Rollout>>,
+    /// The objects of services that cannot be applied.
+    restricted: HashMap<ObjectKey, Outcome<Existing>>,
     used: HashSet<ObjectKey>,
 }
 
 impl Objects {
     pub fn new(cluster: Arc<Cluster>, namespace: String, cache: Arc<Cache>) -> Self {
-        Self { cluster, namespace, cache, secrets: HashMap::new(), applied: HashMap::new(), used: HashSet::new() }
+        Self {
+            cluster,
+            namespace,
+            cache,
+            secrets: HashMap::new(),
+            applied: HashMap::new(),
+            restricted: HashMap::new(),
+            used: HashSet::new(),
+        }
     }
 
     /// Drops what was not used since the last call.
@@ -89,14 +108,15 @@ impl Objects {
         let used = std::mem::take(&mut self.used);
         self.secrets.retain(|key, _| used.contains(key));
         self.applied.retain(|key, _| used.contains(key));
+        self.restricted.retain(|key, _| used.contains(key));
         self.cache.retain_tracked(|key| used.contains(key));
     }
 
     /// The entries of one of the user's Secrets.
     pub async fn secret(&mut self, name: &str) -> Result<SecretData, Error> {
         let key = (ObjectKind::Secret, name.to_owned());
-        let change = self.track(&key);
-        if let Some(outcome) = self.secrets.get(&key).filter(|outcome| outcome.is_valid(None, change)) {
+        self.track(&key);
+        if let Some(outcome) = self.secrets.get(&key) {
             return outcome.value();
         }
         let outcome = Outcome { input: None, result: self.read_secret(&key).await, time: Instant::now() };
@@ -107,11 +127,13 @@ impl Objects {
     pub async fn apply(&mut self, kind: ObjectKind, manifest: &Value) -> Result<Stored, Error> {
         let name = manifest.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
         let key = (kind, name.to_owned());
-        let (change, input) = (self.track(&key), Some(blake3::hash(manifest.to_string().as_bytes())));
-        let result = match self.applied.get(&key).filter(|outcome| outcome.is_valid(input, change)) {
+        self.track(&key);
+        let input = Some(blake3::hash(manifest.to_string().as_bytes()));
+        let result = match self.applied.get(&key).filter(|outcome| outcome.input == input) {
             Some(outcome) => outcome.result.clone(),
             None => {
                 let result = self.write(&key, manifest).await;
+                self.restricted.remove(&key);
                 self.applied.insert(key, Outcome { input, result: result.clone(), time: Instant::now() });
                 result
             }
@@ -119,9 +141,48 @@ impl Objects {
         result.map(|(version, rollout)| Stored { version, rollout })
     }
 
-    fn track(&mut self, key: &ObjectKey) -> Option<Change> {
+    /// Sends the merge patch that `plan` makes of an existing object, if any, and returns the resulting object.
+    pub async fn restrict(
+        &mut self,
+        kind: ObjectKind,
+        name: &str,
+        plan: impl FnOnce(&DynamicObject) -> Option<Value>,
+    ) -> Result<Existing, Error> {
+        let key = (kind, name.to_owned());
+        self.track(&key);
+        let existing = match self.restricted.get(&key) {
+            Some(outcome) => outcome.value()?,
+            None => {
+                let result = self.get(&key).await;
+                self.remember(&key, result)?
+            }
+        };
+        let Some(Value::Object(mut patch)) = existing.as_deref().and_then(plan) else { return Ok(existing) };
+        patch.insert("metadata".into(), json!({"resourceVersion": existing.and_then(|it| it.resource_version())}));
+        let api = self.cluster.api(&self.namespace, &kind.api_resource());
+        let params = PatchParams { field_manager: Some(RESTRICTION_MANAGER.into()), ..Default::default() };
+        let result = self.cluster.call(api.patch(name, &params, &Patch::Merge(patch))).await;
+        let result = result.map(Some).map_err(|failure| self.failed(&key, &failure));
+        self.applied.remove(&key);
+        self.remember(&key, result)
+    }
+
+    fn remember(&mut self, key: &ObjectKey, result: Result<Option<DynamicObject>, Error>) -> Result<Existing, Error> {
+        let result = result.map(|object| {
+            let version = object.as_ref().and_then(ResourceExt::resource_version);
+            (version.unwrap_or_default(), object.map(Arc::new))
+        });
+        let outcome = Outcome { input: None, result, time: Instant::now() };
+        self.restricted.entry(key.clone()).insert_entry(outcome).get().value()
+    }
+
+    /// Marks an object as used, and drops the outdated results for it.
+    fn track(&mut self, key: &ObjectKey) {
         self.used.insert(key.clone());
-        self.cache.take_change(key)
+        let change = self.cache.take_change(key);
+        expire(&mut self.secrets, key, change.as_ref());
+        expire(&mut self.applied, key, change.as_ref());
+        expire(&mut self.restricted, key, change.as_ref());
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Option<DynamicObject>, Error> {

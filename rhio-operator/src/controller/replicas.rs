@@ -18,10 +18,10 @@ use tracing::{debug, info, warn};
 
 use super::cluster::{self, Cluster, Failure};
 use crate::plan::config::HTTP_PORT;
-use crate::plan::pods::{Pod, Removal, removal};
+use crate::plan::pods::{Pod, Removal, Rollout, removal};
 use crate::plan::workload::MANAGER;
 use crate::report::daemon::Report;
-use crate::report::service::{Applied, Replica};
+use crate::report::service::Replica;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A standby waits 2 s for a leader before it answers.
@@ -100,8 +100,8 @@ impl Replicas {
         Self { cluster, daemons, namespace, refreshes: HashMap::new(), last_report: None }
     }
 
-    /// Asks each pod for its revision, and acts on those that differ from what is `applied`.
-    pub async fn sync(&mut self, pods: Vec<Pod>, applied: Option<&Applied>) -> Vec<Replica> {
+    /// Asks each pod for its revision, and acts on those that differ from the `wanted` one or block the `rollout`.
+    pub async fn sync(&mut self, pods: Vec<Pod>, wanted: Option<&str>, rollout: Option<&Rollout>) -> Vec<Replica> {
         let mut refreshes = std::mem::take(&mut self.refreshes);
         let this = &*self;
         let synced = join_all(pods.into_iter().map(|pod| {
@@ -109,14 +109,11 @@ impl Replicas {
             async move {
                 let is_live = pod.is_ours && pod.deadline.is_none();
                 let revision = if is_live { this.daemons.revision(&pod).await } else { None };
-                if let Some(applied) = applied {
-                    if let Some(removal) = removal(&pod, &applied.rollout, Timestamp::now()) {
-                        this.delete(&pod, removal).await;
-                    } else if is_live && pod.address.is_some() && revision.as_ref() != Some(&applied.revision) {
-                        refresh = Some(this.refresh(&pod, &applied.revision, refresh).await);
-                    } else {
-                        refresh = None;
-                    }
+                if let Some(removal) = rollout.and_then(|rollout| removal(&pod, rollout, Timestamp::now())) {
+                    this.delete(&pod, removal).await;
+                } else if let Some(wanted) = wanted {
+                    let is_stale = is_live && pod.address.is_some() && revision.as_deref() != Some(wanted);
+                    refresh = if is_stale { Some(this.refresh(&pod, wanted, refresh).await) } else { None };
                 }
                 (Replica { pod, revision }, refresh)
             }

@@ -13,6 +13,7 @@ use crate::api::{Resource, ServiceSpec};
 use crate::plan::admission::{Member, accepted, admit};
 use crate::plan::credentials::{self, Credentials};
 use crate::plan::identities::Identities;
+use crate::plan::restriction::Restriction;
 use crate::plan::workload::{Workload, stateful_set_name};
 use crate::plan::{Problem, config};
 use crate::report::daemon::Report;
@@ -51,14 +52,21 @@ impl Service {
     /// Applies the objects, polls the pods, and queues the statuses.
     pub async fn reconcile(&mut self, shared: &mut Shared, resource: &Arc<Resource>, resources: Vec<Arc<Resource>>) {
         let spec = resource.spec::<ServiceSpec>().map_err(Problem::from);
-        let operation = spec.as_ref().map(|spec| spec.cluster_operation).unwrap_or_default();
+        let operation = Restriction::new(resource).operation();
         self.admit(shared, resource, spec.as_ref().ok(), resources);
-        let applied = match &spec {
+        let mut applied = match &spec {
             Ok(_) if operation.reconciliation_paused => {
                 Err(Problem::new("ReconciliationPaused", "spec.clusterOperation.reconciliationPaused is set").into())
             }
             Ok(spec) => self.apply(shared, resource, spec).await,
             Err(problem) => Err(problem.clone().into()),
+        };
+        let revision = match &mut applied {
+            Ok(applied) => Some(applied.revision.clone()),
+            Err(_) if operation.reconciliation_paused => None,
+            Err(Error::Refused(problem) | Error::Transient(problem)) => {
+                self.restrict(&mut shared.objects, resource, problem).await
+            }
         };
         self.failures = if matches!(applied, Err(Error::Transient(_))) { self.failures.saturating_add(1) } else { 0 };
         if (1..=MAX_SILENT_FAILURES).contains(&self.failures) {
@@ -67,7 +75,8 @@ impl Service {
         let applied = applied.map_err(|(Error::Refused(problem) | Error::Transient(problem))| problem);
 
         let pods = shared.cache.pods(&stateful_set_name(&resource.name));
-        let replicas = self.replicas.sync(pods, applied.as_ref().ok()).await;
+        let rollout = applied.as_ref().ok().map(|applied| &applied.rollout);
+        let replicas = self.replicas.sync(pods, revision.as_deref(), rollout).await;
         let report = self.replicas.report(&replicas).await;
         let report = with_leader(report.as_deref(), || service::unavailable(operation, &replicas));
         let (applied, report) = (applied.as_ref(), report.as_ref().copied());
@@ -103,7 +112,23 @@ impl Service {
         };
     }
 
-    /// Nothing is written until the spec and all Secrets are valid, so a mistake leaves the running pods alone.
+    /// Applies only what narrows access or stops the service, and adds a failure to `problem`. Returns the revision in
+    /// the ConfigMap.
+    async fn restrict(&self, objects: &mut Objects, resource: &Resource, problem: &mut Problem) -> Option<String> {
+        let plan = Restriction::new(resource);
+        let name = &resource.name;
+        let config = objects.restrict(ObjectKind::ConfigMap, name, |it| plan.config_map(it, &self.members)).await;
+        let pods =
+            objects.restrict(ObjectKind::StatefulSet, &stateful_set_name(name), |it| plan.stateful_set(it)).await;
+        let service = objects.restrict(ObjectKind::Service, name, |it| plan.service(it)).await;
+        if let Err(Error::Refused(cause) | Error::Transient(cause)) = config.clone().and(pods).and(service) {
+            *problem =
+                Problem::new(&problem.reason, format!("{problem}; restrictions may not be applied either: {cause}"));
+        }
+        plan.revision(config.ok()?.as_deref()?)
+    }
+
+    /// Writes nothing until the spec and all Secrets are valid, so a mistake does not break the running pods.
     async fn apply(&mut self, shared: &mut Shared, resource: &Resource, spec: &ServiceSpec) -> Result<Applied, Error> {
         let (objects, settings) = (&mut shared.objects, &spec.configuration);
         let workload = Workload::new(resource, spec, shared.default_image.as_deref())?;

@@ -96,7 +96,12 @@ pub fn render<'a>(
     for (key, _) in credentials.files() {
         set(&mut config, key, format!("{CONFIG_DIR}/{key}").into());
     }
-    let digest = blake3::hash(format!("{credentials_version} {config}").as_bytes());
+    with_revision(config, credentials_version)
+}
+
+/// The file with a revision that covers `config` and `salt`.
+pub(super) fn with_revision(mut config: Value, salt: &str) -> Rendered {
+    let digest = blake3::hash(format!("{salt} {config}").as_bytes());
     let revision: String = digest.to_hex().chars().take(16).collect();
     set(&mut config, "config_revision", revision.clone().into());
     Rendered { text: format!("{config:#}\n"), revision }
@@ -113,7 +118,7 @@ pub fn camel_case(key: &str) -> String {
     text
 }
 
-fn set(config: &mut Value, path: &str, value: Value) {
+pub(super) fn set(config: &mut Value, path: &str, value: Value) {
     let Value::Object(table) = config else { return };
     match path.split_once('.') {
         Some((key, rest)) => set(table.entry(key).or_insert_with(|| Map::new().into()), rest, value),

@@ -139,9 +139,13 @@ pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry
     }
 }
 
+/// Whether an item of `allow` is a public key. A name is shorter.
+pub(super) fn is_key(reader: &str) -> bool {
+    reader.len() == 64
+}
+
 /// No refusal, because removing one node must not stop a publication for the others.
 fn unknown_reader(allow: Option<&[String]>, service: &Configuration) -> Option<Problem> {
-    let is_key = |reader: &str| reader.len() == 64;
     let is_named = |reader: &str| service.nodes.iter().any(|node| node.name.as_deref() == Some(reader));
     let name = allow?.iter().find(|reader| !is_key(reader) && !is_named(reader))?;
     Some(Problem::new("UnknownReader", format!("spec.allow: the RhioService has no node named \"{name}\"")))

@@ -6,8 +6,10 @@ pub mod credentials;
 pub mod entries;
 pub mod identities;
 pub mod membership;
+mod narrowing;
 pub mod pods;
 mod problem;
+pub mod restriction;
 pub mod takeover;
 pub mod workload;
 

@@ -5,6 +5,7 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::Value;
 
+use super::restriction::RESTRICTION_MANAGER;
 use super::workload::MANAGER;
 
 /// Whether `existing` belongs to the service that owns `desired`, to an earlier one of its name, or to the original
@@ -37,7 +38,8 @@ pub fn transfer_fields(entries: &[ManagedFieldsEntry]) -> Option<Vec<ManagedFiel
     };
     let is_creator = |entry: &ManagedFieldsEntry| {
         let owns = |path| entry.fields_v1.as_ref().is_some_and(|fields| fields.0.pointer(path).is_some());
-        owns("/f:spec/f:selector") || owns("/f:data/f:config.yaml")
+        entry.manager.as_deref() != Some(RESTRICTION_MANAGER)
+            && (owns("/f:spec/f:selector") || owns("/f:data/f:config.yaml"))
     };
     let (taken, mut kept): (Vec<_>, Vec<_>) =
         entries.iter().cloned().partition(|entry| is_ours(entry) || is_creator(entry));

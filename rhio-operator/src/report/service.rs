@@ -72,7 +72,7 @@ pub fn status(observed: Observed<'_>, previous: &ServiceStatus) -> ServiceStatus
         problem("Progressing", unfinished.as_ref()),
         problem("Degraded", matches!(state, State::Degraded | State::Invalid).then_some(&why)),
         flag("ReconciliationPaused", operation.reconciliation_paused, "Requested"),
-        flag("Stopped", state == State::Stopped, "Requested"),
+        flag("Stopped", state == State::Stopped || (operation.stopped && replicas.is_empty()), "Requested"),
     ];
 
     let list = |kind| {

@@ -5,5 +5,6 @@
 mod admission;
 mod commands;
 mod reports;
+mod restriction;
 mod support;
 mod workload;
