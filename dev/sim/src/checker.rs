@@ -7,11 +7,12 @@ use rhio_core::id::LogId;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
+use crate::invariant::{Invariant, Problem};
 use crate::model::history::{id_of, is_replica, operations_of};
 use crate::world::World;
 
 /// What is not as it must be. Empty when the run is good.
-pub fn problems(world: &World) -> Vec<String> {
+pub fn problems(world: &World) -> Vec<Problem> {
     let mut problems = world.history.failures.clone();
     for (reader, author, filter) in world.history.subscriptions() {
         check(world, reader, author, filter, &mut problems);
@@ -23,7 +24,7 @@ pub fn problems(world: &World) -> Vec<String> {
 }
 
 /// The queue must not keep what a subscriber has stored.
-fn check_drained(world: &World, problems: &mut Vec<String>) {
+fn check_drained(world: &World, problems: &mut Vec<Problem>) {
     // A subscriber that has finished a closed log reports that only with its first commit of the next one.
     let live = world.history.logs.iter().max_by_key(|(_, (_, log))| log.epoch).map(|(id, _)| *id);
     if !world.sites[0].state.from(0).flat_map(operations_of).any(|operation| Some(operation.log()) == live) {
@@ -33,10 +34,12 @@ fn check_drained(world: &World, problems: &mut Vec<String>) {
     // Below a skip only a receipt releases a message, and receipts are not modelled.
     let skipped = world.sites.iter().map(|site| site.skipped().seq.0).max().unwrap_or_default();
     let kept = world.sites[0].data.from(skipped + 1).map(id_of).filter(|id| stored.contains(id));
-    problems.extend(kept.map(|id| format!("message {id} is replicated and stays in the queue")));
+    problems.extend(
+        kept.map(|id| Invariant::QueueDrained.violated(format!("message {id} is replicated and stays in the queue"))),
+    );
 }
 
-fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problems: &mut Vec<String>) {
+fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problems: &mut Vec<Problem>) {
     let history = &world.history;
     let (from, to) = (name(author), name(reader));
     let replicas = world.sites[reader].data.from(0).filter(|m| is_replica(m)).map(id_of);
@@ -46,10 +49,12 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
     for id in &here {
         let published = &history.published[*id];
         if !filter.matches(&published.subject) {
-            problems.push(format!("{to} holds message {id} of {from}, which it did not ask for"));
+            problems.push(
+                Invariant::Subscribed.violated(format!("{to} holds message {id} of {from}, which it did not ask for")),
+            );
         }
         if !seen.insert(*id) {
-            problems.push(format!("{to} holds message {id} of {from} twice"));
+            problems.push(Invariant::Once.violated(format!("{to} holds message {id} of {from} twice")));
         }
         // Numbers are given in the order of publishing, so they must grow within each life of the author's stream.
         // A message that was deleted before it was signed can only come late when a restore brings it back.
@@ -59,7 +64,8 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
         if let Some(before) = last.insert(published.created, *id)
             && before > *id
         {
-            problems.push(format!("{to} holds message {id} of {from} after message {before}"));
+            problems
+                .push(Invariant::Ordered.violated(format!("{to} holds message {id} of {from} after message {before}")));
         }
     }
     if world.config.holders.as_ref().is_some_and(|holders| holders.author_leaves) {
@@ -78,9 +84,9 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
             continue;
         }
         if !published.gone && published.place.0 > world.sites[reader].skipped().seq.0 {
-            problems.push(format!("{to} lacks message {id} of {from}"));
+            problems.push(Invariant::Delivered.violated(format!("{to} lacks message {id} of {from}")));
         } else if published.kept_by.contains(&reader) {
-            problems.push(format!("{to} had message {id} of {from} and lost it"));
+            problems.push(Invariant::Delivered.violated(format!("{to} had message {id} of {from} and lost it")));
         } else if !published.forgotten
             && covered.contains(&published.place)
             && !(history.begun_anew.contains(&reader)
@@ -96,7 +102,10 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
         return;
     }
     if counted < gone.len() as u64 {
-        problems.push(format!("{to} counts {counted} messages of {from} as gone, and lacks {gone:?}"));
+        problems.push(
+            Invariant::LossesCounted
+                .violated(format!("{to} counts {counted} messages of {from} as gone, and lacks {gone:?}")),
+        );
     }
 }
 
@@ -106,7 +115,7 @@ fn check_without_author(
     reader: NodeId,
     author: NodeId,
     seen: &BTreeSet<usize>,
-    problems: &mut Vec<String>,
+    problems: &mut Vec<Problem>,
 ) {
     let history = &world.history;
     let liar = world.config.holders.as_ref().and_then(|holders| holders.liar);
@@ -123,7 +132,11 @@ fn check_without_author(
             let published = &history.published[id];
             let is_wanted = published.site == author && wanted.is_some_and(|wanted| wanted.matches(&published.subject));
             if is_wanted && !seen.contains(&id) && covered.contains(&published.place) {
-                problems.push(format!("{} lacks message {id}, which {} has", name(reader), name(other)));
+                problems.push(Invariant::Delivered.violated(format!(
+                    "{} lacks message {id}, which {} has",
+                    name(reader),
+                    name(other)
+                )));
             }
         }
     }

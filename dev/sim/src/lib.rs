@@ -13,7 +13,7 @@
 //! | [`network`] | connections and streams between nodes, with real frames as bytes |
 //! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core and rhio-policy |
 //! | [`config`], [`faults`] | what a run is made of, and what goes wrong in it |
-//! | [`checker`] | the invariants at the end of a run |
+//! | [`invariant`], [`checker`] | the invariants, and their check at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |
 //! | [`sites`] | a separate simulation: discovery and fan-out among many sites, without faults |
 //!
@@ -27,6 +27,7 @@ pub mod checker;
 pub mod config;
 pub mod exec;
 pub mod faults;
+pub mod invariant;
 pub mod model;
 pub mod nats;
 pub mod network;

@@ -5,6 +5,7 @@ use crate::bucket;
 use crate::checker;
 use crate::config::{Broken, Config};
 use crate::exec::Sim;
+use crate::invariant::Problem;
 use crate::node;
 use crate::rng::Rng;
 use crate::world::World;
@@ -67,13 +68,13 @@ impl About {
 #[derive(Debug)]
 pub struct Verdict {
     /// Everything that is not as it must be.
-    pub problems: Vec<String>,
+    pub problems: Vec<Problem>,
     /// The event log, when it was wanted.
     pub trace: Vec<String>,
 }
 
 /// Everything that is not as it must be.
-fn problems(world: &World) -> Vec<String> {
+fn problems(world: &World) -> Vec<Problem> {
     [checker::problems(world), bucket::checker::problems(world)].concat()
 }
 

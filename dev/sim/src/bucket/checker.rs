@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use rhio_core::object::ObjectKey;
 
 use crate::base::{NodeId, name};
+use crate::invariant::{Invariant, Problem};
 use crate::model::bucket::Object;
 use crate::world::World;
 
 /// What is not as it must be.
-pub fn problems(world: &World) -> Vec<String> {
+pub fn problems(world: &World) -> Vec<Problem> {
     let mut problems = world.goods.failures.clone();
     for (reader, author) in world.config.catalog_readers() {
         check(world, reader, author, &mut problems);
@@ -17,7 +18,7 @@ pub fn problems(world: &World) -> Vec<String> {
     problems
 }
 
-fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<String>) {
+fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Problem>) {
     let (from, to) = (&world.sites[author].bucket, &world.sites[reader].bucket);
     let provider = world.config.catalog_provider(reader, author);
     let (at, key_of_author) = (name(reader), world.public_key(author));
@@ -40,16 +41,20 @@ fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Strin
             Some((_, origin)) if origin != Some(key_of_author) => {}
             Some((version, _)) => match wanted {
                 Some(wanted) if wanted == version => {}
-                Some(wanted) => problems.push(format!("{at} holds {key} as {version:?} instead of {wanted:?}")),
+                Some(wanted) => problems.push(
+                    Invariant::Delivered.violated(format!("{at} holds {key} as {version:?} instead of {wanted:?}")),
+                ),
                 // What a state stream forgot of a key, nobody knows any more.
                 None if !follow || world.goods.doubted.contains(&place) => {}
-                None => problems.push(format!("{at} holds {key}, which its author has deleted")),
+                None => problems.push(
+                    Invariant::DeletesFollowed.violated(format!("{at} holds {key}, which its author has deleted")),
+                ),
             },
             None => {
                 if let Some(wanted) = wanted
                     && !world.goods.is_taken(reader, key, wanted)
                 {
-                    problems.push(format!("{at} lacks {key}: {wanted:?}"));
+                    problems.push(Invariant::Delivered.violated(format!("{at} lacks {key}: {wanted:?}")));
                 }
             }
         }

@@ -14,6 +14,7 @@ use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
 use crate::config::Config;
+use crate::invariant::{Invariant, Problem};
 use crate::model::site::Site;
 use crate::model::stream::Message;
 
@@ -56,7 +57,7 @@ pub struct History {
     /// the reader still held counts as had before, and so not as gone.
     pub begun_anew: BTreeSet<NodeId>,
     /// What must never happen and did.
-    pub failures: Vec<String>,
+    pub failures: Vec<Problem>,
 }
 
 /// The number of the message.
@@ -91,8 +92,8 @@ impl History {
     }
 
     /// Notes what must never happen.
-    pub fn fail(&mut self, text: String) {
-        self.failures.push(text);
+    pub fn fail(&mut self, invariant: Invariant, detail: String) {
+        self.failures.push(invariant.violated(detail));
     }
 
     /// An app's message was stored.
@@ -117,7 +118,7 @@ impl History {
     pub fn data_stored(&mut self, site: NodeId, message: &Message) {
         let id = id_of(message);
         if is_replica(message) && self.published[id].site == site {
-            self.failures.push(format!("echo: message {id} came back to {}", name(site)));
+            self.failures.push(Invariant::NoEcho.violated(format!("echo: message {id} came back to {}", name(site))));
         }
     }
 
@@ -146,7 +147,10 @@ impl History {
         self.data_gone(site, message, false, sites);
         let id = id_of(message);
         if self.published[id].kept_by.is_empty() {
-            self.fail(format!("{} acknowledges message {id}, which no subscriber has stored", name(site)));
+            self.fail(
+                Invariant::StoredBeforeRelease,
+                format!("{} acknowledges message {id}, which no subscriber has stored", name(site)),
+            );
         }
     }
 
@@ -194,7 +198,10 @@ impl History {
             let there = self.operations.entry(key).or_default();
             if let Some((other, _)) = there.iter().find(|(_, hash)| *hash != operation.hash()) {
                 let (seq, other, here) = (operation.seq(), name(*other), name(site));
-                self.failures.push(format!("fork: two operations {seq} of one log, at {other} and at {here}"));
+                self.failures.push(
+                    Invariant::NoFork
+                        .violated(format!("fork: two operations {seq} of one log, at {other} and at {here}")),
+                );
             }
             there.push((site, operation.hash()));
             self.check_commit(site, operation, message.time, sites);
@@ -235,7 +242,10 @@ impl History {
                 filter.matches(&published.subject) && !held.contains(&id) && !published.gone && !published.returned;
             if missing && !published.is_optional && !self.removed.contains(&(site, id)) {
                 let (seq, site) = (operation.seq(), name(site));
-                self.failures.push(format!("{site} commits operation {seq}, and does not hold message {id}"));
+                self.failures.push(
+                    Invariant::StoredBeforeCheckpoint
+                        .violated(format!("{site} commits operation {seq}, and does not hold message {id}")),
+                );
             }
         }
     }
@@ -245,7 +255,11 @@ impl History {
         let there = self.operations.get(&(log, head.seq.0));
         let stored = there.is_some_and(|there| there.contains(&(site, head.hash)));
         if !stored && now > sites[site].unnoticed {
-            self.failures.push(format!("{} acknowledges operation {} and has not stored it", name(site), head.seq));
+            self.failures.push(Invariant::CheckpointBeforeAck.violated(format!(
+                "{} acknowledges operation {} and has not stored it",
+                name(site),
+                head.seq
+            )));
         }
     }
 

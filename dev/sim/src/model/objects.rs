@@ -8,6 +8,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 
 use crate::base::{NodeId, name};
+use crate::invariant::{Invariant, Problem};
 use crate::model::bucket::{Object, Version};
 use crate::model::stream::Message;
 
@@ -39,7 +40,7 @@ pub struct Goods {
     /// What apps removed or replaced at a node, of their own and of what rhio wrote.
     taken: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
     /// What must never happen and did.
-    pub failures: Vec<String>,
+    pub failures: Vec<Problem>,
 }
 
 impl Goods {
@@ -48,8 +49,8 @@ impl Goods {
         Self { authors, ..Self::default() }
     }
 
-    fn fail(&mut self, text: String) {
-        self.failures.push(text);
+    fn fail(&mut self, invariant: Invariant, detail: String) {
+        self.failures.push(invariant.violated(detail));
     }
 
     /// An app put an object into its bucket, over what was there.
@@ -118,11 +119,10 @@ impl Goods {
                 Some((_, made)) => made.signed = true,
                 None => {
                     let at = message.seq;
-                    self.fail(format!(
-                        "{} signs {} as {version:?}, which no app put there ({at})",
-                        name(site),
-                        put.key
-                    ));
+                    self.fail(
+                        Invariant::NoEcho,
+                        format!("{} signs {} as {version:?}, which no app put there ({at})", name(site), put.key),
+                    );
                 }
             }
         }
@@ -154,7 +154,7 @@ impl Goods {
         let adopted = before.is_some_and(|object| object.version.content == version.content);
         if !adopted {
             if before.is_some_and(|object| object.origin.is_none()) {
-                self.fail(format!("{to} writes {key} over an object of somebody else's"));
+                self.fail(Invariant::ForeignObjectKept, format!("{to} writes {key} over an object of somebody else's"));
             }
             // Both directions on one bucket: an own object gave way to it.
             self.end(site, key);
@@ -164,13 +164,16 @@ impl Goods {
         let line = self.lines.get(&(of, key.clone()));
         let place = line.and_then(|line| line.versions.iter().position(|(made, m)| *made == version && m.signed));
         let Some(place) = place else {
-            return self.fail(format!("{to} shows {key} as {version:?}, which its author did not sign"));
+            return self.fail(
+                Invariant::SignedContent,
+                format!("{to} shows {key} as {version:?}, which its author did not sign"),
+            );
         };
         if let Some((before, level)) = self.levels.insert((site, key.clone()), (of, place))
             && before == of
             && level > place
         {
-            self.fail(format!("{to} replaces version {level} of {key} by version {place}"));
+            self.fail(Invariant::Ordered, format!("{to} replaces version {level} of {key} by version {place}"));
         }
     }
 
@@ -178,10 +181,10 @@ impl Goods {
     pub fn removed(&mut self, site: NodeId, key: &ObjectKey, object: &Object, follow: bool) {
         let at = name(site);
         let Some((_, author)) = object.origin else {
-            return self.fail(format!("{at} removes {key}, which is somebody else's"));
+            return self.fail(Invariant::ForeignObjectKept, format!("{at} removes {key}, which is somebody else's"));
         };
         if !follow {
-            self.fail(format!("{at} removes {key} although deletes are kept"));
+            self.fail(Invariant::DeletesIgnored, format!("{at} removes {key} although deletes are kept"));
         }
         let of = self.authors.get(&author).copied().unwrap_or(usize::MAX);
         let line = self.lines.get(&(of, key.clone()));
@@ -189,7 +192,7 @@ impl Goods {
         // A copy of the catalog that lost its end may end with a delete, until its author has been heard again.
         let doubted = self.doubted.contains(&(site, key.clone()));
         if !doubted && !made.is_some_and(|(_, made)| made.ended) {
-            self.fail(format!("{at} removes {key}, which its author did not delete"));
+            self.fail(Invariant::NoFalseDelete, format!("{at} removes {key}, which its author did not delete"));
         }
     }
 }

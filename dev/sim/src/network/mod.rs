@@ -12,6 +12,7 @@ use rhio_core::wire::{Frame, FrameHeader, HEADER_LEN, Slot};
 
 use crate::base::{MS, NodeId, ProcId, SECOND, US, name};
 use crate::exec::Cx;
+use crate::invariant::Invariant;
 use crate::model::links::{Conn, Stream};
 use crate::world::World;
 
@@ -92,7 +93,10 @@ impl World {
             let grace = if from == 0 { 0 } else { holders.valid_for + GRACE };
             let since = self.revoked.get(&to).copied();
             if since.is_some_and(|since| self.now > since + grace.max(GRACE)) && brings_records(bytes) {
-                self.history.fail(format!("{} sends records to {}, which may not read them", name(from), name(to)));
+                self.history.fail(
+                    Invariant::Authorized,
+                    format!("{} sends records to {}, which may not read them", name(from), name(to)),
+                );
             }
         }
         let pipe = &mut open.pipes[1 - side];

@@ -19,6 +19,7 @@ use super::store::{Stored, bounds, ops_subject, position};
 use crate::base::{MS, SECOND};
 use crate::config::{Broken, Queue};
 use crate::exec::{Cx, Job, ended};
+use crate::invariant::Invariant;
 use crate::model::consumer::{Consumer, Delivery};
 use crate::model::stream::Message;
 use crate::nats::{Nats, QueueRequest, Request, Response, Ticket, Which};
@@ -137,7 +138,10 @@ impl QueueReader {
         let gone = self.gaps.gone_before(next);
         let is_alone = self.broken.is_none() && self.cx.with(|w| w.config.faults.mean_twin == 0);
         if let Some(gap) = ingest.gap(next, gone).filter(|gap| is_alone && gap.count > 0) {
-            self.cx.with(|w| w.history.fail(format!("{gap:?} before {} counts as lost, and is not", next.seq)));
+            self.cx.with(|w| {
+                w.history
+                    .fail(Invariant::LossesCounted, format!("{gap:?} before {} counts as lost, and is not", next.seq))
+            });
         }
     }
 

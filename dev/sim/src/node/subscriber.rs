@@ -20,6 +20,7 @@ use super::{holding, take};
 use crate::base::{MS, NodeId, SECOND};
 use crate::config::Broken;
 use crate::exec::Cx;
+use crate::invariant::Invariant;
 use crate::model::site::SKIPPED;
 use crate::nats::{Nats, Request, Response, Ticket, Which};
 use crate::network::{Connection, SILENCE, Wire};
@@ -452,7 +453,12 @@ impl Active {
             return Err(End::Lied);
         }
         let node = cx.node;
-        cx.with(|w| w.history.fail(format!("node {node} holds an honest author's frame against it: {violation}")));
+        cx.with(|w| {
+            w.history.fail(
+                Invariant::ValidFrames,
+                format!("node {node} holds an honest author's frame against it: {violation}"),
+            )
+        });
         Ok(())
     }
 

@@ -19,6 +19,7 @@ use crate::base::{MS, NodeId, SECOND};
 use crate::bucket::client::Failed;
 use crate::config::Broken;
 use crate::exec::{Cx, Job, ended};
+use crate::invariant::Invariant;
 use crate::nats::{Lost, Nats, Request, Response, Ticket, Which};
 use crate::network::{Closed, Connection, SILENCE, Wire};
 use crate::node::store::{catalog_copy_subject, descriptor_subject, landed_subject};
@@ -229,7 +230,7 @@ impl FollowRun {
             Err(error) => {
                 let node = self.cx.node;
                 let text = format!("node {node} holds an honest author's catalog against it: {error}");
-                self.cx.with(|w| w.history.fail(text));
+                self.cx.with(|w| w.history.fail(Invariant::ValidFrames, text));
             }
         }
     }

@@ -11,6 +11,7 @@ use super::commits::CommitReader;
 use crate::base::MS;
 use crate::config::Broken;
 use crate::exec::Cx;
+use crate::invariant::Invariant;
 use crate::nats::{Lost, Nats};
 use crate::node::store::{catalog_copy_subject, catalogs_of, descriptor_subject, landed_subject};
 
@@ -83,7 +84,7 @@ pub async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<Followed<u64>, Unread>
     let held = Followed::load(copies, rule(cx), cx.now() / MS).await;
     if let Err(Unread::Broken(error)) = &held {
         let node = cx.node;
-        cx.with(|w| w.history.fail(format!("node {node} has a copy that is no chain: {error}")));
+        cx.with(|w| w.history.fail(Invariant::NoFork, format!("node {node} has a copy that is no chain: {error}")));
     }
     held
 }
