@@ -103,6 +103,8 @@ pub enum Broken {
     PipelineLossy,
     /// The subscriber skips what its stream had acknowledged before the server failed.
     TrustLostAcks,
+    /// The subscriber sends more messages before the first one of a session is stored.
+    PipelineFirstWrite,
 }
 
 /// A node.

@@ -25,6 +25,7 @@ pub struct FoundRecords {
     oldest: BTreeMap<u64, Position>,
     /// Object chunks before this were all stored, so those that are missing were purged.
     chunks_stored: Option<Position>,
+    pub(super) presumed_start: Option<Position>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,9 +169,15 @@ impl FoundRecords {
         ours
     }
 
-    /// Whether the first of them is the first message that the local stream ever had: nothing can have left before it.
-    pub(super) fn begin_the_stream(&self) -> bool {
-        self.records.front().is_some_and(|found| found.local == LocalSeq(1))
+    /// The destination sequence of a record, unless too many followed it.
+    pub(super) fn local_of(&self, position: Position) -> Option<LocalSeq> {
+        self.records.iter().find(|found| found.position(position) == position).map(|found| found.local)
+    }
+
+    /// The record whose predecessors are presumed stored and expired, because every checkpoint is lost.
+    #[doc(hidden)]
+    pub fn presumed_start(&self) -> Option<Position> {
+        self.presumed_start
     }
 
     /// Whether nothing was found.

@@ -116,6 +116,12 @@ pub trait LocalStream {
 
     /// Whether it still has every message that it ever had.
     fn is_whole(&self) -> impl Future<Output = Result<bool, Self::Error>>;
+
+    /// Whether it is known to hold a message at every sequence between these two, both exclusive.
+    #[doc(hidden)]
+    fn is_contiguous(&self, _after: LocalSeq, _before: LocalSeq) -> impl Future<Output = Result<bool, Self::Error>> {
+        async { Ok(false) }
+    }
 }
 
 /// Where to go on.
@@ -322,14 +328,13 @@ where
     if let Some(first) = first.filter(|first| line.lost.is_none_or(|lost| !is_before(lost, *first)))
         && let Some(filter) = written_under(&ahead, descriptor, first)
         && (forgotten || local.drops_soon(after).await?)
-        && !found.begin_the_stream()
-        && !local.is_whole().await?
+        && may_have_expired(local, after, found.local_of(first)).await?
     {
-        // Nothing tells what was committed, or what has left the stream before it could be. But what comes first now was
-        // preceded by everything before it, though that may have left the local stream since. Where nothing ever left before
-        // it, a write was dropped, or the stream was created anew while an earlier connection still wrote to it.
+        // The records before the first one found were stored and have expired or been consumed since. If nothing was removed
+        // there, they were rejected, dropped, or written to an earlier incarnation of the stream, and must be written again.
         let before = SourceSeq(first.seq.0.saturating_sub(1));
         floors.push(Floor { filter: filter.clone(), through: Position { seq: before, time: first.time } });
+        found.presumed_start = forgotten.then_some(first);
     }
     if ahead.iter().any(|copy| copy.is_narrower) {
         // It was in order without what is wanted only now, and apps may have it.
@@ -337,6 +342,21 @@ where
     }
     let bygone = look_at_bygone(copies, local, descriptor, &all).await?;
     Ok(Standing { cursor, state_seq: line.state_seq, found, floors, bygone })
+}
+
+/// Whether the destination may have removed a message between the checkpoint at `after` and the first record found after it.
+async fn may_have_expired<L: LocalStream>(
+    local: &L,
+    after: LocalSeq,
+    first: Option<LocalSeq>,
+) -> Result<bool, L::Error> {
+    if first == Some(after.next()) || local.is_whole().await? {
+        return Ok(false);
+    }
+    match first {
+        Some(first) => Ok(!local.is_contiguous(after, first).await?),
+        None => Ok(true),
+    }
 }
 
 /// Makes the copies of logs about earlier lives of the author's stream agree with the local stream, and returns how many

@@ -17,3 +17,4 @@ mod random;
 mod stranded;
 mod streams;
 mod support;
+mod uncommitted;

@@ -190,6 +190,13 @@ impl LocalStream for Of<'_> {
         Ok(false)
     }
 
+    async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, End> {
+        let between = after.0 + 1..before.0;
+        let request =
+            Request::Read { which: Which::Data, from: between.start, max: between.clone().count(), subject: None };
+        Ok(self.nats.messages(request).await?.iter().map(|message| message.seq).eq(between))
+    }
+
     async fn is_whole(&self) -> Result<bool, End> {
         let all = Request::Read { which: Which::Data, from: 0, max: usize::MAX, subject: None };
         let count = self.nats.messages(all).await?.len() as u64;

@@ -132,13 +132,23 @@ impl Writer {
             Contention { has_other_writers: retry.has_other_writers, is_throttled: retry.throttle.is_active(now) };
         let strategy = destination.capabilities.strategy(contention);
         let mut flight = InFlight { tickets: VecDeque::new(), batch: None, last: None, through: operation.through() };
+        let mut records = records.as_slice();
+        // Recovery without a checkpoint starts at the first record that it finds, so no other may overtake that one.
+        if !self.has_sent
+            && of.broken != Some(Broken::PipelineFirstWrite)
+            && let Some((first, rest)) = records.split_first()
+        {
+            let ticket = publish(of.nats, &self.descriptor, operation, first);
+            self.last_local = stored(of, &of.cx.until(|| of.nats.poll(ticket)).await?, self.last_local)?;
+            (flight.last, self.has_sent, records) = (Some(self.last_local), true, rest);
+        }
         if strategy == WriteStrategy::Bursts {
             self.drain(of, applier).await?;
             let (max, before) = (retry.throttle.capacity(0, now).clamp(1, burst::MAX_RECORDS as u64), self.last_local);
             self.waiting = max;
             let mut target = Bursts { of, log: &self.descriptor, operation, max, before, tickets: VecDeque::new() };
             (self.last_local, self.waiting) = (burst::write(&mut target, records, before).await?, 0);
-            flight.last = (!records.is_empty()).then_some(self.last_local);
+            flight.last = (!write.records.is_empty()).then_some(self.last_local);
         } else {
             flight.tickets =
                 records.iter().map(|record| publish(of.nats, &self.descriptor, operation, record)).collect();

@@ -217,7 +217,7 @@ fn without_any_commit_that_holds_what_comes_first_here_was_preceded_by_everythin
 fn what_a_stream_that_keeps_few_messages_has_dropped_behind_the_last_commit_was_there() {
     let log = log(1, "a.>");
     let before_first = |first| {
-        let node = Node { first: Some(first), ..Node::with(&log, &[(1, 9)], &[9]) };
+        let node = Node { first: Some(first), left: 1, ..Node::with(&log, &[(1, 9)], &[9]) };
         node.finds.borrow_mut().push(vec![31, 32]);
         node.load(&log, false).floors
     };
@@ -299,7 +299,7 @@ fn where_a_wider_filter_ended_is_remembered_for_when_it_is_back() {
 #[test]
 fn what_comes_first_in_a_queue_tells_only_of_the_filter_that_it_came_under() {
     let log = log(1, ">");
-    let node = Node { drops_consumed: true, ..Node::with(&log, &[], &[20]) };
+    let node = Node { drops_consumed: true, left: 1, ..Node::with(&log, &[], &[20]) };
     let before =
         |filter, seq: u64| Floor { through: Position { time: (seq + 1) * 10, ..at(seq) }, ..floor(filter, seq) };
     let floors = |first, earlier: &[Earlier<Node>]| {
@@ -366,4 +366,12 @@ fn what_the_local_stream_lost_of_an_earlier_life_of_the_authors_is_said_once() {
     let standing = node.load(&next("s"), false);
     assert_eq!((standing.bygone, standing.cursor, standing.floors), (4, Cursor::default(), vec![]));
     assert_eq!(node.load(&next("s"), false).bygone, 0);
+}
+
+#[test]
+fn a_record_right_after_the_checkpoint_of_a_queue_does_not_cover_its_predecessors() {
+    let log = log(1, "a.>");
+    let node = Node { drops_consumed: true, ..Node::with(&log, &[(1, 9)], &[9]) };
+    node.finds.borrow_mut().push(vec![12, 13]);
+    assert!(node.load(&log, false).floors.is_empty());
 }

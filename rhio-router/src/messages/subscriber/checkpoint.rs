@@ -9,6 +9,7 @@ use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
+use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::state::{LogSubject, StateStore, Stored};
 use rhio_policy::overlap::Scope;
@@ -23,12 +24,14 @@ use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 use crate::runtime::clock::now_millis;
 
-use rhio_nats::sink::{Look, Presence, Sink};
+use rhio_nats::sink::{Look, Presence, Sink, SinkError};
 
 /// How long the servers of a cluster may take to forward messages that they have received.
 const SETTLE_DELAY: Duration = Duration::from_millis(150);
 /// How many of a subscription's latest previous filters are searched for checkpoints.
 const MAX_EARLIER: usize = 16;
+/// The longest range of other writers' messages that recovery scans for a removed one.
+const MAX_CONTIGUITY_SCAN: u64 = 65_536;
 /// A commit of this age survives a power cut: NATS syncs every two minutes.
 const DURABLE_AFTER: Duration = Duration::from_secs(600);
 
@@ -165,6 +168,19 @@ impl LocalStream for Recovery<'_> {
     async fn is_whole(&self) -> Result<bool, ApplyError> {
         Ok(self.sink.is_whole().await?)
     }
+
+    async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, ApplyError> {
+        let (first, last) = (after.next().max(self.sink.first_ever()), LocalSeq(before.0.saturating_sub(1)));
+        let is_short = last.0.saturating_sub(first.0) < MAX_CONTIGUITY_SCAN;
+        let Some(all) = Filter::parse(">").ok().filter(|_| is_short) else { return Ok(false) };
+        let mut walk = self.sink.walk(&all, first, last);
+        for seq in first.0..=last.0 {
+            if Box::pin(walk.next()).await.map_err(SinkError::from)?.is_none_or(|message| message.seq != seq) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 /// The ids and scopes under which the subscription's subjects were written before, oldest first. None of them still runs.
@@ -258,6 +274,15 @@ pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<Standing, 
             code = "uncommitted_messages_found",
             messages = standing.found.len(),
             "found messages in the destination stream that were written after the last checkpoint; no action needed"
+        );
+    }
+    if let Some(first) = standing.found.presumed_start().filter(|first| first.seq.0 > 1) {
+        info!(
+            parent: recovery.subscription.status.span(),
+            code = "history_presumed_expired",
+            before = first.seq.0,
+            "no checkpoint is left, so messages older than the destination stream's first replicated one are presumed \
+             delivered and expired; run 'rhio resync' if you need them"
         );
     }
     if standing.bygone > 0 {

@@ -364,6 +364,7 @@ impl<'a> StreamWriter<'a> {
         let mut bursts =
             Bursts::new(&mut self.sink, subscription, (stamp, &self.life), &self.local_filter, self.last_local);
         bursts.has_other_writers = self.retry.has_other_writers;
+        bursts.has_stored = first > 0;
         (bursts.most, bursts.next_mark, bursts.written) = (most, first, self.written);
         let outcome = burst::write(&mut bursts, records, self.last_local).await;
         (self.next_mark, self.written) = (bursts.next_mark, bursts.written);

@@ -33,6 +33,9 @@ pub struct Bursts<'a> {
     pub most: usize,
     /// Whether others write to the stream too.
     pub has_other_writers: bool,
+    /// The session has stored a record. Until then each is sent alone, because recovery without a checkpoint starts at the
+    /// first one that it finds.
+    pub has_stored: bool,
     /// The next mark; none is ever used again.
     pub next_mark: u64,
     /// The last record that the stream has acknowledged.
@@ -78,6 +81,7 @@ impl<'a> Bursts<'a> {
             local_filter,
             most,
             has_other_writers: false,
+            has_stored: false,
             next_mark,
             written,
             last,
@@ -106,6 +110,7 @@ impl<'a> Bursts<'a> {
             self.has_other_writers = true;
         }
         (self.last, self.stored) = (self.last.max(local), Instant::now());
+        self.has_stored = true;
         if index == self.burst.acknowledged {
             self.written = self.burst.positions.get(index).copied().or(self.written);
             self.burst.acknowledged += 1;
@@ -119,7 +124,7 @@ impl Target for Bursts<'_> {
 
     async fn room(&mut self) -> Result<Room, ApplyError> {
         let room = self.sink.room().await?;
-        let most = if self.sink.is_proven() { self.most } else { 1 };
+        let most = if self.sink.is_proven() && self.has_stored { self.most } else { 1 };
         Ok(Room { records: room.records.min(most), ..room })
     }
 
@@ -182,6 +187,7 @@ impl Target for Bursts<'_> {
         let given = usize::try_from(end.0.saturating_sub(after.0)).unwrap_or(usize::MAX);
         if self.sink.capabilities().is_queue && given <= records.len() && !self.has_other_writers {
             // They may be consumed already, but their numbers are given, and nobody else writes.
+            self.has_stored |= given > 0;
             let numbers = (after.0 + 1..).map(LocalSeq);
             return Ok(records.iter().take(given).map(|record| record.position).zip(numbers).collect());
         }
@@ -195,6 +201,7 @@ impl Target for Bursts<'_> {
             }
             found = again;
         }
+        self.has_stored |= !found.is_empty();
         Ok(found)
     }
 

@@ -1,0 +1,90 @@
+//! Recovery of writes that no checkpoint covers.
+
+use common::{SOON, delete_stream, finish, publish, records, start, stream, texts, wait_for_commits, wait_for_records};
+use serde_json::{Value, json};
+use testkit::checker::Record;
+use testkit::{Cluster, NatsOptions, eventually, link};
+
+use crate::support::expect_crashes;
+
+/// An author, and a subscriber with this server and destination stream.
+async fn pair(server: NatsOptions, destination: Value) -> (Cluster, Cluster) {
+    let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::with("b", server, |rhio| rhio));
+    a.create_stream("S", &["s.>"]).await;
+    b.create_stream_with("S", &["s.>"], destination).await;
+    link(&mut a, &mut b);
+    a.publish("s.>", "S");
+    b.subscribe("s.>", "S", &a);
+    expect_crashes([&mut a, &mut b]);
+    (a, b)
+}
+
+async fn send(cluster: &Cluster, payloads: &[&'static str]) {
+    for payload in payloads {
+        publish(cluster, "s.x", &[], *payload).await;
+    }
+}
+
+/// Waits for a last message, and returns the payloads that the destination holds before it.
+async fn delivered(a: &Cluster, b: &Cluster) -> Vec<String> {
+    send(a, &["end"]).await;
+    eventually!(SOON, "the last message", {
+        let mut found = texts(&records(b, "S").await);
+        if found.pop_if(|last| last == "end").is_some() { Ok(found) } else { Err(format!("{found:?}")) }
+    })
+}
+
+/// Stores a replicated message again, as a write that overtook a rejected one would have been stored.
+async fn store(cluster: &Cluster, record: &Record) {
+    let headers = record.headers.iter().flat_map(|(name, values)| values.iter().map(|value| (&**name, &**value)));
+    publish(cluster, "s.x", &headers.collect::<Vec<_>>(), record.payload.clone()).await;
+}
+
+#[tokio::test]
+async fn a_message_that_overtook_a_rejected_one_is_not_the_start_of_history() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({})).await;
+    send(&a, &["1", "2"]).await;
+    start(&mut a, &mut b).await;
+    let arrived = wait_for_records(&b, "S", 2).await;
+    b.rhio.kill();
+    tokio::join!(delete_stream(&b, "S"), delete_stream(&b, "RHIO"));
+    b.create_stream("S", &["s.>"]).await;
+    send(&b, &["local"]).await;
+    store(&b, &arrived[1]).await;
+    send(&b, &["deleted"]).await;
+    stream(&b, "S").await.delete_message(3).await.unwrap();
+    b.start().await;
+    assert_eq!(delivered(&a, &b).await, ["local", "1", "2"]);
+
+    // Where older messages can have expired they are not written again, and that is logged.
+    b.rhio.kill();
+    stream(&b, "S").await.purge().keep(2).await.unwrap();
+    delete_stream(&b, "RHIO").await;
+    b.start().await;
+    b.rhio.wait_for_event("history_presumed_expired", SOON).await;
+    send(&a, &["3"]).await;
+    assert_eq!(texts(&wait_for_records(&b, "S", 3).await), ["2", "end", "3"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_rejected_job_right_after_the_checkpoint_does_not_count_as_consumed() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({"retention": "workqueue"})).await;
+    send(&a, &["1"]).await;
+    start(&mut a, &mut b).await;
+    wait_for_commits(&b, 1).await;
+    b.nats.pause();
+    let checkpoint = b.nats.snapshot_store();
+    b.nats.resume();
+    send(&a, &["2", "3"]).await;
+    let arrived = wait_for_records(&b, "S", 3).await;
+    b.rhio.kill();
+    b.nats.kill();
+    b.nats.restore_store(&checkpoint);
+    b.nats.restart().await;
+    stream(&b, "S").await.delete_message(1).await.unwrap();
+    store(&b, &arrived[2]).await;
+    b.start().await;
+    assert_eq!(delivered(&a, &b).await, ["2", "3"]);
+    finish(a, b).await;
+}
