@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::charter::Trimmed;
-use crate::id::{LocalSeq, LogId, OpSeq, PublicKey};
+use crate::id::{LocalSeq, LogId, OpSeq, PublicKey, SourceSeq};
 use crate::log::chain::Chain;
 use crate::log::commit::{Commit, pack};
 use crate::log::descriptor::Kind;
@@ -29,6 +29,7 @@ use crate::wire::pull::{Floor, Pull, Want};
 pub mod burst;
 mod cursor;
 mod found;
+mod losses;
 mod newest;
 mod pieces;
 pub mod standing;
@@ -37,6 +38,8 @@ pub mod window;
 
 pub use cursor::{Cursor, Lost};
 pub use found::FoundRecords;
+#[doc(hidden)]
+pub use losses::PendingLosses;
 pub use newest::{Last, Verdict, Written};
 pub use pieces::Pieces;
 pub use violation::Violation;
@@ -123,6 +126,7 @@ pub struct Applier {
     lost: Lost,
     /// What may have been lost beyond that.
     unclear: Lost,
+    pending: PendingLosses,
     /// `None`: the author itself is heard, and whatever it does not have is gone.
     holder: Option<Conceded>,
     /// What holders have given of operations that none of them has whole.
@@ -155,6 +159,7 @@ impl Applier {
             committing: 0,
             lost: Lost::default(),
             unclear: Lost::default(),
+            pending: PendingLosses::default(),
             holder: None,
             pieces: Pieces::default(),
             ahead: None,
@@ -166,6 +171,19 @@ impl Applier {
     #[must_use]
     pub fn fed_by_holder(self, conceded: Conceded) -> Self {
         Self { holder: Some(conceded), ..self }
+    }
+
+    /// The uncommitted losses up to a record, for a session that skips the log up to there.
+    #[doc(hidden)]
+    pub fn pending_losses(&self, through: Position) -> PendingLosses {
+        self.pending.up_to(through.seq)
+    }
+
+    /// Takes over an earlier session's [`Applier::pending_losses`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_pending_losses(self, pending: PendingLosses) -> Self {
+        Self { pending, ..self }
     }
 
     /// What to ask a provider for now.
@@ -258,12 +276,7 @@ impl Applier {
         };
         self.pieces.forget(operation.seq());
 
-        // What the author says of pruned operations, and of what it could not seal, can't be checked.
-        let pruned = if self.had(operation.first()) { 0 } else { operation.before().since(self.chain.total()).items };
-        let said = self.losses(&operation);
-        let missing =
-            Lost { unsealed: said.gone, unfetched: pruned.saturating_add(gone), unreplicable: said.unreplicable };
-        let unclear = Lost { unsealed: said.unclear, ..Lost::default() };
+        let (missing, unclear) = self.count_losses(&operation, gone);
         // Under a narrower filter nobody can say whose it was.
         let (lost, unclear) = if self.whole { (missing, unclear) } else { (Lost::default(), missing.plus(unclear)) };
         self.chain.advance(&operation);
@@ -284,6 +297,22 @@ impl Applier {
             written: false,
         });
         Ok(Write { delete: Vec::new(), operation, records: wanted, late: 0 })
+    }
+
+    /// The certain and the possible losses since the previous operation. `gone` are this one's records that the source lacks.
+    fn count_losses(&mut self, operation: &Operation, gone: Vec<SourceSeq>) -> (Lost, Lost) {
+        let first = operation.first();
+        // What the author says of pruned operations, and of what it could not seal, can't be checked.
+        let pruned = if self.had(first) { 0 } else { operation.before().since(self.chain.total()).items };
+        let said = self.losses(operation);
+        let certain = Lost { unsealed: said.gone, unfetched: pruned, unreplicable: said.unreplicable };
+        self.pending.record(first.seq, certain, Lost { unsealed: said.unclear, ..Lost::default() });
+        for seq in gone {
+            self.pending.record(seq, Lost { unfetched: 1, ..Lost::default() }, Lost::default());
+        }
+        // The inherited losses of operations that were pruned since are part of `pruned`, where that is counted.
+        let from = if self.pending.is_inherited(first.seq) { self.through.seq.next() } else { first.seq };
+        self.pending.sum(from, operation.through().seq)
     }
 
     fn check_order(&self, operation: &Operation) -> Result<(), Violation> {
@@ -317,13 +346,13 @@ impl Applier {
         }
     }
 
-    /// Returns what is wanted of the batch, how many bytes that takes, and how many records are gone.
+    /// Returns what is wanted of the batch, how many bytes that takes, and which records are gone.
     fn check_slots(
         &self,
         operation: &Operation,
         slots: Vec<Slot>,
         omission: Option<&SignedOmission>,
-    ) -> Result<(Vec<Outgoing>, usize, u64), Violation> {
+    ) -> Result<(Vec<Outgoing>, usize, Vec<SourceSeq>), Violation> {
         let seq = operation.seq();
         let entries = operation.records();
         if slots.len() != entries.len() {
@@ -338,7 +367,7 @@ impl Applier {
                 || known.is_some_and(|known| known.is_dropped(index))
         };
         let mut wanted = Vec::with_capacity(slots.len());
-        let (mut bytes, mut gone, mut lacking) = (0, 0, false);
+        let (mut bytes, mut gone, mut lacking) = (0, Vec::new(), false);
         for (index, (entry, slot)) in entries.iter().zip(slots).enumerate() {
             let position = entry.position;
             let slot = match (slot, known) {
@@ -346,11 +375,11 @@ impl Applier {
                 (slot, _) => slot,
             };
             match slot {
-                Slot::Gone if self.holder.is_none() => gone += 1,
+                Slot::Gone if self.holder.is_none() => gone.push(position.seq),
                 // It counts as it would if the author itself were heard, whatever a holder calls it.
-                Slot::Gone | Slot::LeftOut if is_dropped(index) && !self.may_lack(position) => gone += 1,
+                Slot::Gone | Slot::LeftOut if is_dropped(index) && !self.may_lack(position) => gone.push(position.seq),
                 Slot::Gone if is_omitted(index) => {}
-                Slot::Gone if self.is_gone(seq, position) => gone += 1,
+                Slot::Gone if self.is_gone(seq, position) => gone.push(position.seq),
                 Slot::Gone => lacking |= !self.may_lack(position),
                 Slot::LeftOut => {
                     if !self.may_lack(position) && !is_omitted(index) {
@@ -526,6 +555,7 @@ impl Applier {
             };
         }
         self.committing = 0;
+        self.pending.committed(self.durable.through.seq);
         self.durable.head
     }
 }

@@ -105,6 +105,8 @@ pub enum Broken {
     TrustLostAcks,
     /// The subscriber sends more messages before the first one of a session is stored.
     PipelineFirstWrite,
+    /// The subscriber forgets the losses among the messages that it skips as acknowledged.
+    DropPendingLosses,
 }
 
 /// A node.
@@ -385,12 +387,6 @@ impl Config {
         // This driver does not poll the stream during a burst, so it would notice a re-created one too late.
         drawn.faults.mean_recreate = 0;
         drawn.destination = Destination::draw(rng, &drawn.faults, has_apps);
-        // Two known limits fail this scenario when a rejected write meets one of these faults:
-        // - after the loss of every checkpoint, a message that was stored behind a rejected one is taken for the history's start;
-        // - gone messages among those that are skipped as acknowledged are not counted.
-        if drawn.destination.max_buffered.is_some() || drawn.destination.max_payload.is_some() {
-            (drawn.faults.mean_cut, drawn.faults.mean_remove) = (0, 0);
-        }
         drawn
     }
 

@@ -1,6 +1,9 @@
 //! Recovery of writes that no checkpoint covers.
 
-use common::{SOON, delete_stream, finish, publish, records, start, stream, texts, wait_for_commits, wait_for_records};
+use common::{
+    SOON, counted, delete_stream, finish, publish, records, start, stream, texts, update_stream, wait_for_commits,
+    wait_for_records,
+};
 use serde_json::{Value, json};
 use testkit::checker::Record;
 use testkit::{Cluster, NatsOptions, eventually, link};
@@ -86,5 +89,37 @@ async fn a_rejected_job_right_after_the_checkpoint_does_not_count_as_consumed() 
     store(&b, &arrived[2]).await;
     b.start().await;
     assert_eq!(delivered(&a, &b).await, ["2", "3"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn losses_before_a_rejected_write_are_counted_once() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({"max_msgs": 3, "discard": "new"})).await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_events(["messages-lost", "stream-full-messages"]);
+    }
+    send(&a, &["1"]).await;
+    start(&mut a, &mut b).await;
+    wait_for_commits(&b, 1).await;
+    tokio::join!(a.rhio.terminate(), b.rhio.terminate());
+    // A backlog is signed as one operation. Message 2 is deleted before that, and 4 afterwards.
+    send(&a, &["2", "3", "4", "5", "6"]).await;
+    stream(&a, "S").await.delete_message(2).await.unwrap();
+    a.start().await;
+    eventually!(SOON, "all to be signed", counted(&a, "rhio_sealed_messages_total").await >= 4.0);
+    a.rhio.terminate().await;
+    stream(&a, "S").await.delete_message(4).await.unwrap();
+    start(&mut a, &mut b).await;
+    common::waits_with(&b, "stream-full-messages", "").await;
+    update_stream(&b, "S", json!({"max_msgs": -1})).await;
+    assert_eq!(delivered(&a, &b).await, ["1", "3", "5", "6"]);
+    eventually!(SOON, "both losses to be counted", {
+        let losses = b.rhio.get("/api/v1/subscriptions").await.json()[0]["losses"].clone();
+        if losses["gone_before_signing"] == 1 && losses["gone_before_fetching"] == 1 {
+            Ok(())
+        } else {
+            Err(losses.to_string())
+        }
+    });
     finish(a, b).await;
 }

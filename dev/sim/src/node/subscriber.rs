@@ -103,7 +103,7 @@ async fn session(
     let mut active = None;
     let result = follow(&of, &conn, provider, &mut active, pieces, retry).await;
     if let (Err(end), Some(active)) = (&result, active) {
-        active.writer.failed(&of, retry, end, !active.applier.is_idle());
+        active.writer.failed(&of, retry, end, &active.applier);
     }
     conn.close();
     result
@@ -331,12 +331,16 @@ impl Active {
             floors.clear();
         }
         let filter = &source(descriptor).filter;
-        floors.extend(retry.acknowledged(of, id).map(|through| Floor { filter: filter.clone(), through }));
+        let (acknowledged, losses) = retry.acknowledged(of, id).unzip();
+        floors.extend(acknowledged.map(|through| Floor { filter: filter.clone(), through }));
         // Refused when it is there: as good.
         nats.put(&descriptor_subject(descriptor.author, id), descriptor.encode(), Some(0)).await?;
         cx.note(|| format!("pulls {id:?} from {:?}, found {found:?}, floors {floors:?}", cursor.next()));
         let log = (descriptor.author, id, filter.clone());
         let mut applier = Applier::new(log, of.filter.clone(), floors, cursor, found).with_pieces(kept);
+        if let Some(losses) = losses.filter(|_| broken != Some(Broken::DropPendingLosses)) {
+            applier = applier.with_pending_losses(losses);
+        }
         if let Some(conceded) = hearing.conceded(descriptor) {
             if state.head.is_none_or(|head| head.seq < cursor.next()) {
                 return Err(End::Exhausted);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use rhio_core::apply::burst::{self, Fate, Room, StreamEnd, Target};
 use rhio_core::apply::standing::LocalStream;
-use rhio_core::apply::{Applier, Outgoing, Write};
+use rhio_core::apply::{Applier, Outgoing, PendingLosses, Write};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
@@ -24,13 +24,20 @@ const OVERSIZE_GRACE_MS: u64 = 1_000;
 /// The delay before a burst is sent again.
 const RETRY_DELAY: u64 = 25 * MS;
 
+/// The run of the server and the `Created` time of the stream. Acknowledgements hold while both stay the same.
+type Keeper = (u64, u64);
+
+fn keeper(of: &Of<'_>) -> Keeper {
+    (of.nats.server, of.created)
+}
+
 /// What outlives a session.
 pub struct RetryState {
     throttle: Throttle,
     oversize: OversizePolicy,
     has_other_writers: bool,
-    /// The last message that the stream acknowledged, with its log and the run of the server.
-    acknowledged: Option<(LogId, u64, Position)>,
+    /// The last message that the stream acknowledged, with its log, the run of the server and the losses before it.
+    acknowledged: Option<(LogId, Keeper, Position, PendingLosses)>,
 }
 
 impl RetryState {
@@ -44,11 +51,11 @@ impl RetryState {
         }
     }
 
-    /// The message up to which a session may skip a log.
-    pub fn acknowledged(&self, of: &Of<'_>, log: LogId) -> Option<Position> {
-        let (kept, server, through) = self.acknowledged?;
-        let is_same_server = server == of.nats.server || of.broken == Some(Broken::TrustLostAcks);
-        (kept == log && is_same_server).then_some(through)
+    /// The message up to which a session may skip a log, and the losses up to there.
+    pub fn acknowledged(&self, of: &Of<'_>, log: LogId) -> Option<(Position, PendingLosses)> {
+        let (kept, server, through, losses) = self.acknowledged.clone()?;
+        let is_same_server = server == keeper(of) || of.broken == Some(Broken::TrustLostAcks);
+        (kept == log && is_same_server).then_some((through, losses))
     }
 }
 
@@ -198,7 +205,7 @@ impl Writer {
     }
 
     /// Records for the next session why this one ended.
-    pub fn failed(&self, of: &Of<'_>, retry: &mut RetryState, end: &End, has_uncommitted: bool) {
+    pub fn failed(&self, of: &Of<'_>, retry: &mut RetryState, end: &End, applier: &Applier) {
         match end {
             End::Overrun | End::Dropped => retry.throttle.overrun(self.waiting, of.cx.now() / MS),
             End::Shared => retry.has_other_writers = true,
@@ -207,11 +214,13 @@ impl Writer {
         let end = match end {
             End::Overrun | End::Oversized => SessionEnd::Rejected,
             End::Nats | End::Recreated | End::Dropped | End::Shared => SessionEnd::DestinationLost,
-            _ => SessionEnd::Interrupted { has_uncommitted },
+            _ => SessionEnd::Interrupted { has_uncommitted: !applier.is_idle() },
         };
         let is_trusted = of.cx.with(|w| w.config.destination.capabilities.trusts_acks_after(end));
-        if let Some(through) = self.acknowledged.filter(|_| is_trusted || of.broken == Some(Broken::TrustLostAcks)) {
-            retry.acknowledged = Some((self.descriptor.id(), of.nats.server, through));
+        if let Some(through) = self.acknowledged.filter(|_| is_trusted || of.broken == Some(Broken::TrustLostAcks))
+            && retry.acknowledged(of, self.descriptor.id()).is_none_or(|(kept, _)| kept.seq < through.seq)
+        {
+            retry.acknowledged = Some((self.descriptor.id(), keeper(of), through, applier.pending_losses(through)));
         }
     }
 }

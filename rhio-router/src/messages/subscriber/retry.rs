@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use rhio_core::apply::Pieces;
+use rhio_core::apply::{Applier, PendingLosses, Pieces};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::record::Position;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
-use rhio_policy::stream::{OversizePolicy, SessionEnd, Throttle};
+use rhio_policy::stream::{OversizePolicy, Throttle};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -34,11 +34,15 @@ enum Blocked {
 
 /// Messages that the destination acknowledged and no checkpoint covers. Once they are consumed, nothing else shows them.
 #[derive(Debug)]
-struct Acknowledged {
+pub struct Acknowledged {
     log: LogId,
     /// The stream and the run of its server: a restarted server may have lost them.
     keeper: String,
-    through: Position,
+    /// The destination's last sequence then. A stream that ends before it was restored.
+    local: LocalSeq,
+    pub through: Position,
+    /// The messages up to there that were lost at the source.
+    pub losses: PendingLosses,
 }
 
 /// The state that outlives the sessions of one of the author's publications. The running session owns it.
@@ -131,6 +135,7 @@ impl RetryState {
             ApplyError::Dropped => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Denied(_)) => self.throttle.denied(now),
+            ApplyError::Recreated | ApplyError::Overwritten(_) => self.acknowledged = None,
             _ => {}
         }
         let blocked = match error {
@@ -148,19 +153,30 @@ impl RetryState {
         self.blocked = Some((blocked, Instant::now()));
     }
 
-    /// Keeps the last acknowledged message of a session, if the way it ended lets the next one rely on that.
-    pub fn keep_acknowledged(&mut self, log: LogId, sink: &Sink, end: SessionEnd, through: Position) {
-        if sink.capabilities().trusts_acks_after(end) {
-            self.acknowledged = Some(Acknowledged { log, keeper: keeper(sink), through });
+    /// Keeps the last acknowledged message of a session, unless a checkpoint or an earlier session has passed it.
+    pub fn keep_acknowledged(
+        &mut self,
+        log: LogId,
+        sink: &Sink,
+        applier: &Applier,
+        (through, local): (Position, LocalSeq),
+    ) {
+        let is_further = self.acknowledged(log, sink).is_none_or(|kept| kept.through.seq < through.seq);
+        if is_further && applier.durable().through.seq < through.seq {
+            let losses = applier.pending_losses(through);
+            self.acknowledged = Some(Acknowledged { log, keeper: keeper(sink), local, through, losses });
         }
     }
 
+    /// Forgets the acknowledgements that a checkpoint covers. They would keep recovery from rewinding.
+    pub fn committed(&mut self, log: LogId, through: Position) {
+        self.acknowledged.take_if(|kept| kept.log == log && kept.through.seq <= through.seq);
+    }
+
     /// What [`keep_acknowledged`](Self::keep_acknowledged) has kept of this log and stream.
-    pub fn acknowledged(&self, log: LogId, sink: &Sink) -> Option<Position> {
-        self.acknowledged
-            .as_ref()
-            .filter(|kept| kept.log == log && kept.keeper == keeper(sink))
-            .map(|kept| kept.through)
+    pub fn acknowledged(&self, log: LogId, sink: &Sink) -> Option<&Acknowledged> {
+        let kept = self.acknowledged.as_ref()?;
+        (kept.log == log && kept.keeper == keeper(sink) && kept.local <= sink.end_when_opened()).then_some(kept)
     }
 
     /// Records a skipped message. Returns `false` for one that an earlier session has reported.

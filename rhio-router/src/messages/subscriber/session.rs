@@ -325,8 +325,9 @@ impl Session<'_> {
         if let ApplyError::Overwritten(local) = error {
             retry.overwritten = Some((self.log, *local));
         }
-        if let Some(through) = acknowledged {
-            retry.keep_acknowledged(self.log, sink, error.session_end(!self.applier.is_idle()), through);
+        let is_trusted = sink.capabilities().trusts_acks_after(error.session_end(!self.applier.is_idle()));
+        if let Some(last) = acknowledged.filter(|_| is_trusted) {
+            retry.keep_acknowledged(self.log, sink, &self.applier, last);
         }
         self.writer.reset(CloseCode::Unavailable);
     }

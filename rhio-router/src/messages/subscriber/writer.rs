@@ -194,9 +194,9 @@ impl<'a> StreamWriter<'a> {
         self.in_flight.front().is_some_and(|flight| is_silent(flight.since, self.answered, longest))
     }
 
-    /// The last record that the stream has acknowledged since this began, with all before it.
-    pub fn written(&self) -> Option<Position> {
-        self.written
+    /// The last record that the stream has acknowledged since this began, with all before it, and the stream's last known sequence.
+    pub fn written(&self) -> Option<(Position, LocalSeq)> {
+        self.written.map(|written| (written, self.last_local))
     }
 
     /// Finds out what the server does not say of its limits, as far as they matter for an operation's records, and which
@@ -369,7 +369,8 @@ impl<'a> StreamWriter<'a> {
         let outcome = burst::write(&mut bursts, records, self.last_local).await;
         (self.next_mark, self.written) = (bursts.next_mark, bursts.written);
         self.retry.has_other_writers = bursts.has_other_writers;
-        self.last_local = outcome?;
+        let acknowledged = bursts.last;
+        self.last_local = outcome.inspect_err(|_| self.last_local = acknowledged)?;
         self.waiting = 0;
         Ok(())
     }

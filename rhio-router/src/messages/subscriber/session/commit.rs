@@ -73,6 +73,7 @@ impl Session<'_> {
         if let Some(delta) = self.tracker.committed(&after) {
             self.subscription.journal.committed(&self.subject, delta);
         }
+        self.local.retry.committed(self.log, after.through);
         self.held.advance(end_of(&after));
         let gone = after.gone - before.gone;
         let messages = (after.total.items - before.total.items).saturating_sub(gone);

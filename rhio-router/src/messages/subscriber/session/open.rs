@@ -112,7 +112,7 @@ async fn recover(recovery: &Recovery<'_>, filter: &Filter, fenced: bool) -> Resu
     };
     checkpoint::make_room(recovery, (standing.state_seq, standing.cursor.total.items)).await?;
     let acknowledged = retry.acknowledged(descriptor.id(), sink);
-    standing.floors.extend(acknowledged.map(|through| Floor { filter: filter.clone(), through }));
+    standing.floors.extend(acknowledged.map(|kept| Floor { filter: filter.clone(), through: kept.through }));
     standing.floors.extend(peaks::floors(recovery).await?);
     Ok((standing, renamed))
 }
@@ -161,7 +161,10 @@ pub async fn run(
     let guard = halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Recalled)??;
     retry.overwritten.take_if(|(of, _)| *of == log);
     let removes_by_design = replaces(&sink, descriptor) || state.consumed && is_shared(cx, descriptor);
-    let absence = AbsenceRule::new(cursor.head.is_none() && floors.is_empty(), state.head, removes_by_design);
+    let losses = retry.acknowledged(log, &sink).map(|kept| kept.losses.clone());
+    // The watermark of its own uncommitted writes does not make a subscription an old one.
+    let is_new = cursor.head.is_none() && floors.len() == usize::from(losses.is_some());
+    let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
     let tracker = Tracker::new(sink.created(), &cursor, &floors, *start);
     let skipped = start.map(|through| Floor { filter: subscription.filter.clone(), through });
     let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.floors()).collect();
@@ -171,7 +174,8 @@ pub async fn run(
     failpoint::hit("descriptor-stored");
     let found = if !sink.capabilities().deletes || retry.is_denied() { found.fixed() } else { found };
     let mut applier =
-        Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found);
+        Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found)
+            .with_pending_losses(losses.unwrap_or_default());
     let subject = cx.state.applied(subscription.author, log, id);
     let held = subscription.held.hold(descriptor, &subject, end_of(&cursor));
     let conceded = conceded(cx, subscription, provider, descriptor);

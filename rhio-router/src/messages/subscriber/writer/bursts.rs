@@ -41,7 +41,7 @@ pub struct Bursts<'a> {
     /// The last record that the stream has acknowledged.
     pub written: Option<Position>,
     /// The last number that it has given us.
-    last: LocalSeq,
+    pub last: LocalSeq,
     burst: Burst,
     /// When something was last stored.
     stored: Instant,
