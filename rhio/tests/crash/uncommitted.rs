@@ -123,3 +123,54 @@ async fn losses_before_a_rejected_write_are_counted_once() {
     });
     finish(a, b).await;
 }
+
+/// Waits until a session has begun and ended. Needs debug logs.
+async fn wait_for_a_failed_session(cluster: &Cluster) {
+    for _ in 0..2 {
+        cluster.rhio.wait_for_text_after(cluster.rhio.log_mark(), "pulling log", SOON).await;
+    }
+}
+
+#[tokio::test]
+async fn a_purge_while_checkpoints_are_refused_repeats_no_message() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({})).await;
+    b.rhio.rewrite_config(|config| config.log_level = Some("DEBUG".into()));
+    b.rhio.allow_text("maximum messages exceeded");
+    send(&a, &["1"]).await;
+    start(&mut a, &mut b).await;
+    wait_for_commits(&b, 1).await;
+    // Filler takes whatever room is left or freed.
+    let limit = b.stream_len("RHIO").await + 20;
+    update_stream(&b, "RHIO", json!({"max_msgs": limit, "discard": "new"})).await;
+    let context = async_nats::jetstream::new(b.client().await);
+    let filler = format!("$RHIO.{}.filler", b.rhio.public_key());
+    while context.publish(filler.clone(), "".into()).await.unwrap().await.is_ok() {}
+
+    send(&a, &["2"]).await;
+    wait_for_records(&b, "S", 2).await;
+    wait_for_a_failed_session(&b).await;
+    stream(&b, "S").await.purge().await.unwrap();
+    send(&a, &["3"]).await;
+    update_stream(&b, "RHIO", json!({"max_msgs": -1})).await;
+    assert_eq!(delivered(&a, &b).await, ["3"]);
+    finish(a, b).await;
+}
+
+/// Full storage refuses writes and checkpoints, in either order.
+#[tokio::test]
+async fn a_purge_that_frees_full_storage_repeats_no_message() {
+    let (mut a, mut b) = pair(NatsOptions::new().jetstream("  max_file_store: 3000000"), json!({})).await;
+    b.rhio.rewrite_config(|config| config.log_level = Some("DEBUG".into()));
+    b.rhio.allow_text("");
+    let mut publisher = a.publisher(&["s.x"]).await.size(100_000);
+    publisher.publish(40).await;
+    start(&mut a, &mut b).await;
+    common::waits_with(&b, "nats-storage-full", "free space").await;
+    wait_for_a_failed_session(&b).await;
+    let mut arrived = records(&b, "S").await;
+    stream(&b, "S").await.purge().await.unwrap();
+    arrived.extend(wait_for_records(&b, "S", 40 - arrived.len()).await);
+    let sent = publisher.acknowledged.iter().map(|record| &record.payload);
+    assert!(arrived.iter().map(|record| &record.payload).eq(sent), "each once and in order");
+    finish(a, b).await;
+}

@@ -7,6 +7,7 @@ use rhio_core::apply::burst::OutOfPlace;
 use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
 use rhio_core::providers::Gap;
 use rhio_core::subject::Filter;
+use rhio_nats::fault::ServerFault;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
 use rhio_policy::stream::SessionEnd;
@@ -146,11 +147,19 @@ impl ApplyError {
         )
     }
 
+    /// Whether the state stream has refused a write. Unlike a timeout, that casts no doubt on the destination.
+    pub(super) fn is_checkpoint_refused(&self) -> bool {
+        use ServerFault::{Forbidden, Full, Overrun, ReadOnly};
+        let Self::State(StateError::Nats { source, .. }) = self else { return false };
+        matches!(ServerFault::of(source), Full(_) | Forbidden | Overrun | ReadOnly)
+    }
+
     /// What it means for the messages that the destination has acknowledged.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
         use SinkError::{Denied, Overlap, Refused, TooLarge, TooLong};
         match self {
             Self::Sink(Refused { .. } | TooLarge { .. } | TooLong(_) | Denied(_) | Overlap(_)) => SessionEnd::Rejected,
+            _ if self.is_checkpoint_refused() => SessionEnd::Rejected,
             _ if self.is_local() => SessionEnd::DestinationLost,
             _ => SessionEnd::Interrupted { has_uncommitted },
         }

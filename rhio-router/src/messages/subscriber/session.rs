@@ -17,6 +17,7 @@ use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Slot};
 use rhio_nats::sink::{Renamed, SinkError};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
+use rhio_policy::stream::SessionEnd;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -95,8 +96,12 @@ struct Session<'a> {
     state_seq: u64,
     /// Batches that are not committed yet.
     timed: VecDeque<PendingBatch>,
+    /// What the provider lacks. No further batch is accepted then.
+    lacking: Option<Gap>,
     /// When the current or last commit started.
     committing: Instant,
+    /// The state stream has refused a commit, so the session is ending.
+    is_commit_refused: bool,
     writer: FrameWriter,
     provider: &'a Provider,
     /// The replica of the log, for forwarding.
@@ -135,15 +140,19 @@ impl Session<'_> {
     /// Runs, and resolves a commit in flight before it returns.
     async fn complete(
         &mut self,
-        reader: FrameReader,
+        mut reader: FrameReader,
         known: LogList,
         primaries: Option<Primaries<'_>>,
         halt: &CancellationToken,
     ) -> Result<(), ApplyError> {
         self.show_end();
         let mut committing: Committing = None;
-        let outcome = self.run(reader, known, primaries.as_ref(), halt, &mut committing).await;
-        if outcome.as_ref().is_err_and(|error| !error.is_local()) {
+        let mut outcome = self.run(&mut reader, known, primaries.as_ref(), halt, &mut committing).await;
+        if outcome.as_ref().is_err_and(ApplyError::is_checkpoint_refused) {
+            // Only a refused commit leaves every accepted batch sent, and a secondary may not write out of turn.
+            let reader = (self.is_commit_refused && primaries.is_none()).then_some(&mut reader);
+            outcome = Box::pin(self.confirm_writes(reader, halt)).await.and(outcome);
+        } else if outcome.as_ref().is_err_and(|error| !error.is_local()) {
             let timeout = if self.subscription.control.is_paused() { DRAIN_TIMEOUT } else { FLUSH_TIMEOUT };
             let _ = tokio::time::timeout(timeout, self.drain(&mut committing)).await;
         }
@@ -173,9 +182,29 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Establishes how far the destination has stored the log when no checkpoint can record that. The usual remedy for full
+    /// storage is a purge, after which the next session could not find those messages.
+    async fn confirm_writes(
+        &mut self,
+        reader: Option<&mut FrameReader>,
+        halt: &CancellationToken,
+    ) -> Result<(), ApplyError> {
+        if let Some(reader) = reader {
+            // An earlier session may have stored more than this one has matched with the log so far.
+            while self.applier.has_room()
+                && self.lacking.is_none()
+                && self.applier.is_passed(self.accepted)
+                && let Some(Ok(Ok(frame @ Some(_)))) =
+                    halt.run_until_cancelled(tokio::time::timeout(GATHER_TIMEOUT, reader.next())).await
+                && self.take(frame, halt).await?.is_none()
+            {}
+        }
+        halt.run_until_cancelled(self.local.drain()).await.unwrap_or(Ok(()))
+    }
+
     async fn run(
         &mut self,
-        mut reader: FrameReader,
+        reader: &mut FrameReader,
         mut known: LogList,
         primaries: Option<&Primaries<'_>>,
         halt: &CancellationToken,
@@ -183,7 +212,6 @@ impl Session<'_> {
     ) -> Result<(), ApplyError> {
         let (mut upkeep, mut failures) = (None::<Upkeep>, PollFailures::default());
         let mut watchdog = Watchdog::new(self.cx, self.applier.durable().next());
-        let mut lacking: Option<Gap> = None;
         let mut waiting: Option<(Turn, Batch)> = None;
         let mut ack = DelayedAck::default();
         let mut memory = self.cx.budgets.staged.join();
@@ -191,8 +219,8 @@ impl Session<'_> {
             memory.hold(self.applier.held());
             let has_room = self.applier.has_room() && self.local.has_room() && self.applier.held() < memory.limit();
             // Finish the earlier operations first.
-            if let Some(gap) = lacking.filter(|_| self.applier.is_idle()) {
-                self.gather(&mut reader, halt).await?;
+            if let Some(gap) = self.lacking.filter(|_| self.applier.is_idle()) {
+                self.gather(reader, halt).await?;
                 return Err(ApplyError::Lacking { gap, after: self.applier.durable().through.seq });
             }
             let turn = primaries.zip(waiting.as_ref()).map(|(primaries, (turn, _))| primaries.committed(*turn));
@@ -233,7 +261,7 @@ impl Session<'_> {
                     if self.is_complete(state.as_ref()) {
                         return Ok(());
                     }
-                    self.check(&mut watchdog, &reader, state.as_ref())?;
+                    self.check(&mut watchdog, reader, state.as_ref())?;
                     self.finish_original(state.as_ref().is_some_and(|state| self.has_caught_up(state)));
                     if let Some(guard) = &self.guard {
                         guard.check_idle(self.applier.durable().next(), state.as_ref())?;
@@ -252,9 +280,9 @@ impl Session<'_> {
                 }
                 Some(committed) = OptionFuture::from(turn) => {
                     committed?;
-                    lacking = self.take(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
+                    self.lacking = self.take(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
                 }
-                frame = reader.next(), if has_room && lacking.is_none() && waiting.is_none() => {
+                frame = reader.next(), if has_room && self.lacking.is_none() && waiting.is_none() => {
                     let frame = frame?;
                     watchdog.touch();
                     // The write strategy depends on the destination's configuration.
@@ -263,7 +291,7 @@ impl Session<'_> {
                     }
                     match frame {
                         Some(Frame::Batch(batch)) if primaries.is_some() => waiting = Some((Turn::of(&batch), batch)),
-                        frame => lacking = self.take(frame, halt).await?,
+                        frame => self.lacking = self.take(frame, halt).await?,
                     }
                 }
             }
@@ -319,13 +347,18 @@ impl Session<'_> {
 
     /// Records for the next session why this one ended.
     fn failed(&mut self, error: &ApplyError) {
+        self.settle_written();
         let (in_flight, acknowledged) = (self.local.waiting(), self.local.written());
         let StreamWriter { retry, sink, .. } = &mut self.local;
         retry.failed(error, sink, in_flight);
         if let ApplyError::Overwritten(local) = error {
             retry.overwritten = Some((self.log, *local));
         }
-        let is_trusted = sink.capabilities().trusts_acks_after(error.session_end(!self.applier.is_idle()));
+        let end = match error.session_end(!self.applier.is_idle()) {
+            SessionEnd::Interrupted { .. } if self.is_commit_refused => SessionEnd::Rejected,
+            end => end,
+        };
+        let is_trusted = sink.capabilities().trusts_acks_after(end);
         if let Some(last) = acknowledged.filter(|_| is_trusted) {
             retry.keep_acknowledged(self.log, sink, &self.applier, last);
         }

@@ -36,6 +36,8 @@ impl Session<'_> {
             biased;
             Some(stored) = OptionFuture::from(committing.as_mut()) => {
                 *committing = None;
+                let stored = stored.map_err(ApplyError::from);
+                self.is_commit_refused = stored.as_ref().is_err_and(ApplyError::is_checkpoint_refused);
                 self.state_seq = stored?;
                 failpoint::hit("commit-stored");
                 Ok(self.committed())

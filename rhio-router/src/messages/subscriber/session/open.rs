@@ -226,6 +226,8 @@ pub async fn run(
         state_seq,
         timed: VecDeque::new(),
         committing: Instant::now(),
+        lacking: None,
+        is_commit_refused: false,
         writer,
         provider,
         held,
