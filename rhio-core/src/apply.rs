@@ -127,6 +127,8 @@ pub struct Applier {
     /// What may have been lost beyond that.
     unclear: Lost,
     pending: PendingLosses,
+    /// The last operation that predates the subscription.
+    history: Option<OpSeq>,
     /// `None`: the author itself is heard, and whatever it does not have is gone.
     holder: Option<Conceded>,
     /// What holders have given of operations that none of them has whole.
@@ -160,6 +162,7 @@ impl Applier {
             lost: Lost::default(),
             unclear: Lost::default(),
             pending: PendingLosses::default(),
+            history: None,
             holder: None,
             pieces: Pieces::default(),
             ahead: None,
@@ -184,6 +187,13 @@ impl Applier {
     #[must_use]
     pub fn with_pending_losses(self, pending: PendingLosses) -> Self {
         Self { pending, ..self }
+    }
+
+    /// Reports no [possible losses](Applier::unclear) for the operations up to `history`, which predate the subscription.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_history(self, history: Option<OpSeq>) -> Self {
+        Self { history, ..self }
     }
 
     /// What to ask a provider for now.
@@ -279,6 +289,8 @@ impl Applier {
         let (missing, unclear) = self.count_losses(&operation, gone);
         // Under a narrower filter nobody can say whose it was.
         let (lost, unclear) = if self.whole { (missing, unclear) } else { (Lost::default(), missing.plus(unclear)) };
+        let is_history = Some(operation.seq()) <= self.history;
+        let unclear = if is_history { Lost { unsealed: 0, unfetched: 0, ..unclear } } else { unclear };
         self.chain.advance(&operation);
         self.through = operation.through();
         self.staged_bytes += bytes;

@@ -36,7 +36,7 @@ impl Absence {
 #[derive(Clone, Copy, Debug)]
 pub struct AbsenceRule {
     /// The last operation that is history to the subscriber.
-    history_through: Option<OpSeq>,
+    pub history_through: Option<OpSeq>,
     removes_by_design: bool,
 }
 

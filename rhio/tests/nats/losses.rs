@@ -171,6 +171,14 @@ async fn where_nobody_can_tell_whose_they_were_losses_are_unknown_and_bounded() 
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 10).await;
     eventually!(SOON, "the author to say so", told(&a, &b).await[0] == unclear(20));
+    // To the subscriber those were history, unlike the next ones.
+    common::wait_for_commits(&b, 10).await;
+    common::expect_departures(&mut b);
+    a.rhio.terminate().await;
+    publish_numbers(&a, 30).await;
+    a.start().await;
+    eventually!(SOON, "the author to say so again", told(&a, &b).await[0] == unclear(20));
+    wait_for_records(&b, "S", 20).await;
     publish(&a, "s.x", &[], "behind").await;
     eventually!(SOON, "the subscriber to hear it", told(&a, &b).await[1] == unclear(20));
     for (cluster, entry) in [(&a, "publication"), (&b, "subscription")] {
@@ -196,7 +204,8 @@ async fn what_a_queue_dropped_before_rhio_had_a_consumer_is_unknown_and_bounded(
         wait_for_records(&b, "S", left).await;
         eventually!(SOON, "the author to say so", told(&a, &b).await[0] == unclear(30 - left as u64));
         publish(&a, "s.x", &[], "behind").await;
-        eventually!(SOON, "the subscriber to hear it", told(&a, &b).await[1] == unclear(30 - left as u64));
+        common::wait_for_commits(&b, u32::try_from(left).unwrap() + 1).await;
+        assert_eq!(told(&a, &b).await[1]["at_most"], 0, "it predates the subscription");
         finish(a, b).await;
     }
 }
@@ -239,9 +248,15 @@ async fn what_others_worked_off_a_queue_is_no_loss_of_a_part() {
 #[tokio::test]
 async fn a_subscriber_of_a_part_hears_how_many_of_the_losses_may_be_its_own() {
     let (mut a, mut b) = pair_of(&["s.>"], ("s.>", "s.x"), json!({"max_msgs": 100})).await;
-    publish_numbers(&a, 1000).await;
+    a.rhio.allow_event("messages-lost");
+    common::expect_departures(&mut b);
+    publish_numbers(&a, 1).await;
     start(&mut a, &mut b).await;
-    wait_for_records(&b, "S", 100).await;
+    common::wait_for_commits(&b, 1).await;
+    a.rhio.terminate().await;
+    publish_numbers(&a, 1000).await;
+    a.start().await;
+    wait_for_records(&b, "S", 101).await;
     eventually!(SOON, "the subscriber to say so", told(&a, &b).await[1] == unclear(900));
     assert_eq!(told(&a, &b).await[0]["gone_before_signing"], 900);
     finish(a, b).await;
@@ -250,21 +265,24 @@ async fn a_subscriber_of_a_part_hears_how_many_of_the_losses_may_be_its_own() {
 #[tokio::test]
 async fn a_subscriber_of_a_part_hears_of_what_went_after_it_was_signed() {
     let (mut a, mut b) = pair_of(&["s.>"], ("s.>", "s.x"), json!({})).await;
-    a.start().await;
+    start(&mut a, &mut b).await;
+    publish(&a, "s.y", &[], "first").await;
+    eventually!(SOON, "a checkpoint", b.rhio.get("/api/v1/subscriptions").await.json()[0]["applied"]["messages"] == 1);
+    b.rhio.terminate().await;
     for number in 0..10 {
         publish(&a, if number % 2 == 0 { "s.x" } else { "s.y" }, &[], number.to_string()).await;
     }
-    eventually!(SOON, "all to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= 10.0);
+    eventually!(SOON, "all to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= 11.0);
     // What was signed just now is in memory still.
     a.rhio.restart().await;
-    stream(&a, "S").await.purge().sequence(7).await.expect("it is purged");
+    stream(&a, "S").await.purge().sequence(8).await.expect("it is purged");
     b.start().await;
     wait_for_records(&b, "S", 2).await;
     // Losses are counted with the checkpoint, which follows the write.
     eventually!(SOON, "the last checkpoint", told(&a, &b).await[1]["at_most"].as_u64() >= Some(3));
     let both = told(&a, &b).await;
     assert_eq!(both[1]["gone_before_fetching"], Value::Null, "{both:?}");
-    // 1, 3 and 5 were wanted.
+    // 2, 4 and 6 were wanted.
     assert!((3..=6).contains(&both[1]["at_most"].as_u64().expect("a number")), "{both:?}");
     finish(a, b).await;
 }

@@ -33,7 +33,7 @@ use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, ServedLog};
 use crate::replication::session_error::SessionError;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
-use crate::status::{AbsenceRule, Count, EntryStatus};
+use crate::status::{Absence, AbsenceRule, Count, EntryStatus};
 use rhio_policy::queue::LogOffset;
 use rhio_policy::queue::sent::Wanted;
 
@@ -316,6 +316,7 @@ impl ServedLog for ServedMessages {
         let gone = Lost { unfetched: gone, ..Lost::default() };
         match self.selection.is_whole() {
             true => self.publication.status.missing(gone, self.absence.of(operation.seq())),
+            false if self.absence.of(operation.seq()) == Absence::History => {}
             false => self.publication.status.may_have_lost(gone),
         }
         let frame = self.frame(operation, &selected, &records);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rhio_core::apply::Lost;
 use rhio_core::id::SourceSeq;
 use rhio_core::seal::Sealer;
 use rhio_core::subject::Filter;
@@ -21,6 +22,7 @@ use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::recovery::{Recovered, find_log};
 use crate::messages::publisher::stamps::Stamps;
 use crate::messages::publisher::{failback, identity, lost_logs, pruning};
+use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;
 
 impl Session {
@@ -69,6 +71,12 @@ impl Session {
         };
         let sealer = Sealer::new(cx.key.clone(), descriptor.clone(), tail, after);
         let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
+        let mut ingest = Ingest::new(sealer, ledger, &closed, source, losses);
+        if after.seq == SourceSeq(0) {
+            // Subscribers take discarded messages for history only if the first operation reports them.
+            let unsealed = ingest.polled(&stream.bounds().await?, false, now_nanos());
+            publication.status.may_have_lost(Lost { unsealed, ..Lost::default() });
+        }
         let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
         live.set_pending(follower.pending, false);
         let now = Instant::now();
@@ -77,7 +85,7 @@ impl Session {
             publication: Arc::clone(publication),
             server,
             live: Arc::clone(&live),
-            ingest: Ingest::new(sealer, ledger, &closed, source, losses),
+            ingest,
             stamps: Stamps::default(),
             last_returned: SourceSeq(lineage.returned.iter().map(|returned| returned.last).max().unwrap_or_default()),
             memory: cx.budgets.unsealed.join(),

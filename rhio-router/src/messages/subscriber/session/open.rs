@@ -175,6 +175,7 @@ pub async fn run(
     let found = if !sink.capabilities().deletes || retry.is_denied() { found.fixed() } else { found };
     let mut applier =
         Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found)
+            .with_history(absence.history_through)
             .with_pending_losses(losses.unwrap_or_default());
     let subject = cx.state.applied(subscription.author, log, id);
     let held = subscription.held.hold(descriptor, &subject, end_of(&cursor));
