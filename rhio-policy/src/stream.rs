@@ -8,6 +8,9 @@ use rhio_core::record::Position;
 /// How long after a permission error messages are sent one at a time.
 const DENIED_MS: u64 = 60_000;
 
+/// How far the clocks of a cluster's servers may differ, in nanoseconds.
+const MAX_CLOCK_SKEW_NANOS: u64 = 2_000_000_000;
+
 /// What a destination stream and the servers in front of it guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamCapabilities {
@@ -61,6 +64,16 @@ impl StreamCapabilities {
     /// Whether a write has to be checkpointed at once, because recovery might not find it in the stream.
     pub fn forgets_writes(self) -> bool {
         self.is_queue || self.is_short_lived
+    }
+
+    /// Whether the message at a checkpoint's sequence confirms that checkpoint. Each is given as its source position and the
+    /// time at which NATS stored it, in nanoseconds.
+    ///
+    /// A power cut can bring back a checkpoint from before the stream was refilled. Its sequence may hold an earlier message then.
+    pub fn confirms(self, (message, stored): (Position, u64), (through, committed): (Position, u64)) -> bool {
+        let skew = if self.may_drop { MAX_CLOCK_SKEW_NANOS } else { 0 };
+        let is_covered = message.seq <= through.seq && message.time <= through.time;
+        message == through || is_covered && stored <= committed.saturating_add(skew)
     }
 
     /// Whether the next session may skip what the stream acknowledged after the last checkpoint, without finding it there.

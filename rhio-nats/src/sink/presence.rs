@@ -48,7 +48,7 @@ impl Sink {
         }
         if let Some(message) = look_at(&self.client, &self.stream, local.0).await? {
             let ours = mark(&message.headers).is_some_and(|(of, position)| {
-                of == life.as_bytes() && position.seq <= through.seq && position.time <= through.time
+                of == life.as_bytes() && self.capabilities.confirms((position, message.time), (through, committed))
             });
             return Ok(if ours { Presence::Held } else { Presence::Lost });
         }

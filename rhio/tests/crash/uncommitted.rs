@@ -174,3 +174,27 @@ async fn a_purge_that_frees_full_storage_repeats_no_message() {
     assert!(arrived.iter().map(|record| &record.payload).eq(sent), "each once and in order");
     finish(a, b).await;
 }
+
+/// The destination is refilled at other sequences, and then a power cut brings back the checkpoint from before that.
+#[tokio::test]
+async fn a_checkpoint_from_before_a_refill_hides_no_message() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({})).await;
+    b.rhio.allow_event("destination_lost_messages");
+    send(&b, &["old"]).await;
+    b.nats.pause();
+    let before = b.nats.snapshot_store();
+    b.nats.resume();
+    send(&a, &["1", "2"]).await;
+    start(&mut a, &mut b).await;
+    wait_for_commits(&b, 2).await;
+    let arrived = records(&b, "S").await;
+    b.rhio.kill();
+    b.nats.kill();
+    b.nats.restore_stream(&before, "S");
+    b.nats.restart().await;
+    send(&b, &["local"]).await;
+    store(&b, &arrived[1]).await;
+    b.start().await;
+    assert_eq!(delivered(&a, &b).await, ["old", "local", "1", "2"]);
+    finish(a, b).await;
+}

@@ -10,6 +10,7 @@ use rhio_core::providers::Gap;
 use rhio_core::record::Position;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
+use rhio_policy::stream::StreamCapabilities;
 
 use super::store::{Stored, copy_subject, descriptors_of, position_of, source};
 use crate::base::MS;
@@ -141,7 +142,9 @@ impl LocalStream for Of<'_> {
         }
         let there = self.nats.messages(Request::Get(Which::Data, local.0)).await?;
         if let Some(message) = there.first() {
-            let within = |at: Position| at.seq <= through.seq && at.time <= through.time;
+            // All servers share one clock here.
+            let stream = StreamCapabilities { may_drop: false, ..self.cx.with(|w| w.config.destination.capabilities) };
+            let within = |at: Position| stream.confirms((at, message.time), (through, committed));
             return Ok(position_of(log, message).is_some_and(within));
         }
         if self.nats.info(Which::Data).await?.last < local.0 {
