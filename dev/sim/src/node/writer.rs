@@ -258,7 +258,11 @@ impl Target for Bursts<'_> {
     }
 
     async fn end(&mut self) -> Result<Option<StreamEnd>, End> {
-        let last = LocalSeq(self.of.nats.info(Which::Data).await?.last);
+        let info = self.of.nats.info(Which::Data).await?;
+        if info.created != self.of.created {
+            return Err(End::Recreated);
+        }
+        let last = LocalSeq(info.last);
         Ok(Some(StreamEnd { given: last, stored: last }))
     }
 

@@ -171,11 +171,20 @@ impl Target for Bursts<'_> {
         if !self.sink.capabilities().acks {
             let wanted = self.burst.before.0 + self.burst.positions.len() as u64;
             let end = self.sink.grown(LocalSeq(wanted)).await?;
+            if end < self.burst.before {
+                return Err(ApplyError::Changed);
+            }
             self.last = self.last.max(end);
             return Ok(Some(StreamEnd { given: end, stored: end }));
         }
         let mark = self.mark();
-        Ok(self.sink.end(&self.burst.subject, mark).await?)
+        let Some(end) = self.sink.end(&self.burst.subject, mark).await? else { return Ok(None) };
+        // A re-created stream may have stored the burst under lower sequences, and would get it twice. A queue that was only
+        // reconfigured goes on, because a new session could not find what is consumed.
+        let is_replaced = end.given < self.burst.before
+            || !self.sink.capabilities().is_queue
+                && matches!(timeout(PROBE_AFTER, Box::pin(self.sink.look())).await, Ok(Ok(look)) if !look.alike);
+        if is_replaced { Err(ApplyError::Changed) } else { Ok(Some(end)) }
     }
 
     async fn held(
