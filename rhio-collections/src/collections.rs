@@ -34,8 +34,8 @@ pub struct CollectionStatus {
     pub recovery: Option<Recovery>,
     /// The storage limit that keeps it from accepting writes.
     pub full: Option<String>,
-    /// Why direct get could not be turned off for a replicated KV bucket.
-    pub stale_reads: Option<String>,
+    /// Followers serve gets of its KV bucket, as earlier releases created it.
+    pub has_stale_reads: bool,
     /// Entities that exist.
     pub entities: u64,
     /// Admitted, distinct deltas.
@@ -192,7 +192,7 @@ impl Collections {
                 error: status.error,
                 recovery: status.recovery,
                 full: status.blocked.or(status.shortage.map(|it| it.cause)).map(|cause| cause.to_string()),
-                stale_reads: status.stale_reads,
+                has_stale_reads: status.has_stale_reads,
                 entities: status.entities,
                 deltas: status.deltas.values().sum(),
                 rejected: status.rejected,

@@ -70,8 +70,8 @@ pub(crate) struct Status {
     pub(crate) blocked: Option<StoreError>,
     /// As of the last flush that a query requested.
     pub(crate) unindexed: Arc<Unindexed>,
-    /// Why followers still serve KV gets.
-    pub(crate) stale_reads: Option<String>,
+    /// Followers serve KV gets.
+    pub(crate) has_stale_reads: bool,
     /// Changes whenever the fold is reloaded or starts over.
     pub(crate) generation: u64,
     pub(crate) recovery: Option<Recovery>,

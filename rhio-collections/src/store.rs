@@ -288,11 +288,6 @@ impl Store {
         self.streams()?.index.purge().await
     }
 
-    /// Makes KV clients read from the bucket's leader.
-    pub(crate) async fn disable_direct_get(&self) -> Result<(), StoreError> {
-        self.streams()?.view.disable_direct_get().await
-    }
-
     /// The last messages of KV keys, in their order. See [`is_deleted`].
     pub async fn views(&self, keys: &[impl AsRef<str>]) -> Result<Vec<Option<Record>>, StoreError> {
         let keys: Vec<_> = keys.iter().map(|key| key.as_ref().to_owned()).collect();

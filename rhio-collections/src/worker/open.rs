@@ -151,7 +151,6 @@ impl Session {
             blocked: None,
             flush_at: None,
             is_live: false,
-            reconfigured_at: None,
             rejection_logged: None,
         };
         // Stores a new definition before anything is folded under it. If storage is full, the next flush stores it

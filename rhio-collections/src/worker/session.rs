@@ -71,8 +71,6 @@ pub(super) struct Session {
     pub(super) flush_at: Option<Instant>,
     /// False during the initial replay, whose changes the view may have already.
     pub(super) is_live: bool,
-    /// The last attempt to change the KV bucket's settings.
-    pub(super) reconfigured_at: Option<Instant>,
     pub(super) rejection_logged: Option<Instant>,
 }
 

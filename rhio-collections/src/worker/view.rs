@@ -1,22 +1,16 @@
 //! Keeps the KV bucket equal to the resolved view. Repairs write only the keys that differ, so watchers keep working.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use rhio_crdt::{id_from_kv_key, kv_key};
-use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use super::session::{Fault, Session};
 use super::stored::view_value;
 use crate::status::State;
-use crate::store::{Op, Part, Record, Rejection, Scan, StreamInfo, is_deleted, record_id, view_key};
+use crate::store::{Op, Part, Record, Rejection, Scan, is_deleted, record_id, view_key};
 
 const MAX_PAGE: usize = 512;
 const MAX_PAGE_BYTES: usize = 2 << 20;
-/// How long a change of the bucket's settings may hold up requests, and when a failed one is retried.
-const RECONFIGURE_TIMEOUT: Duration = Duration::from_secs(2);
-const RECONFIGURE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A key, and its value or `None` for a delete.
 type Update = (String, Option<Bytes>);
@@ -42,7 +36,8 @@ impl Session {
     /// Checks the keys that others wrote, or all keys after a loss or a change of resolvers.
     pub(super) async fn repair_view(&mut self) -> Result<(), Fault> {
         let info = self.info(Part::View).await?;
-        self.prevent_stale_reads(&info).await;
+        // Only reported: turning direct get off breaks the clients that have the bucket open.
+        self.collection.report(|status| status.has_stale_reads = info.has_stale_reads);
         if self.blocked.is_some() {
             return Ok(());
         }
@@ -73,31 +68,6 @@ impl Session {
             self.collection.report(|status| status.state = State::Ready);
         }
         Ok(())
-    }
-
-    /// Earlier releases created the bucket with direct get. That stays while it has one replica, because clients must
-    /// reopen the bucket after a change.
-    async fn prevent_stale_reads(&mut self, info: &StreamInfo) {
-        if !info.has_stale_reads {
-            self.reconfigured_at = None;
-            return self.collection.report(|status| status.stale_reads = None);
-        }
-        if self.reconfigured_at.is_some_and(|at| at.elapsed() < RECONFIGURE_INTERVAL) {
-            return;
-        }
-        self.reconfigured_at = Some(Instant::now());
-        let error = match timeout(RECONFIGURE_TIMEOUT, self.store.disable_direct_get()).await {
-            Ok(result) => result.err().map(|error| error.to_string()),
-            Err(_) => Some("the request timed out".to_owned()),
-        };
-        if error.is_none() {
-            info!(
-                code = "collection_direct_get_disabled",
-                collection = self.collection.name(),
-                "turned off direct get for the replicated KV bucket; clients that have it open must reopen it"
-            );
-        }
-        self.collection.report(|status| status.stale_reads = error);
     }
 
     /// Corrects the keys of the bucket's messages in a range. Returns how many of them are entities that exist.

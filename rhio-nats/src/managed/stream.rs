@@ -191,20 +191,6 @@ impl ManagedStream {
         Some(limit.saturating_sub(account.storage) / replicas)
     }
 
-    /// Turns `allow_direct` off, and keeps all other settings, also those that the client library does not know.
-    ///
-    /// # Errors
-    /// When NATS fails or refuses.
-    pub async fn disable_direct_get(&self) -> Result<(), Error> {
-        #[derive(Deserialize)]
-        struct Info {
-            config: serde_json::Map<String, serde_json::Value>,
-        }
-        let Info { mut config } = self.request("INFO", Bytes::new()).await?;
-        config.insert("allow_direct".into(), false.into());
-        self.request::<IgnoredAny>("UPDATE", serde_json::Value::Object(config).to_string().into()).await.map(drop)
-    }
-
     /// The sorted subjects that have a message and match a filter, which must match few.
     ///
     /// # Errors

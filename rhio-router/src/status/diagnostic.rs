@@ -433,8 +433,7 @@ causes! {
         "raise the stream's limit (nats stream edit), or free or add JetStream storage; do not purge the delta stream";
     CollectionStaleReads: "collection-stale-reads" =>
         "A collection's replicated KV bucket allows direct get, so a get can miss an acknowledged write.",
-        "let rhio's NATS user update that stream (docs/reference/permissions.md), or turn off its allow_direct \
-         (nats stream edit)";
+        "run `nats stream edit <stream> --no-allow-direct`, then restart the clients that have the bucket open";
     CollectionSyncFailed: "collection-sync-failed" =>
         "Comparing a collection with another member, or fetching its deltas, fails.",
         "rhio retries automatically; if this persists, check that member's status and log";

@@ -17,8 +17,11 @@ pub fn describe(status: rhio_collections::CollectionStatus) -> CollectionStatus 
     let failure = status.error.map(|failure| (ErrorCode::CollectionFailed, failure.message));
     let recovery = recovery.map(|message| (ErrorCode::CollectionRecovering, message.to_owned()));
     let full = status.full.map(|cause| (ErrorCode::CollectionFull, format!("writes are refused: {cause}")));
-    let stale_reads = status.stale_reads.map(|cause| {
-        (ErrorCode::CollectionStaleReads, format!("KV gets may be stale; failed to turn off allow_direct: {cause}"))
+    let stale_reads = status.has_stale_reads.then(|| {
+        (
+            ErrorCode::CollectionStaleReads,
+            format!("KV gets may be stale, because KV_rhio_{} has allow_direct", status.name),
+        )
     });
     let (code, error) = failure.or(recovery).or(full).or(stale_reads).unzip();
     CollectionStatus {

@@ -103,44 +103,29 @@ mod release {
 }
 
 #[tokio::test]
-#[ignore = "needs NATS clusters: make test-release"]
-async fn a_kv_get_returns_the_acknowledged_write_in_new_and_existing_buckets() {
+#[ignore = "needs NATS clusters: make test-all"]
+async fn a_kv_get_returns_the_acknowledged_write_unless_health_reports_direct_get() {
     let configure = |config: &mut RhioConfig| {
-        config.nats_lines.push_str("  state: { replicas: 3 }\n  credentials: { username: rhio, password: rhio }\n");
-        config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c }}, {{ name: denied }}]\n");
+        config.nats_lines.push_str("  state: { replicas: 3 }\n");
+        config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c }}]\n");
     };
-    let accounts = r#"no_auth_user: app
-        accounts { A { jetstream: enabled, users: [{ user: app, password: app },
-            { user: rhio, password: rhio, permissions: { publish: { deny: ["$JS.API.STREAM.UPDATE.KV_rhio_denied"] } } }] } }"#;
-    let mut site = Cluster::of_three("a", NatsOptions::new().config(accounts), |rhio| rhio.configure(configure)).await;
+    let mut site = Cluster::of_three("a", NatsOptions::new(), |rhio| rhio.configure(configure)).await;
+    common::expect_outages(&mut site);
     site.start().await;
     let api = Api { urls: vec![site.rhio.http_url()], current: 0.into() };
     let context = async_nats::jetstream::new(site.client().await);
-    let read_own_writes = async || {
-        api.send("GET", "ids", "", Value::Null).await;
-        let bucket = context.get_key_value("rhio_c").await.unwrap();
-        for n in 0..200 {
-            let written = api.send("PUT", "entities/x", "", json!({"properties": {"n": n}})).await;
-            assert_eq!(bucket.get("x").await.unwrap().unwrap(), written.to_string());
-        }
-        let config = bucket.stream.cached_info().config.clone();
-        assert!(!config.allow_direct);
-        config
-    };
-    read_own_writes().await;
-    eventually!(SOON, "the second bucket", context.get_key_value("rhio_denied").await);
-
-    site.rhio.terminate().await;
-    for stream in ["KV_rhio_c", "KV_rhio_denied"] {
-        common::update_stream(&site, stream, json!({"allow_direct": true, "max_bytes": 1 << 20})).await;
+    api.send("GET", "ids", "", Value::Null).await;
+    let bucket = context.get_key_value("rhio_c").await.unwrap();
+    assert!(!bucket.stream.cached_info().config.allow_direct);
+    for n in 0..200 {
+        let written = api.send("PUT", "entities/x", "", json!({"properties": {"n": n}})).await;
+        assert_eq!(bucket.get("x").await.unwrap().unwrap(), written.to_string());
     }
-    site.start().await;
-    assert_eq!(read_own_writes().await.max_bytes, 1 << 20);
+
+    common::update_stream(&site, "KV_rhio_c", json!({"allow_direct": true})).await;
     let health = async || site.rhio.get("/api/v1/status").await.json()["health"].clone();
-    eventually!(SOON, "the missing permission", health().await["problems"][0]["code"] == "collection-stale-reads");
-    let write = try_send(&api.urls[0], "PUT", "/collections/denied/entities/x", &[], json!({"properties": {}})).await;
-    assert_eq!(write.unwrap().status, 201);
-    common::update_stream(&site, "KV_rhio_denied", json!({"allow_direct": false})).await;
+    eventually!(SOON, "the report", health().await["problems"][0]["code"] == "collection-stale-reads");
+    common::update_stream(&site, "KV_rhio_c", json!({"allow_direct": false})).await;
     eventually!(SOON, "health to recover", health().await["status"] == "Running");
     site.rhio.finish().await;
 }
