@@ -332,9 +332,8 @@ impl Config {
     /// Draws a run about messages whose streams are restored and edited.
     pub fn draw_restores(rng: &mut Rng) -> Self {
         let mut drawn = Self::draw(rng);
-        // An author whose state is lost during a restore needs its subscribers' help, which this driver does not model.
-        (drawn.faults.mean_restore, drawn.faults.mean_cut) = (rng.between(5, 60) * SECOND / 10, 0);
-        drawn.max_closed = MAX_CLOSED;
+        // Where power cuts strike too, the world helps the author to identify its stream: see `node::identity::source_id`.
+        drawn.faults.mean_restore = rng.between(5, 60) * SECOND / 10;
         drawn
     }
 
@@ -380,12 +379,11 @@ impl Config {
     pub fn draw_destinations(rng: &mut Rng) -> Self {
         let mut drawn = Self::draw(rng);
         let has_apps = rng.chance(500);
+        // Without applications at the destinations, the second node has nothing to publish.
         if !has_apps {
             drawn.nodes[0].subscriptions.clear();
             drawn.nodes[1].publishes = None;
         }
-        // This driver does not poll the stream during a burst, so it would notice a re-created one too late.
-        drawn.faults.mean_recreate = 0;
         drawn.destination = Destination::draw(rng, &drawn.faults, has_apps);
         drawn
     }
@@ -399,6 +397,12 @@ impl Config {
             // An object is here and its entry is not stored; before it comes again the author deletes the object.
             (buckets.follow, buckets.mean_change) = (true, SECOND / 5);
             self.faults.lost_request = 150;
+        }
+        if self.broken == Some(Broken::UnreadIsGone)
+            && let Some(buckets) = &mut self.buckets
+        {
+            // A listing must omit the unreadable object, so that the author sends a HEAD for it.
+            (buckets.follow, buckets.left_out, buckets.mean_change) = (true, 200, SECOND / 5);
         }
         if self.broken == Some(Broken::PipelineLossy) {
             // An application's message must take the sequence of a dropped one.
@@ -419,6 +423,8 @@ impl Config {
         }
         let author_leaves = rng.chance(300);
         let holders = Holders {
+            // An author that has left can neither renew a grant nor readmit a reader. Forwarding then stops by design, and the
+            // checker would have nothing to demand.
             valid_for: if author_leaves { 10_000 * SECOND } else { rng.between(1, 8) * SECOND },
             severed: (2..count).filter(|_| rng.chance(600)).collect(),
             author_leaves,
@@ -426,8 +432,9 @@ impl Config {
             liar: (count > 3 && rng.chance(400)).then_some(count - 1),
         };
         let drawn = Faults::draw(rng);
-        // Of what was lost with the author for good nobody can say who should have it.
-        let lossless = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, mean_twin: 0, ..drawn.clone() };
+        // Limit of the model: without the author, the checker demands that all readers end up with the same messages. These
+        // faults can leave a gap that no replica fills and no grant excuses, where readers wait by design (`held-by-nobody`).
+        let lossless = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..drawn.clone() };
         let faults = if author_leaves { lossless } else { drawn };
         let (holders, common) = (Some(holders), Self::draw(rng));
         Self { nodes, faults, holders, ..common }
@@ -441,16 +448,12 @@ impl Config {
             if rng.chance(chance) { rng.between(low, high) * SECOND / 10 } else { 0 }
         };
         let drawn = Faults::draw(rng);
-        // Two processes with one key are guarded against each other by the state stream alone, which says nothing of what
-        // each of them brings into a bucket meanwhile; so only authors have them here.
-        let mean_twin = if both { 0 } else { drawn.mean_twin };
         let left_out = if rng.chance(300) { rng.between(1, 200) } else { 0 };
-        // What an author has forgotten altogether it can't miss in a bucket that seems empty.
-        let hides = left_out == 0 && rng.chance(400);
-        // Nor can it look for an object that such a listing left out.
-        let settled = |mean| if hides || left_out > 0 { 0 } else { mean };
-        let mean_cut = settled(drawn.mean_cut);
-        let faults = Faults { mean_twin, mean_cut, mean_recreate: 0, mean_remove: 0, ..drawn };
+        // With a loss of the author's state, either fault can delete a replica until the next good listing. That is a limit of
+        // the product, and `Goods::removed` tolerates only that case.
+        let hides = rng.chance(400);
+        // These two strike the message stream, which a run about buckets does not use.
+        let faults = Faults { mean_recreate: 0, mean_remove: 0, ..drawn };
         let buckets = Buckets {
             both,
             follow: rng.chance(600),
@@ -464,7 +467,7 @@ impl Config {
             mean_clear: mean(rng, 300, 30, 150),
             mean_tamper: mean(rng, 400, 5, 40),
             mean_hide: if hides { rng.between(10, 60) * SECOND / 10 } else { 0 },
-            mean_lose: settled(mean(rng, 250, 30, 150)),
+            mean_lose: mean(rng, 250, 30, 150),
             severed: Vec::new(),
         };
         Self {
@@ -489,8 +492,8 @@ impl Config {
         let mut drawn = Self::draw_buckets(rng);
         drawn.nodes = vec![Node { publishes: None, subscriptions: vec![] }; count];
         if let Some(buckets) = &mut drawn.buckets {
-            // What apps take away from the one that the others depend on, those would wait for.
-            (buckets.both, buckets.severed, buckets.mean_tamper) = (false, (2..count).collect(), 0);
+            // The second node is the replica here, so it publishes nothing itself.
+            (buckets.both, buckets.severed) = (false, (2..count).collect());
         }
         drawn
     }
@@ -555,6 +558,8 @@ impl Faults {
             mean_cut: mean(rng, 500, 15, 100),
             cut_depth: rng.between(1, 15),
             mean_recreate: mean(rng, 200, 30, 150),
+            // Limit of the model: only the author's and the subscriber's drivers resolve stream ids, not the forwarder's or the
+            // queue's. See `Config::draw_restores`.
             mean_restore: 0,
             mean_break: mean(rng, 500, 5, 60),
             mean_part: mean(rng, 300, 10, 100),

@@ -141,8 +141,7 @@ impl World {
 
     /// Later one of the two ends, whichever.
     fn strike_twin(&mut self) {
-        // In runs about buckets only authors have twins: see [`Config::draw_buckets`].
-        let node = if self.config.buckets.is_some() { 0 } else { self.random_site() };
+        let node = self.random_site();
         if self.procs.values().filter(|of| **of == node).count() != 1 {
             return;
         }
@@ -294,7 +293,7 @@ impl World {
         let stream = &self.sites[site].data;
         let may_go = |m: &&Message| !is_replica(m) && (!reads || !stream.is_again(m.seq));
         let count = stream.from(0).count() as u64;
-        // Which single messages are gone an author can say only itself.
+        // A grant names only a trimmed range, so a reader without a path to the author waits at a single deleted message.
         let seqs: Vec<_> = if self.config.holders.is_none() && self.rng.chance(700) {
             let at = self.rng.below(count) as usize;
             stream.from(0).filter(may_go).map(|m| m.seq).skip(at).take(1).collect()

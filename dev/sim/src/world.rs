@@ -98,7 +98,10 @@ impl World {
             clients: Clients::default(),
             net: Network::default(),
             history: History::new(&config),
-            goods: Goods::new(authors),
+            goods: Goods::new(
+                authors,
+                config.buckets.as_ref().is_some_and(|buckets| buckets.left_out > 0 || buckets.mean_hide > 0),
+            ),
             next_content: 0,
             trace: traced.then(Vec::new),
             config,

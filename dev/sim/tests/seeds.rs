@@ -112,12 +112,22 @@ fn an_ignored_skip_notice_is_noticed() {
 
 #[test]
 fn an_oversized_message_of_a_queue_that_is_skipped_is_noticed() {
-    noticed_in(About::Queues, Broken::SkipOversizedInQueue, Invariant::StoredBeforeRelease, 1);
+    noticed_in(About::Queues, Broken::SkipOversizedInQueue, Invariant::StoredBeforeCheckpoint, 1);
 }
 
 #[test]
 fn one_ack_for_a_batch_from_a_lossy_stream_is_noticed() {
-    noticed_in(About::Destinations, Broken::PipelineLossy, Invariant::StoredBeforeCheckpoint, 174);
+    noticed_in(About::Destinations, Broken::PipelineLossy, Invariant::StoredBeforeCheckpoint, 714);
+}
+
+#[test]
+fn a_first_write_that_others_can_overtake_is_noticed() {
+    noticed_in(About::Destinations, Broken::PipelineFirstWrite, Invariant::Delivered, 253);
+}
+
+#[test]
+fn uncounted_losses_among_acknowledged_writes_are_noticed() {
+    noticed_in(About::Destinations, Broken::DropPendingLosses, Invariant::LossesCounted, 129);
 }
 
 #[test]
@@ -133,7 +143,9 @@ fn an_author_that_takes_a_restored_stream_for_a_new_one_is_noticed() {
 #[test]
 fn seeds_beyond_the_usual_ones_that_once_failed_are_well() {
     // One request more makes a seed take another way, so each cause has its test in rhio-core too.
-    for (about, seed) in [(About::Messages, 6037), (About::Messages, 7568), (About::Holders, 763)] {
+    for (about, seed) in
+        [(About::Messages, 6037), (About::Messages, 7568), (About::Holders, 763), (About::Destinations, 1297)]
+    {
         assert_eq!(run(about, seed, None, false).problems, [], "seed {seed}");
     }
 }
@@ -178,7 +190,7 @@ fn noticed_in(about: About, broken: Broken, invariant: Invariant, remembered: u6
 
 #[test]
 fn a_commit_before_its_records_is_noticed() {
-    noticed_in(About::Messages, Broken::CommitBeforeWritten, Invariant::StoredBeforeCheckpoint, 2);
+    noticed_in(About::Messages, Broken::CommitBeforeWritten, Invariant::StoredBeforeCheckpoint, 7);
 }
 
 #[test]
@@ -213,7 +225,7 @@ fn an_operation_that_leaves_before_it_is_stored_is_noticed() {
 
 #[test]
 fn a_log_that_is_continued_without_asking_its_readers_is_noticed() {
-    noticed_in(About::Messages, Broken::SkipRecall, Invariant::NoFork, 13);
+    noticed_in(About::Messages, Broken::SkipRecall, Invariant::NoFork, 14);
 }
 
 #[test]
@@ -238,12 +250,12 @@ fn two_processes_that_write_to_one_stream_are_noticed() {
 
 #[test]
 fn records_known_by_their_numbers_alone_are_noticed() {
-    noticed_in(About::Messages, Broken::NumbersOnly, Invariant::StoredBeforeCheckpoint, 106);
+    noticed_in(About::Messages, Broken::NumbersOnly, Invariant::StoredBeforeCheckpoint, 73);
 }
 
 #[test]
 fn a_cursor_that_is_not_tied_to_other_logs_is_noticed() {
-    noticed_in(About::Messages, Broken::OneLogOnly, Invariant::Delivered, 1059);
+    noticed_in(About::Messages, Broken::OneLogOnly, Invariant::Delivered, 572);
 }
 
 #[test]
@@ -258,7 +270,7 @@ fn an_echo_is_noticed() {
 
 #[test]
 fn a_log_that_is_begun_before_its_turn_is_noticed() {
-    noticed_in(About::Messages, Broken::SkipTurn, Invariant::Ordered, 30);
+    noticed_in(About::Messages, Broken::SkipTurn, Invariant::Delivered, 30);
 }
 
 #[test]
@@ -273,7 +285,7 @@ fn an_object_that_counts_as_gone_because_a_holder_lacks_it_is_noticed() {
 
 #[test]
 fn an_author_that_serves_anyone_is_noticed() {
-    noticed_in(About::Holders, Broken::ServeAnyone, Invariant::Authorized, 5);
+    noticed_in(About::Holders, Broken::ServeAnyone, Invariant::Authorized, 11);
 }
 
 #[test]
@@ -293,12 +305,12 @@ fn content_that_was_not_signed_is_noticed() {
 
 #[test]
 fn a_catalog_that_leaves_before_it_is_stored_is_noticed() {
-    noticed_in(About::Buckets, Broken::ReleaseEarly, Invariant::NoFork, 3);
+    noticed_in(About::Buckets, Broken::ReleaseEarly, Invariant::NoFork, 8);
 }
 
 #[test]
 fn a_catalog_that_is_continued_in_doubt_is_noticed() {
-    noticed_in(About::Buckets, Broken::ContinueInDoubt, Invariant::NoFork, 8);
+    noticed_in(About::Buckets, Broken::ContinueInDoubt, Invariant::NoFork, 3);
 }
 
 #[test]
@@ -313,7 +325,7 @@ fn an_object_that_counts_as_settled_before_it_is_there_is_noticed() {
 
 #[test]
 fn an_object_that_counts_as_here_although_nobody_has_confirmed_it_is_noticed() {
-    noticed_in(About::Buckets, Broken::TrustWrite, Invariant::Delivered, 7);
+    noticed_in(About::Buckets, Broken::TrustWrite, Invariant::Delivered, 35);
 }
 
 #[test]
@@ -323,7 +335,7 @@ fn a_catalog_that_is_acknowledged_before_it_is_stored_is_noticed() {
 
 #[test]
 fn entries_that_are_acted_upon_before_they_are_stored_are_noticed() {
-    noticed_in(About::Buckets, Broken::ActBeforeStored, Invariant::DeletesFollowed, 48);
+    noticed_in(About::Buckets, Broken::ActBeforeStored, Invariant::DeletesFollowed, 3);
 }
 
 #[test]
@@ -358,12 +370,12 @@ fn deletes_that_are_concluded_from_a_listing_alone_are_noticed() {
 
 #[test]
 fn absence_in_a_bucket_that_went_away_taken_for_deletes_is_noticed() {
-    noticed_in(About::Buckets, Broken::SkipWitness, Invariant::NoFalseDelete, 402);
+    noticed_in(About::Buckets, Broken::SkipWitness, Invariant::NoFalseDelete, 84);
 }
 
 #[test]
 fn an_own_object_that_is_taken_for_the_other_sides_is_noticed() {
-    noticed_in(About::Buckets, Broken::AdoptOwn, Invariant::NoFalseDelete, 18);
+    noticed_in(About::Buckets, Broken::AdoptOwn, Invariant::NoFalseDelete, 13);
 }
 
 #[test]
@@ -378,7 +390,7 @@ fn an_unread_object_that_is_taken_for_gone_is_noticed() {
 
 #[test]
 fn an_object_that_is_put_again_and_not_looked_for_is_noticed() {
-    noticed_in(About::Buckets, Broken::SkipAgain, Invariant::Delivered, 188);
+    noticed_in(About::Buckets, Broken::SkipAgain, Invariant::Delivered, 18);
 }
 
 #[test]

@@ -204,7 +204,10 @@ impl History {
                 );
             }
             there.push((site, operation.hash()));
-            self.check_commit(site, operation, message.time, sites);
+            // A checkpoint of a deleted stream says nothing about its successor.
+            if message.subject.ends_with(&format!(".{}", sites[site].destination_id())) {
+                self.check_commit(site, operation, message.time, sites);
+            }
         }
     }
 

@@ -37,6 +37,10 @@ pub struct Goods {
     levels: BTreeMap<(NodeId, ObjectKey), (NodeId, usize)>,
     /// Keys of which a node's state stream has forgotten what it knew.
     pub doubted: BTreeSet<(NodeId, ObjectKey)>,
+    /// Whether an author's listings may omit objects.
+    has_lossy_listings: bool,
+    /// Keys that an author with such listings has lost from its state stream.
+    forgotten_by_author: BTreeSet<(NodeId, ObjectKey)>,
     /// What apps removed or replaced at a node, of their own and of what rhio wrote.
     taken: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
     /// What must never happen and did.
@@ -45,8 +49,8 @@ pub struct Goods {
 
 impl Goods {
     /// Nothing has happened.
-    pub fn new(authors: BTreeMap<PublicKey, NodeId>) -> Self {
-        Self { authors, ..Self::default() }
+    pub fn new(authors: BTreeMap<PublicKey, NodeId>, has_lossy_listings: bool) -> Self {
+        Self { authors, has_lossy_listings, ..Self::default() }
     }
 
     fn fail(&mut self, invariant: Invariant, detail: String) {
@@ -131,6 +135,8 @@ impl Goods {
     /// A node's state stream forgot entries that it had acted upon.
     pub fn forgotten(&mut self, site: NodeId, author: PublicKey, entries: &[CatalogEntry]) {
         if self.authors.get(&author) == Some(&site) {
+            let keys = entries.iter().filter_map(CatalogEntry::key).filter(|_| self.has_lossy_listings);
+            self.forgotten_by_author.extend(keys.map(|key| (site, key.clone())));
             return;
         }
         for entry in entries {
@@ -191,7 +197,10 @@ impl Goods {
         let made = line.and_then(|line| line.versions.iter().find(|(made, _)| *made == object.version));
         // A copy of the catalog that lost its end may end with a delete, until its author has been heard again.
         let doubted = self.doubted.contains(&(site, key.clone()));
-        if !doubted && !made.is_some_and(|(_, made)| made.ended) {
+        // A limit of the product: an author that has lost a key from its state cannot tell a listing that omits it from a delete.
+        // The object must still come back.
+        let is_unknown = self.forgotten_by_author.contains(&(of, key.clone()));
+        if !doubted && !is_unknown && !made.is_some_and(|(_, made)| made.ended) {
             self.fail(Invariant::NoFalseDelete, format!("{at} removes {key}, which its author did not delete"));
         }
     }

@@ -68,6 +68,8 @@ pub struct Stream {
     pub created: u64,
     /// When it was really created. Only the checker knows this.
     pub life: u64,
+    /// The id under which its author has last published it.
+    pub published_as: Option<u64>,
     messages: BTreeMap<u64, Message>,
     last: u64,
     /// The greatest number that it ever gave.
@@ -82,6 +84,7 @@ impl Stream {
         Self {
             created,
             life: created,
+            published_as: None,
             messages: BTreeMap::new(),
             last: 0,
             peak: 0,
