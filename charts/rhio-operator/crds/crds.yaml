@@ -184,7 +184,9 @@ spec:
                         minLength: 1
                         type: string
                       stateReplicas:
-                        description: Replicas of rhio's state stream, if rhio creates it. The default is 3 where NATS has room, else 1.
+                        description: >-
+                          Replicas of rhio's state stream, if rhio creates it. The default is 3 where
+                          NATS has room, else 1.
                         format: int32
                         maximum: 5.0
                         minimum: 1.0

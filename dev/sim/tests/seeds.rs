@@ -80,7 +80,7 @@ fn every_write_strategy_delivers_each_message_once_whatever_goes_wrong() {
 
 #[test]
 fn a_queue_that_is_signed_in_delivery_order_is_noticed() {
-    noticed_in(About::Queues, Broken::TrustDeliveryOrder, Invariant::Delivered, 0);
+    noticed_in(About::Queues, Broken::TrustDeliveryOrder, Invariant::Delivered, 4);
 }
 
 #[test]
@@ -97,22 +97,22 @@ fn a_skipped_message_is_never_acknowledged() {
 
 #[test]
 fn an_acknowledgement_by_position_is_noticed() {
-    noticed_in(About::Queues, Broken::AckByPosition, Invariant::StoredBeforeRelease, 1);
+    noticed_in(About::Queues, Broken::AckByPosition, Invariant::StoredBeforeRelease, 4);
 }
 
 #[test]
 fn a_position_that_counts_as_sent_payloads_is_noticed() {
-    noticed_in(About::Queues, Broken::TrustPosition, Invariant::StoredBeforeRelease, 0);
+    noticed_in(About::Queues, Broken::TrustPosition, Invariant::StoredBeforeRelease, 32);
 }
 
 #[test]
 fn an_ignored_skip_notice_is_noticed() {
-    noticed_in(About::Queues, Broken::IgnoreSkips, Invariant::StoredBeforeRelease, 0);
+    noticed_in(About::Queues, Broken::IgnoreSkips, Invariant::StoredBeforeRelease, 32);
 }
 
 #[test]
 fn an_oversized_message_of_a_queue_that_is_skipped_is_noticed() {
-    noticed_in(About::Queues, Broken::SkipOversizedInQueue, Invariant::StoredBeforeCheckpoint, 1);
+    noticed_in(About::Queues, Broken::SkipOversizedInQueue, Invariant::StoredBeforeCheckpoint, 0);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_cursor_that_trusts_a_stream_that_forgot_is_noticed() {
 
 #[test]
 fn records_of_an_earlier_log_written_again_are_noticed() {
-    noticed_in(About::Messages, Broken::IgnoreFloors, Invariant::Once, 90);
+    noticed_in(About::Messages, Broken::IgnoreFloors, Invariant::Once, 104);
 }
 
 #[test]
@@ -365,7 +365,7 @@ fn deletes_that_are_concluded_from_an_empty_bucket_are_noticed() {
 
 #[test]
 fn deletes_that_are_concluded_from_a_listing_alone_are_noticed() {
-    noticed_in(About::Buckets, Broken::TrustListing, Invariant::NoFalseDelete, 43);
+    noticed_in(About::Buckets, Broken::TrustListing, Invariant::NoFalseDelete, 34);
 }
 
 #[test]
@@ -385,7 +385,7 @@ fn an_unread_object_that_holds_up_the_mark_is_noticed() {
 
 #[test]
 fn an_unread_object_that_is_taken_for_gone_is_noticed() {
-    noticed_in(About::Buckets, Broken::UnreadIsGone, Invariant::NoFalseDelete, 473);
+    noticed_in(About::Buckets, Broken::UnreadIsGone, Invariant::NoFalseDelete, 205);
 }
 
 #[test]
