@@ -14,7 +14,7 @@ pub async fn assert_stranded(author: &Cluster, seq: u64, payload: &str) {
 }
 
 /// `b` takes `s.a` of `a`'s queue. While `a` is down, `c` reads `s.>` from `b` and skips the job on `s.b`. With `was_sent`, `a`
-/// had sent it to `c`, which crashed before storing it. Returns once the job is reported.
+/// had sent it to `c`, which crashed before storing it. That job is message 2. Returns once `a` runs again.
 pub async fn skip_at_a_replica([a, b, c]: &mut [Cluster; 3], was_sent: bool) {
     a.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
     tokio::join!(b.create_stream("S", &["s.>"]), c.create_stream("S", &["s.>"]));
@@ -53,7 +53,4 @@ pub async fn skip_at_a_replica([a, b, c]: &mut [Cluster; 3], was_sent: bool) {
     wait_for_commits(c, 1).await;
 
     a.start().await;
-    publish(a, "s.b", &[], "later").await;
-    assert_eq!(texts(&wait_for_records(c, "S", 3).await), ["first", "last", "later"]);
-    assert_stranded(a, 2, "skipped").await;
 }

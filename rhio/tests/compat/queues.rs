@@ -1,7 +1,7 @@
 //! A current author's queue with released subscribers.
 
 use common::buckets::Kind;
-use common::queues::skip_at_a_replica;
+use common::queues::{assert_stranded, skip_at_a_replica};
 use common::{SOON, expect_outages};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
@@ -17,14 +17,20 @@ async fn three(old: Version) -> [Cluster; 3] {
     .into()
 }
 
+async fn assert_skipped_job_stays(old: Version, was_sent: bool) {
+    let mut all = three(old).await;
+    skip_at_a_replica(&mut all, was_sent).await;
+    assert_stranded(&all[0], 2, "skipped").await;
+}
+
 async fn a_job_that_was_skipped_at_a_replica_stays(old: Version) {
-    skip_at_a_replica(&mut three(old).await, false).await;
+    assert_skipped_job_stays(old, false).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-compat"]
 async fn a_job_that_was_sent_and_has_no_receipt_stays() {
-    skip_at_a_replica(&mut three(Version::V0_3).await, true).await;
+    assert_skipped_job_stays(Version::V0_3, true).await;
 }
 
 async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgements(old: Version) {

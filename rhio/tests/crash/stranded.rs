@@ -4,12 +4,20 @@ use common::admin::{backup, holds, restore, send};
 use common::queues::{assert_stranded, skip_at_a_replica};
 use common::{SOON, counted, delete_stream, finish, publish, start, stream, texts, wait_for_records};
 use serde_json::json;
-use testkit::{Cluster, eventually, link};
+use testkit::{Cluster, LogEvent, eventually, link};
 
 use crate::support::expect_crashes;
 
-async fn three() -> [Cluster; 3] {
-    tokio::join!(Cluster::new("a"), Cluster::new("b"), Cluster::new("c")).into()
+/// Once the author is back, the subscriber skips nothing more.
+async fn with_skipped_job(was_sent: bool) -> [Cluster; 3] {
+    let mut all = tokio::join!(Cluster::new("a"), Cluster::new("b"), Cluster::new("c")).into();
+    skip_at_a_replica(&mut all, was_sent).await;
+    let [a, _, c] = &all;
+    c.rhio.wait_for_event(LogEvent::code("peer_connected").field("peer", &a.rhio.public_key()), SOON).await;
+    publish(a, "s.b", &[], "later").await;
+    assert_eq!(texts(&wait_for_records(c, "S", 3).await), ["first", "last", "later"]);
+    assert_stranded(a, 2, "skipped").await;
+    all
 }
 
 async fn queue() -> (Cluster, Cluster) {
@@ -30,9 +38,7 @@ async fn assert_recovers(a: &Cluster) {
 
 #[tokio::test]
 async fn a_job_that_was_skipped_at_a_replica_stays_until_another_subscriber_stores_it() {
-    let mut all = three().await;
-    skip_at_a_replica(&mut all, false).await;
-    let [a, mut b, _c] = all;
+    let [a, mut b, _c] = with_skipped_job(false).await;
     common::expect_outages(&mut b);
     b.subscribe("s.b", "S", &a);
     b.rhio.restart().await;
@@ -42,8 +48,7 @@ async fn a_job_that_was_skipped_at_a_replica_stays_until_another_subscriber_stor
 
 #[tokio::test]
 async fn a_job_that_was_sent_and_then_skipped_stays_until_it_is_deleted() {
-    let mut all = three().await;
-    skip_at_a_replica(&mut all, true).await;
+    let all = with_skipped_job(true).await;
     stream(&all[0], "S").await.delete_message(2).await.unwrap();
     assert_recovers(&all[0]).await;
 }

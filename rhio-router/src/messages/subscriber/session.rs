@@ -316,6 +316,10 @@ impl Session<'_> {
 
     /// Handles a frame from the provider. Returns what a replica lacks, if it does.
     async fn take(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<Option<Gap>, ApplyError> {
+        if self.skips_missing && self.cx.replication.links.get(&self.subscription.author).is_some() {
+            // The author has returned since this session began, and may have what the replica lacks.
+            return Err(ApplyError::Recalled);
+        }
         let taken = match frame {
             // A stream without a leader may block this for a while.
             Some(Frame::Batch(batch)) => tokio::select! {
