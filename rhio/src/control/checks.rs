@@ -231,7 +231,12 @@ async fn probe(
         Subject::Nats => connected(needed),
         Subject::State => {
             connected(needed)?;
-            needed.state.look().await.map_err(|error| (&error).into())
+            let result = needed.state.look().await;
+            if result.is_err() {
+                // On an idle node nothing else recreates a deleted stream. The next check reports what still fails.
+                let _ = Box::pin(needed.state.ensure()).await;
+            }
+            result.map_err(|error| (&error).into())
         }
         Subject::Network => Ok(()),
         Subject::Stream(name) => {
