@@ -135,6 +135,34 @@ async fn a_mass_delete_in_small_batches_is_held_at_a_fifth() {
 }
 
 #[tokio::test]
+async fn no_held_delete_is_applied_after_the_state_stream_is_lost() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    b.rhio.allow_event(HELD);
+    let objects = fill(&a, 30).await;
+    start(&mut a, &mut b).await;
+    wait_for_count(&b, 30).await;
+    b.rhio.terminate().await;
+    a.rhio.terminate().await;
+    for key in &objects[..25] {
+        delete(&a, "out", key).await;
+    }
+    start(&mut a, &mut b).await;
+    common::waits_with(&b, HELD, "confirm").await;
+    b.rhio.allow_event("state_stream_recreated");
+    b.rhio.allow_text("state stream RHIO");
+    common::delete_stream(&b, "RHIO").await;
+    b.rhio.wait_for_event("state_stream_recreated", SOON).await;
+
+    b.rhio.restart().await;
+    sync(&a, &b, "after").await;
+    // Deletes are applied in order, so any earlier one would be done too.
+    delete(&a, "out", "sync-after-1").await;
+    common::buckets::wait_until_gone(&b, "inbox", "sync-after-1").await;
+    assert_eq!(keys(&b, "inbox").await.len(), 31);
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_mass_delete_that_is_taken_back_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     b.rhio.allow_event(HELD);

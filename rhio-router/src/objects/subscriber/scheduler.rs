@@ -32,6 +32,7 @@ use crate::objects::writer::error::WriteError;
 use crate::objects::writer::multipart_checkpoint::{self, MultipartCheckpoint};
 use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
+use crate::settings::Deletes;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Live objects that may be in flight beyond the concurrency limit.
@@ -74,6 +75,8 @@ pub struct Scheduler<'a> {
     pub live: LiveQueue,
     /// The live objects in flight that have overtaken the queue. They do not count against the limit either.
     expedited: HashSet<ObjectKey>,
+    /// How many catalog entries must arrive before the first transfer, once the provider has announced its catalog.
+    history: Option<u64>,
     churn: Churn,
     notices: Notices,
     transfers: JoinSet<Completed>,
@@ -95,6 +98,7 @@ impl<'a> Scheduler<'a> {
             gated,
             live: LiveQueue::default(),
             expedited: HashSet::new(),
+            history: None,
             churn,
             notices,
             transfers,
@@ -121,6 +125,9 @@ impl<'a> Scheduler<'a> {
         let Some(log) = catalog.copy().map(CatalogCopy::log) else { return };
         if self.is_paused() || subscription.control.is_paused() {
             return self.gated.clear();
+        }
+        if self.awaits_history(catalog) {
+            return;
         }
         let plan = &mut catalog.plan;
         self.release_markers(plan);
@@ -169,6 +176,15 @@ impl<'a> Scheduler<'a> {
             };
             self.transfers.spawn(transfer.run());
         }
+    }
+
+    /// Without a checkpoint, the bucket may hold replicas whose deletes were on hold. Starting on one would have its delete
+    /// applied, and the mass delete guard would not count the others.
+    fn awaits_history(&mut self, catalog: &FollowedBucket) -> bool {
+        let Some(listed) = catalog.listed() else { return false };
+        let is_at_risk = self.destination.subscription.deletes == Deletes::Follow && catalog.plan.landed() == 0;
+        let history = self.history.get_or_insert(if is_at_risk { listed.total.items } else { 0 });
+        catalog.plan.received() < listed.total.items.min(*history)
     }
 
     /// The plan's next task within the limit, or else a live object that would wait behind history.
