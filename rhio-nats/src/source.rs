@@ -349,6 +349,11 @@ pub struct Follower {
 }
 
 impl Follower {
+    /// Counts no missing message up to `last` as lost.
+    pub fn ignore_gaps_through(&mut self, last: SourceSeq) {
+        self.gaps.ignore_through(last.0);
+    }
+
     /// The consumer of a queue.
     pub fn consumer(&self) -> Option<&QueueConsumer> {
         self.consumer.as_ref()

@@ -32,6 +32,11 @@ impl GapCounter {
         Self { gaps_are_losses, next, time: created, polled: None }
     }
 
+    /// Counts no gap up to `last`.
+    pub fn ignore_through(&mut self, last: u64) {
+        self.next = self.next.map(|next| next.max(last.saturating_add(1)));
+    }
+
     /// Whether it counts every loss, from the next message on.
     pub fn is_complete(&self) -> bool {
         self.gaps_are_losses && self.next.is_some()

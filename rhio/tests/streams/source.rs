@@ -411,3 +411,19 @@ async fn a_reader_that_is_behind_when_sealing_begins_anew_gets_what_comes_then()
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     finish(a, b).await;
 }
+
+#[tokio::test]
+async fn a_queue_that_returns_to_an_earlier_filter_reports_no_loss() {
+    let (mut a, mut b) = queue_pair("workqueue").await;
+    b.start().await;
+    let filters = ["q.>", "q.*", "q.>"];
+    for filter in filters {
+        a.rhio.config.publish[0].subject = filter.into();
+        a.rhio.restart().await;
+        publish(&a, "q.x", &[], filter).await;
+        eventually!(SOON, "the queue to be empty", a.stream_len("Q").await == 0);
+        a.rhio.terminate().await;
+    }
+    assert_eq!(texts(&records(&b, "Q").await), filters);
+    assert!(!a.rhio.has_event("messages-lost") && !b.rhio.has_event("messages-lost"));
+}

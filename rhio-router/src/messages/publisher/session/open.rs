@@ -49,7 +49,13 @@ impl Session {
             return Err(Recovery::FailbackDropped.into());
         }
         let former = if stream.is_queue() { former_filters(cx, publication).await? } else { Vec::new() };
-        let follower = stream.follow(cx.me, after.seq.next(), &former).await?;
+        let mut follower = stream.follow(cx.me, after.seq.next(), &former).await?;
+        // The queue was drained under another filter since this log last ran.
+        for log in logs.iter().filter(|log| log.stream_id() == stream.id() && log.through.time > after.time) {
+            if log.descriptor.filter().is_some_and(|filter| former.contains(filter)) {
+                follower.ignore_gaps_through(log.through.seq);
+            }
+        }
         let publications = cx.registry.publications().iter().filter(|other| other.stream == publication.stream).count();
         let follower = follower.share(&cx.readers, &stream, publications);
         if cx.server_id() != server {
