@@ -28,11 +28,22 @@ async fn send(cluster: &Cluster, payloads: &[&'static str]) {
     }
 }
 
+/// Reads the destination without a consumer, which a work queue would refuse.
+async fn held(cluster: &Cluster) -> Vec<Record> {
+    let (stream, mut held) = (stream(cluster, "S").await, Vec::new());
+    for seq in stream.cached_info().state.first_sequence.max(1)..=stream.cached_info().state.last_sequence {
+        if let Ok(message) = stream.get_raw_message(seq).await {
+            held.push(Record::new(message.subject.as_str(), Some(&message.headers), message.payload));
+        }
+    }
+    held
+}
+
 /// Waits for a last message, and returns the payloads that the destination holds before it.
 async fn delivered(a: &Cluster, b: &Cluster) -> Vec<String> {
     send(a, &["end"]).await;
     eventually!(SOON, "the last message", {
-        let mut found = texts(&records(b, "S").await);
+        let mut found = texts(&held(b).await);
         if found.pop_if(|last| last == "end").is_some() { Ok(found) } else { Err(format!("{found:?}")) }
     })
 }
@@ -70,26 +81,41 @@ async fn a_message_that_overtook_a_rejected_one_is_not_the_start_of_history() {
     finish(a, b).await;
 }
 
-#[tokio::test]
-async fn a_rejected_job_right_after_the_checkpoint_does_not_count_as_consumed() {
-    let (mut a, mut b) = pair(NatsOptions::new(), json!({"retention": "workqueue"})).await;
+/// Job 4 has overtaken the rejected job 3 when rhio crashes. With `is_consumed`, a worker took job 2 after the checkpoint.
+async fn recover_rejected_job(destination: Value, is_consumed: bool) {
+    let (mut a, mut b) = pair(NatsOptions::new(), destination).await;
     send(&a, &["1"]).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 1).await;
     b.nats.pause();
     let checkpoint = b.nats.snapshot_store();
     b.nats.resume();
-    send(&a, &["2", "3"]).await;
-    let arrived = wait_for_records(&b, "S", 3).await;
+    send(&a, &["2", "3", "4"]).await;
+    wait_for_commits(&b, 4).await;
+    let arrived = held(&b).await;
     b.rhio.kill();
     b.nats.kill();
     b.nats.restore_store(&checkpoint);
     b.nats.restart().await;
     stream(&b, "S").await.delete_message(1).await.unwrap();
-    store(&b, &arrived[2]).await;
+    if is_consumed {
+        store(&b, &arrived[1]).await;
+        stream(&b, "S").await.delete_message(2).await.unwrap();
+    }
+    store(&b, &arrived[3]).await;
     b.start().await;
-    assert_eq!(delivered(&a, &b).await, ["2", "3"]);
+    assert_eq!(delivered(&a, &b).await, ["2", "3", "4"]);
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_rejected_job_right_after_the_checkpoint_does_not_count_as_consumed() {
+    recover_rejected_job(json!({"retention": "workqueue"}), false).await;
+}
+
+#[tokio::test]
+async fn a_bounded_queue_gets_a_consumed_job_again_and_loses_no_rejected_one() {
+    recover_rejected_job(json!({"retention": "workqueue", "discard": "new", "max_msgs": 10}), true).await;
 }
 
 #[tokio::test]

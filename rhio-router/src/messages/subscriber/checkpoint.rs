@@ -159,10 +159,15 @@ impl LocalStream for Recovery<'_> {
     }
 
     async fn drops_soon(&self, after: LocalSeq) -> Result<bool, ApplyError> {
+        let capabilities = self.sink.capabilities();
+        if capabilities.is_queue && capabilities.may_reject {
+            // A rejected job looks like a consumed one. Only the acknowledgements tell them apart, and a crash forgets those.
+            return Ok(false);
+        }
         // A dropped or denied message was never stored.
-        let is_sure = !self.sink.capabilities().may_drop && !self.retry.is_denied();
-        let keeps_few = is_sure && self.sink.capabilities().is_short_lived;
-        Ok(self.sink.capabilities().is_queue || keeps_few && self.sink.first().await? > after.next())
+        let is_sure = !capabilities.may_drop && !self.retry.is_denied();
+        let keeps_few = is_sure && capabilities.is_short_lived;
+        Ok(capabilities.is_queue || keeps_few && self.sink.first().await? > after.next())
     }
 
     async fn is_whole(&self) -> Result<bool, ApplyError> {
