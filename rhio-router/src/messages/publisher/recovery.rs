@@ -86,8 +86,10 @@ pub async fn find_log(
 
 /// Whether the source replaces messages and was restored to before its log's end. It may hold values again that no log lists,
 /// so the logs are compacted: subscribers that are past those values skip them, and new ones get them.
+///
+/// The `Created` time is no evidence: up to NATS 2.12 a restore keeps it.
 async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &Source) -> Result<bool, PublishError> {
-    if source.id() == source.created() || source.is_queue() || !source.info().replaces {
+    if source.is_queue() || !source.info().replaces {
         return Ok(false);
     }
     for log in cx.state.descriptors(cx.me).await?.into_iter().rev() {
