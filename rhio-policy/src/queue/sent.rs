@@ -173,6 +173,24 @@ impl Sent {
         self.sequences.keep_highest(queued.clamp(MAX_HISTORY_RANGES, MAX_RANGES));
     }
 
+    /// Records the messages from `first` on that an operation lists. No range spans a gap, because format 1 reports no losses.
+    pub fn add_listed(&mut self, operation: &Operation, first: SourceSeq) {
+        for at in operation.records().iter().map(|entry| entry.position).filter(|at| at.seq >= first) {
+            // The oldest ones were in flight.
+            if self.sequences.iter().len() < MAX_RANGES {
+                self.sequences.insert_one(at.seq.0);
+                self.times = (self.times.0.min(at.time), self.times.1.max(at.time));
+            }
+        }
+    }
+
+    /// Narrows a record of all that a log lists to what a pull's watermarks cover.
+    #[must_use]
+    pub fn below_watermarks(self, wanted: &Wanted) -> Self {
+        let end = wanted.watermarks.iter().map(|mark| mark.seq.0.saturating_add(1)).max().unwrap_or_default();
+        Self { sequences: self.sequences.within(0..end), ..self }
+    }
+
     /// Whether `log` has replaced its log, and all that it covers has left a queue that starts at `first`.
     pub fn is_superseded(&self, log: &LogDescriptor, first: SourceSeq) -> bool {
         self.epoch < log.epoch

@@ -71,6 +71,11 @@ pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) ->
     StateSubject::Sent { stream: log.life(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
 
+/// What a queue's format 1 log lists. That stands for all its subscribers, so the author takes the subscriber's place.
+pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
+    StateSubject::Sent { stream: log.life(), log: log.id(), peer: log.author, subjects: key("") }
+}
+
 /// The [`Mark`] up to which a subscription with this filter may have skipped messages of a log's stream.
 pub(crate) fn skipped(log: &LogDescriptor, filter: &Filter) -> StateSubject {
     StateSubject::Skipped(key(&format!("{} {filter}", log.life())))

@@ -18,13 +18,18 @@ use rhio_nats::state::{StateError, StateStore, Stored};
 /// The header extension that names the log.
 const LOG: &str = "rhio";
 
-/// The last operation of a commit in either format.
-pub fn last_operation(state: &StateStore, stored: &Stored) -> Result<Option<Operation>, StateError> {
+/// The operations of a commit in either format.
+pub fn operations(state: &StateStore, stored: &Stored) -> Result<Vec<Operation>, StateError> {
     let read = |raw: Bytes| match raw.first() {
         Some(&VERSION) => convert(raw, |_| {}),
         _ => Operation::read_stored(raw),
     };
-    Ok(stored.operations_with(state, read)?.pop())
+    stored.operations_with(state, read)
+}
+
+/// The last of them.
+pub fn last_operation(state: &StateStore, stored: &Stored) -> Result<Option<Operation>, StateError> {
+    Ok(operations(state, stored)?.pop())
 }
 
 /// Purges the format 1 checkpoints that a subscription's copy of `log` has passed with a commit that `is_durable`.

@@ -6,7 +6,7 @@ use common::{SOON, expect_outages};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
-use crate::versions::{Version, cluster, with_each_release};
+use crate::versions::{Version, cluster, switch, with_each_release};
 
 async fn three(old: Version) -> [Cluster; 3] {
     tokio::join!(
@@ -51,6 +51,32 @@ async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgeme
     a.start().await;
     eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
     assert_eq!((b.stream_len("S").await, c.stream_len("S").await), (50, 50));
+}
+
+#[tokio::test]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_job_that_was_consumed_before_an_upgrade_from_format_1_is_released() {
+    let (mut a, mut b) =
+        tokio::join!(cluster("a", Kind::Folder, Version::V0_1), cluster("b", Kind::Folder, Version::V0_1));
+    for cluster in [&mut a, &mut b] {
+        cluster.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
+        expect_outages(cluster);
+    }
+    link(&mut a, &mut b);
+    a.publish("s.>", "S");
+    b.subscribe("s.>", "S", &a);
+    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
+    tokio::join!(a.start(), b.start());
+    common::publish(&a, "s.x", &[], "consumed").await;
+    a.rhio.wait_exit(SOON).await.expect("it dies");
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    assert_eq!(a.stream_len("S").await, 1);
+    common::stream(&b, "S").await.delete_message(1).await.unwrap();
+
+    switch(&mut b, Version::Current).await;
+    switch(&mut a, Version::Current).await;
+    eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
+    assert_eq!(b.stream_len("S").await, 0);
 }
 
 with_each_release!(

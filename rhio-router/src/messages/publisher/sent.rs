@@ -20,6 +20,7 @@ use tracing::debug;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::records;
+use crate::replication::format1;
 use crate::status::diagnostic::ErrorCode;
 
 /// Write conflicts after which the pull ends. Another pull of the same subscriber causes them.
@@ -31,6 +32,41 @@ pub(super) struct Request<'a> {
     pub connection: &'a Connection,
     pub next: OpSeq,
     pub wanted: Option<Wanted>,
+}
+
+/// Records what a queue's format 1 logs list, before a new log replaces them.
+///
+/// The new log lists the messages in flight again, and subscribers pass them by their watermarks. Format 1 had no replicas and
+/// no skips, so a subscriber was sent every listed message below its watermark.
+pub(super) async fn inherit_format1(
+    cx: &Context,
+    publication: &Publication,
+    source: &SourceStream,
+) -> Result<(), StateError> {
+    if !source.is_queue() {
+        return Ok(());
+    }
+    for log in cx.state.descriptors_with_format1(cx.me).await? {
+        let is_ours = log.source().is_some_and(|of| of.stream == publication.stream && of.filter == publication.filter);
+        let Some(mut listed) = Sent::new(&log).filter(|_| is_ours && cx.state.is_format1(log.id())) else { continue };
+        let (note, None) = cx.state.record::<Sent>(&records::sent_in_format1(&log)).await? else { continue };
+        let mut commits = cx.state.read(&cx.state.own(log.id()), 1).await?;
+        while let Some(commit) = commits.next().await? {
+            for operation in format1::operations(&cx.state, &commit)? {
+                listed.add_listed(&operation, source.range().0);
+            }
+        }
+        match cx.state.write_record(note, &listed).await {
+            // Purging the old log frees storage.
+            Err(error) if is_full(&error) => debug!(%error, "failed to record what a format 1 log lists"),
+            written => written?,
+        }
+    }
+    Ok(())
+}
+
+fn is_full(error: &StateError) -> bool {
+    matches!(ErrorCode::from(error), ErrorCode::StateFull | ErrorCode::NatsStorageFull)
 }
 
 pub(super) struct SentStore {
@@ -73,6 +109,7 @@ impl SentStore {
                 (mut note, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
                     cx.state.drop_note(&mut note).await?;
                 }
+                (_, Some(listed)) if *other_peer == cx.me => earlier.push(Arc::new(listed.below_watermarks(&wanted))),
                 (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
             }
         }
@@ -133,7 +170,7 @@ impl SentStore {
                     continue;
                 }
                 // Only draining the queue frees storage. Without the record, a crash leaves these messages to receipts.
-                Err(error) if matches!(ErrorCode::from(&error), ErrorCode::StateFull | ErrorCode::NatsStorageFull) => {
+                Err(error) if is_full(&error) => {
                     debug!(%error, "failed to record which queued messages are sent");
                 }
                 Err(error) => return Err(error),

@@ -21,7 +21,7 @@ use crate::messages::publication::{Logs, Publication};
 use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::recovery::{Recovered, find_log};
 use crate::messages::publisher::stamps::Stamps;
-use crate::messages::publisher::{failback, identity, lost_logs, pruning};
+use crate::messages::publisher::{failback, identity, lost_logs, pruning, sent};
 use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;
 
@@ -39,6 +39,7 @@ impl Session {
         if publication.status.lacks_room() {
             pruning::make_room(cx, publication, &stream).await?;
         }
+        Box::pin(sent::inherit_format1(cx, publication, &stream)).await?;
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
         let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;
