@@ -122,6 +122,12 @@ pub trait LocalStream {
     fn is_contiguous(&self, _after: LocalSeq, _before: LocalSeq) -> impl Future<Output = Result<bool, Self::Error>> {
         async { Ok(false) }
     }
+
+    /// If `found` may have overtaken a rejected write: the last record that was acknowledged before that one.
+    #[doc(hidden)]
+    fn gap_before(&self, _found: Position) -> impl Future<Output = Result<Option<Position>, Self::Error>> {
+        async { Ok(None) }
+    }
 }
 
 /// Where to go on.
@@ -332,8 +338,8 @@ where
     {
         // The records before the first one found were stored and have expired or been consumed since. If nothing was removed
         // there, they were rejected, dropped, or written to an earlier incarnation of the stream, and must be written again.
-        let before = SourceSeq(first.seq.0.saturating_sub(1));
-        floors.push(Floor { filter: filter.clone(), through: Position { seq: before, time: first.time } });
+        let before = Position { seq: SourceSeq(first.seq.0.saturating_sub(1)), time: first.time };
+        floors.push(Floor { filter: filter.clone(), through: local.gap_before(first).await?.unwrap_or(before) });
         found.presumed_start = forgotten.then_some(first);
     }
     if ahead.iter().any(|copy| copy.is_narrower) {

@@ -12,6 +12,7 @@
 //! | `drained.<key>` | JSON: the position before which every message has left a published queue |
 //! | `sent.<stream>.<log>.<peer>.<subjects>` | JSON: the payloads of a published queue that a subscription was sent |
 //! | `skipped.<key>` | JSON: the last position at which a subscription has skipped a message while a replica served it |
+//! | `rejected.<key>` | JSON: the last writes of a subscription among which its destination queue rejected one |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `pins.<key>` | JSON: the prefixes that an on-demand subscription replicates |
@@ -91,6 +92,8 @@ pub enum StateSubject {
     },
     /// Where a subscription last skipped a message while a replica served it.
     Skipped(String),
+    /// Where a destination queue last rejected a write.
+    Rejected(String),
     /// Where the source's clock went back in an applied log.
     Peaks(String),
     /// That a destination stream has messages of an author which the original rhio delivered.
@@ -170,6 +173,7 @@ impl StateSubject {
             Self::Drained(key) => format!("{prefix}.drained.{key}"),
             Self::Sent { stream, log, peer, subjects } => format!("{prefix}.sent.{stream}.{log}.{peer}.{subjects}"),
             Self::Skipped(key) => format!("{prefix}.skipped.{key}"),
+            Self::Rejected(key) => format!("{prefix}.rejected.{key}"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
             Self::Original(key) => format!("{prefix}.original.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
@@ -222,6 +226,7 @@ impl StateSubject {
                 subjects: subjects.to_owned(),
             },
             ["skipped", key] => Self::Skipped(key.to_owned()),
+            ["rejected", key] => Self::Rejected(key.to_owned()),
             ["peaks", key] => Self::Peaks(key.to_owned()),
             ["original", key] => Self::Original(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),

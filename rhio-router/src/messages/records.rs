@@ -28,6 +28,15 @@ impl From<Mark> for Position {
     }
 }
 
+/// Writes to a queue of which one was rejected or dropped, while later ones may be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rejection {
+    /// Everything up to here is stored.
+    pub acknowledged: Mark,
+    /// Nothing after this was sent.
+    pub sent: Mark,
+}
+
 /// The id that a stream's `Created` time stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Alias {
@@ -79,6 +88,12 @@ pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
 /// The [`Mark`] up to which a subscription with this filter may have skipped messages of a log's stream.
 pub(crate) fn skipped(log: &LogDescriptor, filter: &Filter) -> StateSubject {
     StateSubject::Skipped(key(&format!("{} {filter}", log.life())))
+}
+
+/// A subscription's last [`Rejection`] of a publication's messages.
+pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject {
+    let filter = log.filter().map_or("", Filter::as_str);
+    StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.life())))
 }
 
 /// How far a publication's queue has been [drained](rhio_policy::queue::drained::Drained).

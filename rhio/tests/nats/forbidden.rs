@@ -109,6 +109,38 @@ async fn what_comes_behind_a_forbidden_message_is_seen_once() {
 }
 
 #[tokio::test]
+async fn a_denied_job_is_not_taken_for_one_of_the_consumed_jobs_before_it() {
+    // Without `$SYS`, rhio learns of the denial only after it has sent the next job.
+    let forbids = r#"publish: { deny: ["q.secret", "$SYS.>"] }"#;
+    let (mut a, mut b) = tokio::join!(cluster("a", server("")), cluster("b", server(forbids)));
+    a.create_stream("Q", &["q.>"]).await;
+    b.create_stream_with("Q", &["q.>"], serde_json::json!({"retention": "workqueue"})).await;
+    link(&mut a, &mut b);
+    a.publish("q.>", "Q");
+    b.subscribe("q.>", "Q", &a);
+    b.rhio.allow_text("NATS permission denied");
+    for (subject, job) in [("q.open", "consumed"), ("q.secret", "denied"), ("q.open", "overtaking")] {
+        publish(&a, subject, &[], job).await;
+    }
+    start(&mut a, &mut b).await;
+    waits_with(&b, "nats-permission", "permission").await;
+    b.rhio.kill();
+    let queue = stream(&b, "Q").await;
+    queue.delete_message(1).await.unwrap();
+
+    b.nats.reload(|_| server(""));
+    publish(&a, "q.last", &[], "last").await;
+    b.start().await;
+    let last = eventually!(SOON, "the last job", queue.get_last_raw_message_by_subject("q.last").await.ok());
+    let mut jobs = Vec::new();
+    for seq in 1..last.sequence {
+        jobs.extend(queue.get_raw_message(seq).await.ok().map(|job| job.payload));
+    }
+    assert_eq!(jobs, ["denied", "overtaking"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_consumer_that_may_not_be_asked_is_named_with_the_servers_words() {
     let forbids = r#"publish: { deny: ["$JS.API.CONSUMER.MSG.NEXT.S.>"] }"#;
     let (mut a, mut b) = tokio::join!(cluster("a", server(forbids)), cluster("b", server("")));

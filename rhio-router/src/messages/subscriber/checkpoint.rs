@@ -170,6 +170,10 @@ impl LocalStream for Recovery<'_> {
         Ok(capabilities.is_queue || keeps_few && self.sink.first().await? > after.next())
     }
 
+    async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
+        Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
+    }
+
     async fn is_whole(&self) -> Result<bool, ApplyError> {
         Ok(self.sink.is_whole().await?)
     }

@@ -154,6 +154,12 @@ impl ApplyError {
         matches!(ServerFault::of(source), Full(_) | Forbidden | Overrun | ReadOnly)
     }
 
+    /// Whether one write has failed on a working connection, so that others of its burst may be stored.
+    pub(super) fn is_rejected_write(&self) -> bool {
+        use SinkError::{Denied, Refused, TooLarge, TooLong};
+        matches!(self, Self::Sink(Refused { .. } | Denied(_) | TooLarge { .. } | TooLong(_)) | Self::OutOfPlace(_))
+    }
+
     /// What it means for the messages that the destination has acknowledged.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
         use SinkError::{Denied, Overlap, Refused, TooLarge, TooLong};

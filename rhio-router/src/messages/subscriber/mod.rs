@@ -11,6 +11,7 @@ pub mod identity;
 pub mod manifests;
 pub mod original;
 pub mod peaks;
+mod rejections;
 pub mod replica_lag;
 pub mod resync;
 pub mod retry;

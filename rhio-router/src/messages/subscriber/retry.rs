@@ -13,6 +13,7 @@ use tracing::debug;
 
 use super::error::ApplyError;
 use super::original::Delivered;
+use super::rejections::Rejections;
 
 /// Backoff after the account has mapped a subject: each attempt leaves a stray message.
 const MAPPED_BACKOFF: Duration = Duration::from_secs(300);
@@ -54,6 +55,7 @@ pub struct RetryState {
     /// The last message that was reported as skipped.
     skipped: Position,
     replica_timeout: Option<Duration>,
+    pub rejections: Rejections,
     pub throttle: Throttle,
     pub large_payloads: OversizePolicy,
     pub long_subjects: OversizePolicy,
@@ -74,6 +76,7 @@ impl Default for RetryState {
             acknowledged: None,
             skipped: Position::default(),
             replica_timeout: None,
+            rejections: Rejections::default(),
             throttle: Throttle::default(),
             large_payloads: OversizePolicy::default(),
             long_subjects: OversizePolicy::default(),

@@ -167,6 +167,7 @@ impl Session<'_> {
             Ok(()) => self.finish_original(true),
             Err(error) => self.failed(error),
         }
+        Box::pin(self.local.retry.rejections.flush(&self.cx.state)).await;
         self.local.retry.pieces = Some((self.log, self.applier.take_pieces()));
         self.subscription.set_lag(self.log, None);
         outcome
@@ -353,13 +354,18 @@ impl Session<'_> {
     fn failed(&mut self, error: &ApplyError) {
         self.settle_written();
         let (in_flight, acknowledged) = (self.local.waiting(), self.local.written());
-        let StreamWriter { retry, sink, .. } = &mut self.local;
+        let StreamWriter { retry, sink, has_rejected_job, .. } = &mut self.local;
         retry.failed(error, sink, in_flight);
         if let ApplyError::Overwritten(local) = error {
             retry.overwritten = Some((self.log, *local));
         }
+        if *has_rejected_job {
+            let before = acknowledged.map_or(self.applier.durable().through, |(through, _)| through);
+            retry.rejections.add(&self.held.descriptor, self.id, before, self.accepted);
+        }
         let end = match error.session_end(!self.applier.is_idle()) {
             SessionEnd::Interrupted { .. } if self.is_commit_refused => SessionEnd::Rejected,
+            _ if *has_rejected_job => SessionEnd::Rejected,
             end => end,
         };
         let is_trusted = sink.capabilities().trusts_acks_after(end);

@@ -101,6 +101,8 @@ pub struct StreamWriter<'a> {
     last_local: LocalSeq,
     /// The last record that the stream has acknowledged since this began, with all before it.
     written: Option<Position>,
+    /// The stream is a queue, and has rejected or dropped a message of the last burst.
+    pub has_rejected_job: bool,
     /// `None` when the stream lets nothing be removed.
     removal: Option<Removal>,
     /// Indexes of the records whose subject rollup is applied, in the operation that is being written.
@@ -142,6 +144,7 @@ impl<'a> StreamWriter<'a> {
             begun: Instant::now(),
             answered: Instant::now(),
             written: None,
+            has_rejected_job: false,
         }
     }
 
@@ -361,12 +364,17 @@ impl<'a> StreamWriter<'a> {
         let most = self.max_burst();
         let stamp = self.stamp(write);
         self.waiting = most as u64;
+        let is_queue = self.sink.capabilities().is_queue;
         let mut bursts =
             Bursts::new(&mut self.sink, subscription, (stamp, &self.life), &self.local_filter, self.last_local);
         bursts.has_other_writers = self.retry.has_other_writers;
         bursts.has_stored = first > 0;
         (bursts.most, bursts.next_mark, bursts.written) = (most, first, self.written);
         let outcome = burst::write(&mut bursts, records, self.last_local).await;
+        self.has_rejected_job = is_queue && outcome.as_ref().is_err_and(ApplyError::is_rejected_write);
+        if self.has_rejected_job {
+            Box::pin(bursts.drain()).await;
+        }
         (self.next_mark, self.written) = (bursts.next_mark, bursts.written);
         self.retry.has_other_writers = bursts.has_other_writers;
         let acknowledged = bursts.last;

@@ -131,6 +131,7 @@ pub async fn run(
     let (log, id, mut logs) = (descriptor.id(), &subscription.cursor_id(destination.id), assignment.logs.clone());
     let filter =
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
+    Box::pin(retry.rejections.flush(&cx.state)).await;
     let mut sink = connect(cx, subscription, descriptor, *destination, retry).await?;
     // Nothing may be written while the author recovers its log from this node.
     let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(subscription.author)).await;

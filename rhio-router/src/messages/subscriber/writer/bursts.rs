@@ -90,6 +90,18 @@ impl<'a> Bursts<'a> {
         }
     }
 
+    /// Takes the acknowledgements that a rejection has overtaken. In a queue, nothing else shows those records once they are
+    /// consumed.
+    pub async fn drain(&mut self) {
+        for _ in self.burst.acknowledged + 1..self.burst.positions.len() {
+            match self.answer().await {
+                Ok(Some(_)) => {}
+                Err(error) if error.is_rejected_write() => {}
+                Ok(None) | Err(_) => break,
+            }
+        }
+    }
+
     fn mark(&mut self) -> u64 {
         self.next_mark += 1;
         self.next_mark - 1
