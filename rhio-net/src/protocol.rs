@@ -4,6 +4,7 @@ mod capabilities;
 pub mod compact;
 pub mod content;
 pub mod delta;
+pub mod exists;
 pub mod extension;
 mod header;
 pub mod join;

@@ -449,8 +449,9 @@ impl Config {
         };
         let drawn = Faults::draw(rng);
         let left_out = if rng.chance(300) { rng.between(1, 200) } else { 0 };
-        // With a loss of the author's state, either fault can delete a replica until the next good listing. That is a limit of
-        // the product, and `Goods::removed` tolerates only that case.
+        // With a loss of the author's state, either fault gives the same catalog as a delete. A subscriber that only reaches
+        // replicas has nothing else to go by, and the checker also demands that it follows deletes. So `Goods::removed` lets
+        // that subscriber delete the object until the next listing.
         let hides = rng.chance(400);
         // These two strike the message stream, which a run about buckets does not use.
         let faults = Faults { mean_recreate: 0, mean_remove: 0, ..drawn };

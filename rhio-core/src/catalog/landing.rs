@@ -527,6 +527,12 @@ impl Plan {
         self.complete.is_none_or(|(_, removals)| removals > 0)
     }
 
+    /// Whether this key is to be deleted only because the current epoch omits it.
+    #[doc(hidden)]
+    pub fn is_omitted(&self, key: &ObjectKey) -> bool {
+        self.objects.slot(key).and_then(|slot| self.wish(slot)).is_some_and(|wish| wish.implied)
+    }
+
     /// How often what is wanted under a key has failed.
     pub fn failures(&self, key: &ObjectKey) -> u32 {
         self.objects.slot(key).and_then(|slot| self.wish(slot)).map_or(0, |wish| wish.failures)

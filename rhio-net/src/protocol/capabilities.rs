@@ -15,6 +15,7 @@ const LOCAL: &[&str] = &[
     super::content::CAPABILITY,
     super::content::ZSTD_CAPABILITY,
     super::delta::CAPABILITY,
+    super::exists::CAPABILITY,
     join::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,

@@ -96,6 +96,9 @@ async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incomi
         Ok(Ok(Some(rhio_net::protocol::delta::REQUEST))) => {
             Box::pin(crate::objects::publisher::hash_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
         }
+        Ok(Ok(Some(rhio_net::protocol::exists::REQUEST))) => {
+            Box::pin(crate::objects::publisher::exists_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
+        }
         Ok(Ok(Some(rhio_net::protocol::shard::REQUEST))) => shards::server::serve(&cx.objects, incoming).await,
         Ok(Ok(Some(rhio_net::protocol::partial::NOTICE))) => {
             cx.objects.registry.partial_readers.serve(incoming).await.map_err(Into::into)

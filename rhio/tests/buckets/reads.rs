@@ -46,6 +46,46 @@ async fn the_stored_bytes_arrive_from_a_provider_that_transcodes_gzip() {
 }
 
 #[tokio::test]
+async fn an_unlisted_object_is_not_deleted_after_the_author_has_lost_its_state() {
+    let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
+    common::expect_outages(&mut b);
+    b.rhio.allow_text("but its bucket still has it");
+    for key in ["deleted", "listed", "unlisted"] {
+        put(&a, "out", key, key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &["deleted", "listed", "unlisted"]).await;
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    delete(&a, "out", "deleted").await;
+    proxy.set(|asked| match asked.is_listing() {
+        true => Fate::rewrite(|response| {
+            let mut listing = response.text();
+            if let Some(key) = listing.find("<Key>unlisted<") {
+                let start = listing[..key].rfind("<Contents>").unwrap();
+                let end = key + listing[key..].find("</Contents>").unwrap() + "</Contents>".len();
+                listing.replace_range(start..end, "");
+            }
+            response.body = listing.into();
+        }),
+        false => Fate::Pass,
+    });
+    let heads = || proxy.count(|asked| asked.method == "HEAD" && asked.path.ends_with("/unlisted"));
+    let before = heads();
+    a.start().await;
+    wait_until_gone(&b, "inbox", "deleted").await;
+    eventually!(SOON, "the delete to be refused and retried", {
+        assert_eq!(keys(&b, "inbox").await, ["listed", "unlisted"]);
+        heads() >= before + 2
+    });
+
+    proxy.heal();
+    put(&a, "out", "unlisted", "second").await;
+    wait_for_object(&b, "inbox", "unlisted", b"second").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn objects_arrive_from_listings_without_etags_and_are_read_once() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
     proxy.set(|asked| match asked.is_listing() {

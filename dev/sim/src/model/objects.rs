@@ -41,6 +41,8 @@ pub struct Goods {
     has_lossy_listings: bool,
     /// Keys that an author with such listings has lost from its state stream.
     forgotten_by_author: BTreeSet<(NodeId, ObjectKey)>,
+    /// Keys that a node deleted on a forwarded catalog's omission, with no author to confirm it.
+    pub unconfirmed: BTreeSet<(NodeId, ObjectKey)>,
     /// What apps removed or replaced at a node, of their own and of what rhio wrote.
     taken: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
     /// What must never happen and did.
@@ -197,9 +199,9 @@ impl Goods {
         let made = line.and_then(|line| line.versions.iter().find(|(made, _)| *made == object.version));
         // A copy of the catalog that lost its end may end with a delete, until its author has been heard again.
         let doubted = self.doubted.contains(&(site, key.clone()));
-        // A limit of the product: an author that has lost a key from its state cannot tell a listing that omits it from a delete.
-        // The object must still come back.
-        let is_unknown = self.forgotten_by_author.contains(&(of, key.clone()));
+        // The author has forgotten the key, its listing omits it, and it cannot be asked. The object must still come back.
+        let is_unknown =
+            self.forgotten_by_author.contains(&(of, key.clone())) && self.unconfirmed.contains(&(site, key.clone()));
         if !doubted && !is_unknown && !made.is_some_and(|(_, made)| made.ended) {
             self.fail(Invariant::NoFalseDelete, format!("{at} removes {key}, which its author did not delete"));
         }

@@ -3,6 +3,7 @@
 pub mod catalog_writer;
 pub mod content_server;
 pub mod epochs;
+pub mod exists_server;
 pub mod filter;
 pub mod grant;
 pub mod hash_server;

@@ -165,6 +165,7 @@ async fn run(
         deferral: None,
         copy_from: None,
         is_nested: false,
+        is_omitted: false,
         is_marker: false,
         rejection: None,
         is_volatile: false,

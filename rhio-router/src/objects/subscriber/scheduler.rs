@@ -165,6 +165,7 @@ impl<'a> Scheduler<'a> {
                 deferral,
                 copy_from: put.and_then(|put| plan.copy_source(&put.hash).cloned()),
                 is_nested,
+                is_omitted: plan.is_omitted(key),
                 is_marker: plan.is_marker(key),
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(Attempt::needs_single_request),

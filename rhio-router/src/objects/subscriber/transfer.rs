@@ -33,6 +33,8 @@ pub struct Transfer {
     pub copy_from: Option<ObjectKey>,
     /// There may be an object above or below its key.
     pub is_nested: bool,
+    /// It is a delete that only follows from a new epoch's omission.
+    pub is_omitted: bool,
     /// It is a commit marker.
     pub is_marker: bool,
     /// Why the bucket is expected to reject it.
@@ -92,6 +94,10 @@ impl Transfer {
         let Task::Land { put, before, .. } = &self.task else {
             // Nothing can be stored under a key that is too long.
             let Ok(key) = keys.local(self.task.key()) else { return Ok(Outcome::Done) };
+            if self.is_omitted {
+                let confirming = Box::pin(delete::confirm_omitted(destination, self.task.key()));
+                stop.run_until_cancelled(confirming).await.ok_or(WriteError::Superseded)??;
+            }
             return delete::delete(destination, &key, stop).await.map(|()| Outcome::Done);
         };
         let put = &Put { key: keys.local(&put.key)?, ..put.clone() };

@@ -2,13 +2,42 @@
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
+use rhio_net::protocol::exists;
+use rhio_net::stream::{self, StreamError};
 use rhio_policy::bucket::Check;
 use tokio_util::sync::CancellationToken;
 
 use super::adoption;
 use super::destination::Destination;
+use super::download::patiently;
 use super::error::WriteError;
 use super::inspect::Inspection;
+
+/// Has the author confirm that an object is deleted, which its new epoch omits. After a loss of its state, the author cannot tell
+/// an incomplete listing from a delete, because only subscribers know the key.
+///
+/// The catalog alone decides where the author cannot be asked: a site that only reaches replicas must follow deletes too.
+pub async fn confirm_omitted(destination: &Destination, remote_key: &ObjectKey) -> Result<(), WriteError> {
+    let subscription = &destination.subscription;
+    let is_direct = subscription.provider() == Some(subscription.author);
+    let unconfirmed = WriteError::Retry("the author has not confirmed the delete");
+    let Some(author) = destination.cx.replication.links.get(&subscription.author) else {
+        return if is_direct { Err(unconfirmed) } else { Ok(()) };
+    };
+    if !author.supports(exists::CAPABILITY).await {
+        return author.capabilities().map(drop).ok_or(unconfirmed);
+    }
+    let exchange = async {
+        let (mut writer, mut reader) = stream::open(&author).await?;
+        writer.send_extension(exists::REQUEST, &exists::encode(&subscription.remote, remote_key)).await?;
+        reader.next_extension(exists::RESPONSE, 1).await?.ok_or(StreamError::Truncated)
+    };
+    match patiently(&author, exchange).await?.as_deref() {
+        Ok([0]) => Ok(()),
+        Ok(_) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
+        Err(_) => Err(unconfirmed),
+    }
+}
 
 /// Deletes the object under a key, if it is still the author's.
 pub async fn delete(destination: &Destination, key: &ObjectKey, stop: &CancellationToken) -> Result<(), WriteError> {

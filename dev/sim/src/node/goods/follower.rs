@@ -324,7 +324,13 @@ impl FollowRun {
                 continue;
             }
             let (landing, todo) = (self.landing.clone(), task.clone());
-            let job: Job<_> = Box::pin(async move { landing.work(&todo, here).await });
+            let is_omitted = self.held.plan.is_omitted(task.key());
+            let job: Job<_> = Box::pin(async move {
+                if is_omitted {
+                    landing.confirm_omitted(todo.key()).await?;
+                }
+                landing.work(&todo, here).await
+            });
             self.in_flight.insert(task.key().clone(), Flight { task, job: Some(job) });
         }
         let now = self.cx.now();

@@ -47,6 +47,15 @@ impl Fetcher {
         self.cx.with(|w| w.public_key(self.conn.peer)) != self.author
     }
 
+    /// Has the author confirm a delete that its epoch only implies.
+    pub async fn confirm_omitted(&self, key: &ObjectKey) -> Result<(), Failed> {
+        if self.is_held() {
+            self.cx.with(|w| w.goods.unconfirmed.insert((self.cx.node, key.clone())));
+            return Ok(());
+        }
+        if client::exists(&self.cx, &self.conn, key).await? { Err(Failed::Conflict) } else { Ok(()) }
+    }
+
     /// Does a task. `here` is the key of another object of ours that has the same content.
     pub async fn work(&self, task: &Task, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
         match task {

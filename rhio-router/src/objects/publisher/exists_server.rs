@@ -1,0 +1,60 @@
+//! Tells a subscriber whether an object that the catalog omits is in the bucket.
+
+use rhio_blobs::bucket::BucketError;
+use rhio_core::catalog::inventory::Observed;
+use rhio_core::id::PublicKey;
+use rhio_core::object::ObjectKey;
+use rhio_core::wire::CloseCode;
+use rhio_net::links::Incoming;
+use rhio_net::protocol::exists;
+use rhio_net::stream::StreamError;
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::ownership::Ownership;
+use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
+use crate::runtime::timeouts::RESPONSE_TIMEOUT;
+
+/// Responds to one request. A refusal or a failed HEAD resets the stream.
+///
+/// # Errors
+/// When the request is invalid, or takes too long.
+pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
+    let Incoming { peer, mut writer, mut reader, .. } = incoming;
+    let responding = async {
+        let frame = reader.next_extension(exists::REQUEST, exists::MAX_REQUEST_LEN).await?;
+        let (bucket, key) = exists::decode(frame.ok_or(StreamError::Truncated)?)?;
+        let Some(publication) = cx.registry.publication(&bucket).filter(|it| it.readership.admits(&peer)) else {
+            writer.reset(CloseCode::Refused);
+            return Ok(());
+        };
+        match is_published(&publication, &key, cx.me).await {
+            Ok(is_published) => {
+                writer.send_extension(exists::RESPONSE, &[u8::from(is_published)]).await?;
+                writer.finish().await;
+            }
+            Err(error) => {
+                debug!(parent: publication.status.span(), %key, %error, "failed to check an object for a subscriber");
+                writer.reset(CloseCode::Unavailable);
+            }
+        }
+        Ok(())
+    };
+    timeout(RESPONSE_TIMEOUT, responding).await.map_err(|_| StreamError::Timeout)?
+}
+
+async fn is_published(publication: &BucketPublication, key: &ObjectKey, me: PublicKey) -> Result<bool, BucketError> {
+    // A key outside the filter must not be disclosed.
+    if !publication.filter.admits(key.as_str()) {
+        return Ok(false);
+    }
+    let object = match publication.bucket.head(key).await {
+        Ok(Some(object)) => object,
+        Ok(None) | Err(BucketError::Unsuitable(_)) => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    // Some replicas are recognised only when the scanner reads them.
+    let observed = publication.inventory_mut().compare(key, object.size, object.modified, &object.etag.0);
+    Ok(Ownership::of(&object, me) != Ownership::Foreign && !matches!(observed, Observed::Foreign))
+}
