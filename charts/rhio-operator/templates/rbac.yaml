@@ -21,6 +21,10 @@ rules:
       - {{ . }}/status
       {{- end }}
     verbs: [patch]
+  # An annotation keeps a refused publication refused through a backup and restore.
+  - apiGroups: [rhio.hiro.io]
+    resources: [replicatedmessagestreams, replicatedobjectstores]
+    verbs: [patch]
   # Server-side apply needs create and patch. The garbage collector does the deleting.
   - apiGroups: [""]
     resources: [services, configmaps, secrets]

@@ -342,6 +342,35 @@ def test_neither_side_of_a_restored_conflict_runs(cluster):
     wait_for_status(namespace, "rms", "narrow", Ready=True)
 
 
+def test_a_refused_publication_that_is_restored_first_stays_refused(cluster):
+    site, _ = lone_site(cluster)
+    namespace = site.namespace
+    narrow = resource("rms", "narrow", streamName=STREAM, subjects=[f"{STREAM}.>"], allow=[SOME_KEY])
+    namespace.apply(service(site), narrow)
+    wait_until_ready(site)
+    backup = publication(STREAM)
+    namespace.apply(backup)
+    annotation = "rhio.hiro.io/conflicts-with"
+
+    def conflict():
+        return namespace.get("rms", STREAM)["metadata"].get("annotations", {}).get(annotation)
+
+    backup["metadata"]["annotations"] = {annotation: wait_for("the annotation", conflict)}
+    for name in (STREAM, "narrow"):
+        namespace.kubectl("delete", "rms", name)
+    namespace.apply(backup)
+    wait_for_status(namespace, "rms", STREAM, state="Invalid", reason="RivalMissing")
+    assert configuration(namespace)["publish"]["nats_subjects"] == []
+
+    namespace.apply(narrow)
+    wait_for_status(namespace, "rms", "narrow", Ready=True)
+    wait_for_status(namespace, "rms", STREAM, reason="Conflict")
+    wait_for("the annotation's new UID", lambda: conflict() != backup["metadata"]["annotations"][annotation])
+    namespace.kubectl("delete", "rms", "narrow")
+    wait_for_status(namespace, "rms", STREAM, Ready=True)
+    wait_for("the annotation to be removed", lambda: not conflict())
+
+
 def test_an_operator_for_one_namespace_has_no_access_to_others(cluster):
     site, other = Site(cluster, "author", buckets=()), cluster.namespace("other")
     operator = Operator(cluster.namespace("operator"), site.namespace)

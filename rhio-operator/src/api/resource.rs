@@ -18,6 +18,10 @@ use super::replication::{
 };
 use super::service::RhioService;
 
+/// The annotation of a refused publication: its rival as `Kind/name`, a space, and its own UID. Unlike the status, it survives a
+/// backup, and the UID then reveals the restore.
+pub const CONFLICT_ANNOTATION: &str = "rhio.hiro.io/conflicts-with";
+
 /// A kind of `rhio.hiro.io/v1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
@@ -122,6 +126,8 @@ pub struct Resource {
     pub version: String,
     /// `metadata.creationTimestamp`
     pub created: Option<Timestamp>,
+    /// The value of [`CONFLICT_ANNOTATION`].
+    pub conflict: Option<String>,
     spec: Value,
     status: Value,
 }
@@ -139,6 +145,7 @@ impl Resource {
             generation: metadata.generation.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
             created: metadata.creation_timestamp.map(|time| time.0),
+            conflict: metadata.annotations.and_then(|mut annotations| annotations.remove(CONFLICT_ANNOTATION)),
             spec: take("spec"),
             status: take("status"),
         })
@@ -155,6 +162,11 @@ impl Resource {
     /// `spec.serviceName`
     pub fn service_name(&self) -> Option<&str> {
         self.spec.get("serviceName")?.as_str()
+    }
+
+    /// If it was restored from a backup: the resource that it conflicted with there.
+    pub fn restored_rival(&self) -> Option<&str> {
+        self.conflict.as_deref()?.split_once(' ').filter(|(_, uid)| *uid != self.uid).map(|(rival, _)| rival)
     }
 
     /// The stored status, or an empty one.

@@ -4,6 +4,7 @@
 
 mod cache;
 mod cluster;
+mod conflicts;
 mod namespace;
 mod objects;
 mod replicas;

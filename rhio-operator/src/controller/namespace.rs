@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cache::Cache;
 use super::cluster::Cluster;
+use super::conflicts::Conflicts;
 use super::objects::Objects;
 use super::replicas::{Daemons, Replicas};
 use super::service::{Service, Shared};
@@ -30,6 +31,7 @@ pub struct Worker {
     cluster: Arc<Cluster>,
     daemons: Arc<Daemons>,
     shared: Shared,
+    conflicts: Conflicts,
     /// By UID.
     services: HashMap<String, Service>,
 }
@@ -51,7 +53,7 @@ impl Worker {
             identities: Identities::default(),
             unassigned: Vec::new(),
         };
-        Self { name, cluster, daemons, shared, services: HashMap::new() }
+        Self { name, cluster, daemons, shared, conflicts: Conflicts::default(), services: HashMap::new() }
     }
 
     /// Runs until the namespace has no resources, and returns its name.
@@ -66,6 +68,7 @@ impl Worker {
             if self.shared.statuses.flush(&resources).await {
                 continue;
             }
+            self.conflicts.flush(&self.cluster, &self.shared.statuses, &resources).await;
             let interval = if last_change.elapsed() < FAST_POLL_PERIOD { FAST_POLL } else { POLL };
             if timeout(interval, self.shared.cache.changed.notified()).await.is_ok() {
                 last_change = Instant::now();

@@ -34,8 +34,8 @@ pub struct Shared {
 pub struct Service {
     replicas: Replicas,
     members: Vec<Member>,
-    /// What `members` was decided on: UIDs with generations, and the unassigned resources.
-    admitted: (Vec<(String, i64)>, Vec<String>),
+    /// What `members` was decided on: UIDs with generations and whether they are restored, and the unassigned resources.
+    admitted: (Vec<(String, i64, bool)>, Vec<String>),
     revision: Option<String>,
     /// Passes in a row that ended in a transient error.
     failures: u32,
@@ -99,7 +99,8 @@ impl Service {
     ) {
         let Shared { statuses, unassigned, .. } = shared;
         let all = resources.iter().map(|resource| &**resource).chain([service]);
-        let input = (all.map(|resource| (resource.uid.clone(), resource.generation)).collect(), unassigned.clone());
+        let identity = |it: &Resource| (it.uid.clone(), it.generation, it.restored_rival().is_some());
+        let input = (all.map(identity).collect(), unassigned.clone());
         if input == self.admitted {
             // Both are ordered by kind and name. The resources have newer statuses.
             return self.members.iter_mut().zip(resources).for_each(|(member, resource)| member.resource = resource);

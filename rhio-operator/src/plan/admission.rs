@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Problem;
 use super::config::{camel_case, document};
 use super::entries::{Entry, LISTS, entries};
-use crate::api::{Configuration, Resource};
+use crate::api::{CONFLICT_ANNOTATION, Configuration, Resource};
 
 /// Largest configuration, in bytes. A ConfigMap holds 1 MiB.
 const MAX_CONFIG: usize = 900 << 10;
@@ -51,7 +51,7 @@ pub struct Standing {
 ///
 /// Of two that conflict, the running one wins: neither a new resource nor an edit displaces one that works. If neither
 /// runs or has won before, both are refused, because a restore from a backup resets their ages. A refused resource stays
-/// out while its rival is invalid, or a typo there would apply the wrong `allow`.
+/// out while its rival is invalid, or a typo there would apply the wrong `allow`. It also stays out if it is restored before its rival.
 pub fn admit(
     service: &Configuration,
     mut resources: Vec<Arc<Resource>>,
@@ -62,7 +62,8 @@ pub fn admit(
     let existing: HashSet<_> = resources.iter().map(ToString::to_string).chain(unassigned.iter().cloned()).collect();
     let undecided = resources.into_iter().map(|resource| {
         let rival = standing(&resource).rival.filter(|rival| existing.contains(rival));
-        match entries(&resource, service) {
+        let missing = resource.restored_rival().filter(|rival| !existing.contains(*rival)).map(rival_missing);
+        match missing.map_or_else(|| entries(&resource, service), Err) {
             Ok(entries) => Member { entries, rival, ..Member::new(resource) },
             Err(problem) => Member { refusal: Some(problem), rival, ..Member::new(resource) },
         }
@@ -94,6 +95,11 @@ pub fn admit(
     // The order of priority changes as resources start, and must not change the file.
     members.sort_by(|a, b| (a.resource.kind, &a.resource.name).cmp(&(b.resource.kind, &b.resource.name)));
     members
+}
+
+fn rival_missing(rival: &str) -> Problem {
+    let remedy = format!("restore that too, or remove the annotation {CONFLICT_ANNOTATION}");
+    Problem::new("RivalMissing", format!("before it was restored, it conflicted with {rival}; {remedy}"))
 }
 
 /// The entries of the members that are not refused.

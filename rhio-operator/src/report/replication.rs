@@ -3,7 +3,7 @@
 use super::daemon::Report;
 use super::entries;
 use super::history::{READY, condition};
-use crate::api::{Kind, ReplicationStatus, Resource, State, Summary};
+use crate::api::{ConditionStatus, Kind, ReplicationStatus, Resource, State, Summary};
 use crate::plan::Problem;
 use crate::plan::admission::{Member, Standing, TIED};
 use crate::plan::entries::Entry;
@@ -23,10 +23,25 @@ pub struct Context<'a> {
 pub fn standing(resource: &Resource, previous: &ReplicationStatus, service: &str) -> Standing {
     let is_current =
         |generation| generation == Some(resource.generation) && previous.service.as_deref() == Some(service);
+    let rival = previous.conflicts_with.clone().filter(|_| is_current(previous.summary.observed_generation));
     Standing {
         is_running: is_current(previous.summary.applied_generation),
-        rival: previous.conflicts_with.clone().filter(|_| is_current(previous.summary.observed_generation)),
+        rival: rival.or_else(|| resource.restored_rival().map(str::to_owned)),
         is_tied: previous.summary.condition(READY).is_some_and(|ready| ready.reason.as_deref() == Some(TIED)),
+    }
+}
+
+/// The [annotation](crate::api::CONFLICT_ANNOTATION) that a resource with this status should have. `exists` looks up `Kind/name`.
+pub fn conflict_annotation(
+    resource: &Resource,
+    status: &ReplicationStatus,
+    exists: impl Fn(&str) -> bool,
+) -> Option<String> {
+    let is_accepted = status.summary.condition("Accepted").is_some_and(|it| it.status == ConditionStatus::True);
+    match &status.conflicts_with {
+        Some(rival) if exists(rival) => Some(format!("{rival} {}", resource.uid)),
+        _ if is_accepted => None,
+        _ => resource.conflict.clone(),
     }
 }
 

@@ -164,6 +164,22 @@ fn neither_side_of_a_restored_conflict_runs_until_it_is_resolved() {
 }
 
 #[test]
+fn a_loser_that_is_restored_before_its_rival_stays_out() {
+    let annotated = |uid| {
+        let mut open = Resource::clone(&stream("open", 0, &["s.a"]));
+        open.conflict = Some(format!("ReplicatedMessageStream/narrow {uid}"));
+        Arc::new(open)
+    };
+    let open = annotated("former-uid");
+    let alone = readmit(&[], std::slice::from_ref(&open));
+    assert!(refusals(&alone)[0].starts_with("open RivalMissing"), "{alone:?}");
+    assert_eq!(accepted(&readmit(&alone, &[stream("narrow", 1, &["s..a"]), open.clone()])).count(), 0);
+    let both = refusals(&readmit(&alone, &[stream("narrow", 1, &["s.a"]), open]));
+    assert!(both.len() == 1 && both[0].starts_with("open Conflict"), "{both:?}");
+    assert_eq!(accepted(&readmit(&[], &[annotated("open")])).count(), 1, "without a restore, the rival was deleted");
+}
+
+#[test]
 fn a_tie_covers_every_resource_in_the_conflict_and_no_other() {
     let chain =
         [stream("a", 0, &["s.a"]), stream("b", 1, &["s.a", "s.c"]), stream("c", 2, &["s.c"]), stream("d", 3, &["s.d"])];
