@@ -147,9 +147,11 @@ async fn outcome<T: Target>(
         (stored, last) = (stored + 1, *seq);
     }
     if missing > 0 {
-        return look(target, burst, (stored, last)).await;
+        (stored, last) = look(target, burst, (stored, last)).await?;
     }
-    if fates.iter().skip(stored).any(|fate| matches!(fate, Some(Fate::Stored(_)))) {
+    // A queue only reveals how many records it has stored. The replies show whether those are the first ones.
+    let (prefix, rest) = fates.split_at(stored);
+    if prefix.contains(&Some(Fate::Dropped)) || rest.iter().any(|fate| matches!(fate, Some(Fate::Stored(_)))) {
         return Err(OutOfPlace.into());
     }
     Ok((stored, last))

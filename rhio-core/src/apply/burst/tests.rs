@@ -30,6 +30,8 @@ struct Stream {
     dice: u64,
     changes: bool,
     late: bool,
+    /// It drops silently, and its records are consumed at once.
+    is_queue: bool,
     /// What it holds: records of ours by their numbers, and 0 for others'.
     held: Vec<u64>,
     /// So many of the last are not stored yet.
@@ -43,7 +45,7 @@ impl Stream {
     fn new(seed: u64, changes: bool) -> Self {
         let dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let (held, answers, bursts) = (vec![0; 3], Vec::new(), Vec::new());
-        Self { dice, changes, late: false, held, under_way: 0, answers, leaderless: 0, bursts }
+        Self { dice, changes, late: false, is_queue: false, held, under_way: 0, answers, leaderless: 0, bursts }
     }
 
     fn draw(&mut self, below: usize) -> usize {
@@ -105,7 +107,7 @@ impl Target for Stream {
             let (stored, answered, told) = match change {
                 Change::None => (true, true, true),
                 Change::Gone { taken, answered, told } => (index < taken, index < answered, told),
-                Change::Late { taken, back } => (index < taken || index >= back, true, true),
+                Change::Late { taken, back } => (index < taken || index >= back, true, !self.is_queue),
             };
             if stored {
                 let seq = self.store(record.position.seq.0);
@@ -143,6 +145,9 @@ impl Target for Stream {
     ) -> Result<Vec<(Position, LocalSeq)>, Displaced> {
         assert_eq!(self.under_way, 0, "it was looked at too early");
         let numbers = after.0..end.0;
+        if self.is_queue {
+            return Ok(records.iter().zip(numbers).map(|(record, at)| (record.position, LocalSeq(at + 1))).collect());
+        }
         let place = |at: u64| (self.held[at as usize], LocalSeq(at + 1));
         let wanted = |(record, seq): (u64, LocalSeq)| {
             let found = records.iter().find(|wanted| wanted.position.seq.0 == record)?;
@@ -179,6 +184,13 @@ fn each_record_is_stored_once_and_in_order_whenever_the_leader_changes() {
 fn a_record_that_was_dropped_before_one_that_is_stored_is_noticed() {
     let mut stream = Stream::new(1, false);
     stream.late = true;
+    let records: Vec<_> = (1..=5).map(|seq| outgoing(seq, 1)).collect();
+    assert_eq!(write_all(&mut stream, &records), Err(Displaced));
+}
+
+#[test]
+fn a_silent_drop_in_a_queue_is_not_taken_for_a_shorter_prefix() {
+    let mut stream = Stream { late: true, is_queue: true, ..Stream::new(1, false) };
     let records: Vec<_> = (1..=5).map(|seq| outgoing(seq, 1)).collect();
     assert_eq!(write_all(&mut stream, &records), Err(Displaced));
 }
