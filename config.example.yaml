@@ -245,7 +245,7 @@
 # ---- Tracing ----------------------------------------------------------------------------------------------------------
 
 # Export traces over OTLP/HTTP. Default: disabled. With tracing on both nodes, one trace covers a message from source to
-# destination; see docs/tracing.md.
+# destination; see docs/operations/tracing.md.
 #tracing:
   # Collector URL; rhio appends /v1/traces.
 #  otlp_endpoint: "http://collector:4318"

@@ -12,13 +12,13 @@ from tools import promtool
 
 
 def known_metrics():
-    """The series that docs/metrics.md promises."""
+    """The series that docs/reference/metrics.md promises."""
     series = set()
-    for line in (ROOT / "docs" / "metrics.md").read_text().splitlines():
+    for line in (ROOT / "docs" / "reference" / "metrics.md").read_text().splitlines():
         row = re.match(r"\| `(rhio_[a-z_]+)(?:\{.*?\})?` \| (\w+)", line)
         if row:
             series |= {row[1] + end for end in (["_bucket", "_sum", "_count"] if row[2] == "histogram" else [""])}
-    check(len(series) > 40, "docs/metrics.md was not understood")
+    check(len(series) > 40, "docs/reference/metrics.md was not understood")
     return series
 
 
@@ -37,7 +37,7 @@ def monitoring(chart, work):
     for r in rule["groups"][0]["rules"]:
         check(
             not unknown_metrics(r["expr"], series),
-            f"{r['alert']}: docs/metrics.md has no {unknown_metrics(r['expr'], series)}",
+            f"{r['alert']}: docs/reference/metrics.md has no {unknown_metrics(r['expr'], series)}",
         )
         check(
             {"summary", "description", "runbook_url"} <= r["annotations"].keys() and "severity" in r["labels"],
@@ -73,7 +73,7 @@ def monitoring(chart, work):
     for expression in expressions:
         check(
             not unknown_metrics(expression, series),
-            f"dashboard: docs/metrics.md has no {unknown_metrics(expression, series)}",
+            f"dashboard: docs/reference/metrics.md has no {unknown_metrics(expression, series)}",
         )
     plain = [
         e.replace("$__rate_interval", "5m").replace("$namespace", ".*").replace("$instance", ".*") for e in expressions
@@ -92,7 +92,7 @@ def monitoring(chart, work):
         "panels of the dashboard lie on one another",
     )
     panels = sum(panel["type"] != "row" for panel in board["panels"])
-    say(f"dashboard: {panels} panels, {len(expressions)} queries, accepted by promtool, all metrics in docs/metrics.md")
+    say(f"dashboard: {panels} panels, {len(expressions)} queries, accepted by promtool, all metrics in docs/reference/metrics.md")
 
 
 def promtool_run(tool, *arguments):

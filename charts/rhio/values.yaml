@@ -340,7 +340,7 @@ prometheusRule:
   # Names of alerts to disable.
   disabled: []
   # Runbook base URL; each alert appends #<alert name in lower case>.
-  runbookUrl: "https://github.com/rhio/rhio/blob/main/docs/operations.md"
+  runbookUrl: "https://github.com/rhio/rhio/blob/main/docs/operations/alerts.md"
   # Label selector for this release's series. Empty: namespace="…",service="…-http", as set by the ServiceMonitor.
   selector: ""
   # Lag threshold for RhioSubscriptionLagging.

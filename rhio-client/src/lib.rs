@@ -1,7 +1,7 @@
 //! Signs an app's messages with a key of its own, publishes them to NATS, and verifies them.
 //!
 //! The payload stays what the app sends, so that every other NATS client reads it as before. What the signature proves, and
-//! to whom, is in `docs/signed-messages.md`. The module `datasets` lists, reads and writes objects through a node, and
+//! to whom, is in `docs/reference/signed-messages.md`. The module `datasets` lists, reads and writes objects through a node, and
 //! `collections` does the same for shared records and votes.
 //!
 //! ```

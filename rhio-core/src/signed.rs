@@ -1,7 +1,7 @@
 //! Messages that an app signs itself, with a key of its own. The payload stays what the app sends. A p2panda header that
 //! covers payload, subject and the app's headers travels in the NATS header [`HEADER`].
 //!
-//! `docs/signed-messages.md` has the layout byte by byte, and what is proved to whom. `tests/vectors/signed-messages.json`
+//! `docs/reference/signed-messages.md` has the layout byte by byte, and what is proved to whom. `tests/vectors/signed-messages.json`
 //! has examples for other languages.
 
 mod demand;

@@ -1,7 +1,7 @@
 # The alerts of the PrometheusRule. The template puts the selector of the release's series in place of SELECTOR and
 # prometheusRule.lagSeconds in place of LAG_SECONDS, and adds runbook_url.
 #
-# A series that is absent is unknown, never zero: see docs/metrics.md. Where a counter may begin with its first event,
+# A series that is absent is unknown, never zero: see docs/reference/metrics.md. Where a counter may begin with its first event,
 # "or (… unless … offset …)" catches that event, which increase() does not see.
 #
 # Replicas of one node share a service. A standby exports no series about publications, subscriptions or peers. A former

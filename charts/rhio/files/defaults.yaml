@@ -162,7 +162,7 @@ prometheusRule:
   annotations: {}
   alertLabels: {}
   disabled: []
-  runbookUrl: https://github.com/rhio/rhio/blob/main/docs/operations.md
+  runbookUrl: https://github.com/rhio/rhio/blob/main/docs/operations/alerts.md
   selector: ''
   lagSeconds: 300
   extraRules: []

@@ -211,7 +211,7 @@ causes! {
     NotConnected: "peer-not-connected" =>
         "There is no connection to the peer.",
         "check that the peer is running, that its address is correct (an entry in 'nodes' overrides an invite's), and \
-         that firewalls allow its UDP port (docs/troubleshooting.md)";
+         that firewalls allow its UDP port (docs/operations/troubleshooting.md)";
     NoAddress: "peer-no-address" =>
         "No address is known for the peer.",
         "add 'endpoints' to the peer's entry in 'nodes', or enable discovery (docs/guides/discovery-and-relays.md)";
@@ -250,7 +250,7 @@ causes! {
     Forked: "author-forked" =>
         "The author signed two conflicting versions of one log.",
         "check whether two processes use the author's key, or its NATS was restored from a backup; if neither, stop \
-         trusting that key; the evidence is at /api/v1/forks, and this clears after 7 days (docs/operations.md)";
+         trusting that key; the evidence is at /api/v1/forks, and this clears after 7 days (docs/operations/alerts.md)";
     ConnectionLost: "peer-connection-lost" =>
         "The connection to the peer was lost.",
         "rhio reconnects automatically; if this repeats, check the network between the nodes";
@@ -259,7 +259,7 @@ causes! {
         "rhio retries automatically; if this repeats, check the network between the nodes";
     Violation: "peer-violation" =>
         "The peer sent data that violates the protocol or fails verification.",
-        "the data was rejected; check the peer's version and log (docs/operations.md)";
+        "the data was rejected; check the peer's version and log (docs/operations/alerts.md)";
     NoSocket: "udp-not-bound" =>
         "The UDP port for peer connections is not bound.",
         "check that no other process uses the UDP port, then restart rhio";

@@ -1,4 +1,4 @@
-//! What is counted besides the entries of [`status`](crate::status). `docs/metrics.md` names every metric.
+//! What is counted besides the entries of [`status`](crate::status). `docs/reference/metrics.md` names every metric.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, exponential_buckets,

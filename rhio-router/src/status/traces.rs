@@ -2,7 +2,7 @@
 //!
 //! A batch's trace is named by its operation's hash ([`ids`]), so nothing is sent between nodes for it. The author emits
 //! the root span, others name it as the parent of theirs. There is no span per message. While tracing is off, every call
-//! here is one branch. `docs/tracing.md` says what the spans mean.
+//! here is one branch. `docs/operations/tracing.md` says what the spans mean.
 
 mod ids;
 

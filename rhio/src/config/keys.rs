@@ -75,7 +75,7 @@ pub const KEYS: &[(&str, &[KeyInfo])] = &[
         text("log_format", "`text`", "`text`, or `json` for one object per line."),
         text("access", "`known`",
             "Who may read a publication without `allow`: `known` (those in `nodes`) or `open` (any node with this `network_id`)."),
-        yaml("tracing", "none", "Enables [tracing](../tracing.md)."),
+        yaml("tracing", "none", "Enables [tracing](../operations/tracing.md)."),
         text("tracing.otlp_endpoint", "required", "OTLP/HTTP collector."),
         text("tracing.sample", "`1.0`", "Share of batches to trace."),
         yaml("tracing.headers", "none", "Headers for the collector, such as `Authorization`."),

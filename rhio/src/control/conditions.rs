@@ -1,5 +1,5 @@
 //! Collects the conditions that need an operator or lose data while the node keeps running. Each one makes health `Degraded`;
-//! none makes the node unready. `docs/troubleshooting.md` lists them, with what clears each.
+//! none makes the node unready. `docs/operations/troubleshooting.md` lists them, with what clears each.
 
 use std::sync::{Mutex, PoisonError};
 

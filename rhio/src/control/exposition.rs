@@ -1,4 +1,4 @@
-//! The answer of `/metrics`, in Prometheus's text format. `docs/metrics.md` says what each one means.
+//! The answer of `/metrics`, in Prometheus's text format. `docs/reference/metrics.md` says what each one means.
 //!
 //! Counters and histograms of [`Metrics`](rhio_router::Metrics) are given out as they are. Everything that the status
 //! tells as well comes from there, read at the moment of asking, so that both say the same.

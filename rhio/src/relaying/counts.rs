@@ -1,4 +1,4 @@
-//! What a relay counts. `docs/metrics.md` says what each one means.
+//! What a relay counts. `docs/reference/metrics.md` says what each one means.
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 

@@ -9,7 +9,7 @@ const HEADER: &str = "\
 
 An error code identifies why something waits or fails. It appears as `code` and `last_error_code` in the HTTP API, as the `code` label in
 metrics and as the `code` field in logs. Codes are stable; message texts are not. To search by symptom, see
-[troubleshooting](../troubleshooting.md).
+[troubleshooting](../operations/troubleshooting.md).
 
 | Code | Meaning | Remedy |
 | --- | --- | --- |

@@ -130,7 +130,7 @@ fn pages_named_in_source_exist() {
 /// The chart builds each `runbook_url` from the page and the alert's name.
 #[test]
 fn every_alert_has_a_runbook() {
-    let (path, page) = (root().join("charts/rhio/files/alerts.yaml"), root().join("docs/operations.md"));
+    let (path, page) = (root().join("charts/rhio/files/alerts.yaml"), root().join("docs/operations/alerts.md"));
     let rules = std::fs::read_to_string(&path).expect("the alerts");
     let alerts = rules.lines().filter_map(|line| line.strip_prefix("- alert: "));
     let all: Vec<_> = alerts.map(|alert| (&*path, &*page, format!("#{}", alert.to_lowercase()))).collect();

@@ -106,7 +106,7 @@ async fn every_metric_is_documented_and_every_documented_one_is_there() {
     publish(&a, "s.x", &[], "1").await;
     publish(&b, "t.x", &[], "1").await;
     a.s3().bucket("from").put("k", b"v".to_vec()).await;
-    let text = include_str!("../../../../docs/metrics.md");
+    let text = include_str!("../../../../docs/reference/metrics.md");
     let documented: BTreeSet<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("| `rhio_"))
