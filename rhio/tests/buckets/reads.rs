@@ -86,6 +86,30 @@ async fn an_unlisted_object_is_not_deleted_after_the_author_has_lost_its_state()
 }
 
 #[tokio::test]
+async fn an_empty_bucket_deletes_nothing_after_the_author_has_lost_its_state() {
+    let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
+    common::expect_outages(&mut b);
+    b.rhio.allow_text("has not confirmed the delete");
+    put(&a, "out", "only", "copy").await;
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &["only"]).await;
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    delete(&a, "out", "only").await;
+    let heads = || proxy.count(|asked| asked.method == "HEAD" && asked.path.ends_with("/only"));
+    let before = heads();
+    a.start().await;
+    eventually!(SOON, "the delete to be refused and retried", {
+        assert_eq!(keys(&b, "inbox").await, ["only"]);
+        heads() >= before + 3
+    });
+
+    put(&a, "out", "other", "the bucket is there").await;
+    wait_for_keys(&b, "inbox", &["other"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn objects_arrive_from_listings_without_etags_and_are_read_once() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
     proxy.set(|asked| match asked.is_listing() {

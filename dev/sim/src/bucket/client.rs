@@ -84,11 +84,20 @@ pub async fn head(cx: &Cx, key: &ObjectKey) -> Result<Option<Object>, Failed> {
     request(cx, move |w| w.sites[site].bucket.get(&key).cloned()).await
 }
 
-/// Whether the peer has an object of its own under a key.
+/// Whether the peer has an object of its own under a key. A bucket that looks empty proves nothing.
 pub async fn exists(cx: &Cx, conn: &Connection, key: &ObjectKey) -> Result<bool, Failed> {
     conn.check().map_err(|_| Failed::Lost)?;
-    let (author, key) = (conn.peer, key.clone());
-    request(cx, move |w| w.sites[author].bucket.get(&key).is_some_and(|object| object.origin.is_none())).await
+    let author = conn.peer;
+    let head = |key: ObjectKey| {
+        request(cx, move |w| w.sites[author].bucket.get(&key).is_some_and(|object| object.origin.is_none()))
+    };
+    if head(key.clone()).await? {
+        return Ok(true);
+    }
+    if request(cx, move |w| w.sites[author].bucket.iter().next().is_none()).await? {
+        return Err(Failed::Unavailable);
+    }
+    head(key.clone()).await
 }
 
 /// Writes what an entry says, as an object of its author's. Returns the bucket's name for it.

@@ -16,7 +16,7 @@ use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 
-/// Responds to one request. A refusal or a failed HEAD resets the stream.
+/// Responds to one request. A refusal or an inconclusive check resets the stream.
 ///
 /// # Errors
 /// When the request is invalid, or takes too long.
@@ -29,8 +29,9 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
             writer.reset(CloseCode::Refused);
             return Ok(());
         };
-        match is_published(&publication, &key, cx.me).await {
-            Ok(is_published) => {
+        match check(&publication, &key, cx.me).await {
+            Ok(None) => writer.reset(CloseCode::Unavailable),
+            Ok(Some(is_published)) => {
                 writer.send_extension(exists::RESPONSE, &[u8::from(is_published)]).await?;
                 writer.finish().await;
             }
@@ -42,6 +43,28 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
         Ok(())
     };
     timeout(RESPONSE_TIMEOUT, responding).await.map_err(|_| StreamError::Timeout)?
+}
+
+/// `None` while the bucket looks empty, as an unmounted one does. Like the scanner, this needs two HEADs without the object,
+/// and proof between them that the bucket is there.
+async fn check(publication: &BucketPublication, key: &ObjectKey, me: PublicKey) -> Result<Option<bool>, BucketError> {
+    if is_published(publication, key, me).await? {
+        return Ok(Some(true));
+    }
+    if !has_objects(publication).await? {
+        return Ok(None);
+    }
+    is_published(publication, key, me).await.map(Some)
+}
+
+async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketError> {
+    let known = publication.inventory().keys().next().cloned();
+    if let Some(known) = known
+        && matches!(publication.bucket.head(&known).await, Ok(Some(_)))
+    {
+        return Ok(true);
+    }
+    Ok(!publication.bucket.list(None).await?.objects.is_empty())
 }
 
 async fn is_published(publication: &BucketPublication, key: &ObjectKey, me: PublicKey) -> Result<bool, BucketError> {
