@@ -45,6 +45,9 @@ const MAX_CATCH_UPS: (usize, usize) = (256, 64);
 const CATCH_UP_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle session frees its compression history after this long.
 const HISTORY_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The operations and payload bytes at which a [group](ServedLog::is_grouped) is full.
+const MAX_GROUP_OPERATIONS: usize = 64;
+const MAX_GROUP_BYTES: u64 = 256 * 1024;
 
 pub fn catch_ups() -> Quotas {
     Quotas::new(MAX_CATCH_UPS.0, MAX_CATCH_UPS.1)
@@ -66,6 +69,9 @@ pub struct EncodedBatch {
     /// What the frame carries for each message. Empty for a catalog.
     pub selected: Vec<Selected>,
 }
+
+/// An operation and its batch.
+pub type Prepared = (Arc<Operation>, EncodedBatch);
 
 /// One subscriber's view of a log. Each kind of log implements it.
 pub trait ServedLog: Send + Sync {
@@ -116,6 +122,19 @@ pub trait ServedLog: Send + Sync {
     ) -> impl Future<Output = Result<(), CloseCode>> + Send;
 
     fn payload_reader(&self) -> Self::PayloadReader;
+    /// Whether loading and sending cost round trips, which consecutive operations should share. Otherwise a backlog of small
+    /// operations would grow faster than it is sent.
+    fn is_grouped(&self) -> bool {
+        false
+    }
+    /// These operations are loaded next.
+    fn prefetch(
+        &self,
+        _payloads: &mut Self::PayloadReader,
+        _operations: &[&Operation],
+    ) -> impl Future<Output = Result<(), SessionError>> + Send {
+        async { Ok(()) }
+    }
     /// Reads an operation's payloads and verifies them. A replica passes the author's signed `omission`.
     fn load(
         &self,
@@ -132,7 +151,7 @@ pub trait ServedLog: Send + Sync {
         None
     }
     /// The subscriber's part of operation `next`, if a session that began at `connected` may send it from memory.
-    fn cached(&self, _next: OpSeq, _connected: Instant) -> Option<(Arc<Operation>, EncodedBatch)> {
+    fn cached(&self, _next: OpSeq, _connected: Instant) -> Option<Prepared> {
         None
     }
 
@@ -140,8 +159,8 @@ pub trait ServedLog: Send + Sync {
     fn resumed(&self, _next: OpSeq) -> impl Future<Output = Result<(), SessionError>> + Send {
         async { Ok(()) }
     }
-    /// A batch is about to be written to the connection.
-    fn sending(&self, _: &Operation, _: &[Selected]) -> impl Future<Output = Result<(), SessionError>> + Send {
+    /// These batches are about to be written to the connection.
+    fn sending(&self, _group: &[Prepared]) -> impl Future<Output = Result<(), SessionError>> + Send {
         async { Ok(()) }
     }
     /// An operation has been written to the connection, starting at `begun`.
@@ -318,10 +337,15 @@ impl<S: ServedLog> ServerSession<'_, S> {
             let step = self.session().step(head, cached.is_some().then_some(next));
             match step {
                 Step::Ring(_) => {
-                    let Some((operation, batch)) = cached else { continue };
+                    let mut group = Vec::from_iter(cached);
+                    while let Some(next) = self.next_in_group(group.iter().map(|(operation, _)| &**operation), head)
+                        && let Some(prepared) = self.source.cached(next, connected)
+                    {
+                        group.push(prepared);
+                    }
                     catch_up = None;
                     writer.set_priority(LIVE_PRIORITY);
-                    self.deliver(writer, &operation, batch, begun).await?;
+                    self.deliver(writer, group, begun).await?;
                 }
                 Step::Log(seq) => {
                     writer.set_priority(S::PRIORITY);
@@ -329,7 +353,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                         Some(open) => open,
                         None => self.open(writer, seq).await?,
                     };
-                    catch_up = self.send_commit(writer, open).await?;
+                    catch_up = self.send_commits(writer, open, head).await?;
                 }
                 Step::Wait => {
                     catch_up = None;
@@ -372,45 +396,92 @@ impl<S: ServedLog> ServerSession<'_, S> {
         Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _share: share })
     }
 
-    /// Sends the next commit's operations; `None` when the read has to be reopened.
-    async fn send_commit(
+    /// The operation after a group, if it may join it.
+    fn next_in_group<'o>(&self, group: impl Iterator<Item = &'o Operation>, head: Option<Head>) -> Option<OpSeq> {
+        let head = head.filter(|_| self.source.is_grouped())?;
+        let (mut count, mut bytes, mut next) = (0, 0, None);
+        for operation in group {
+            count += 1;
+            bytes += operation.body().content.amount().bytes;
+            next = Some(operation.seq().next());
+        }
+        next.filter(|next| *next <= head.seq && count < MAX_GROUP_OPERATIONS && bytes < MAX_GROUP_BYTES)
+    }
+
+    /// Sends the next commit's operations, and those that join their group; `None` when the read has to be reopened.
+    async fn send_commits(
         &self,
         writer: &mut FrameWriter,
         mut open: CatchUp<S::PayloadReader>,
+        head: Option<Head>,
     ) -> Result<Option<CatchUp<S::PayloadReader>>, SessionError> {
-        let Some(stored) = open.reader.next().await? else { return Ok(None) };
-        for (index, operation) in stored.operations(&self.cx.state)?.into_iter().enumerate() {
-            if operation.seq() < open.next {
-                continue;
+        let mut group = Vec::new();
+        'commits: while let Some(stored) = open.reader.next().await? {
+            for (index, operation) in stored.operations(&self.cx.state)?.into_iter().enumerate() {
+                if operation.seq() < open.next {
+                    continue;
+                }
+                if operation.seq() > open.next {
+                    // Pruned meanwhile. Reopening reports it to the subscriber.
+                    break 'commits;
+                }
+                open.next = operation.seq().next();
+                group.push((operation, stored.commit.omission(index).cloned()));
+                if self.next_in_group(group.iter().map(|(operation, _)| operation), head).is_none() {
+                    self.load_and_deliver(writer, &mut open.payloads, std::mem::take(&mut group)).await?;
+                }
             }
-            if operation.seq() > open.next {
-                // Pruned meanwhile. Reopening reports it to the subscriber.
-                return Ok(None);
+            if group.is_empty() {
+                return Ok(Some(open));
             }
-            let begun = Instant::now();
-            let batch = self.source.load(&mut open.payloads, &operation, stored.commit.omission(index)).await?;
-            self.deliver(writer, &operation, batch, begun).await?;
-            open.next = operation.seq().next();
         }
-        Ok(Some(open))
+        self.load_and_deliver(writer, &mut open.payloads, group).await?;
+        Ok(None)
+    }
+
+    /// Sends stored operations with their omissions, up to the first one that fails to load.
+    async fn load_and_deliver(
+        &self,
+        writer: &mut FrameWriter,
+        payloads: &mut S::PayloadReader,
+        stored: Vec<(Operation, Option<Bytes>)>,
+    ) -> Result<(), SessionError> {
+        let begun = Instant::now();
+        let operations: Vec<_> = stored.iter().map(|(operation, _)| operation).collect();
+        self.source.prefetch(payloads, &operations).await?;
+        let (mut group, mut loaded) = (Vec::new(), Ok(()));
+        for (operation, omission) in stored {
+            let batch = self.source.load(payloads, &operation, omission.as_ref()).await;
+            loaded = batch.map(|batch| group.push((Arc::new(operation), batch)));
+            if loaded.is_err() {
+                break;
+            }
+        }
+        self.deliver(writer, group, begun).await.and(loaded)
     }
 
     async fn deliver(
         &self,
         writer: &mut FrameWriter,
-        operation: &Operation,
-        batch: EncodedBatch,
+        group: Vec<Prepared>,
         begun: Instant,
     ) -> Result<(), SessionError> {
-        self.source.sending(operation, &batch.selected).await?;
-        // Recorded first, because the acknowledgement may arrive before the write returns.
-        self.session().sent(operation.seq());
-        // No total timeout: a low-bandwidth link may take long.
-        writer.send_batch(self.connection, batch.frame).await?;
-        self.source.status().sent(batch.count);
-        self.source.sent(operation, &self.peer, begun, batch.count);
-        self.flow().sent(operation.seq(), writer.written());
-        tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout.into())
+        self.source.sending(&group).await?;
+        for (index, (operation, batch)) in group.into_iter().enumerate() {
+            // Access may have been revoked during the wait for capacity.
+            if index > 0 && !self.source.admits(&self.peer) {
+                return Err(SessionError::Refused(CloseCode::Refused));
+            }
+            // Recorded first, because the acknowledgement may arrive before the write returns.
+            self.session().sent(operation.seq());
+            // No total timeout: a low-bandwidth link may take long.
+            writer.send_batch(self.connection, batch.frame).await?;
+            self.source.status().sent(batch.count);
+            self.source.sent(&operation, &self.peer, begun, batch.count);
+            self.flow().sent(operation.seq(), writer.written());
+            tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout)?;
+        }
+        Ok(())
     }
 
     async fn wait_for_capacity(&self) {

@@ -122,3 +122,23 @@ async fn a_purged_job_that_a_restore_brings_back_is_not_acknowledged() {
     assert_recovers(&a).await;
     finish(a, b).await;
 }
+
+#[tokio::test]
+async fn a_backlog_of_small_batches_shares_one_sent_record() {
+    let (mut a, mut b) = queue().await;
+    a.start().await;
+    for count in 1..=10 {
+        publish(&a, "s.x", &[], "job").await;
+        eventually!(SOON, "the job to be signed", counted(&a, "rhio_sealed_messages_total").await >= f64::from(count));
+    }
+    let client = a.client().await;
+    let mut writes = client.subscribe("$RHIO.*.sent.>").await.unwrap();
+    // A round trip, after which the server has the subscription.
+    async_nats::jetstream::new(client.clone()).query_account().await.unwrap();
+    b.start().await;
+    wait_for_records(&b, "S", 10).await;
+    assert_recovers(&a).await;
+    writes.drain().await.unwrap();
+    assert_eq!(futures_util::StreamExt::count(writes).await, 1);
+    finish(a, b).await;
+}

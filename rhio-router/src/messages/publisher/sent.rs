@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use rhio_core::id::{OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::Operation;
 use rhio_core::record::Position;
-use rhio_core::select::Selected;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::{StatePattern, StateSubject};
 use rhio_nats::state::{Note, StateError, StateStore};
@@ -21,6 +19,7 @@ use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::records;
 use crate::replication::format1;
+use crate::replication::server::Prepared;
 use crate::status::diagnostic::ErrorCode;
 
 /// Write conflicts after which the pull ends. Another pull of the same subscriber causes them.
@@ -137,12 +136,19 @@ impl SentStore {
         self.update(|sent| sent.resume(next, &self.wanted, self.is_only_reader)).await
     }
 
-    /// Records a batch. It must not be sent before this succeeds.
-    pub async fn add(&self, operation: &Operation, selected: &[Selected]) -> Result<(), StateError> {
+    /// Records consecutive batches. None may be sent before this succeeds.
+    pub async fn add(&self, group: &[Prepared]) -> Result<(), StateError> {
         let first = self.source.polled_first().unwrap_or(SourceSeq(0));
-        let payloads = self.wanted.payloads(operation, selected, first);
-        let add = |sent: &mut Sent| sent.add(operation, &payloads, first);
-        if operation.seq().0 > 0 && payloads.iter().all(|payload| *payload == Payload::Unwanted) {
+        let mut batches = Vec::new();
+        let mut is_urgent = false;
+        for (operation, batch) in group {
+            let payloads = self.wanted.payloads(operation, &batch.selected, first);
+            is_urgent |= operation.seq().0 == 0 || payloads.iter().any(|payload| *payload != Payload::Unwanted);
+            batches.push((operation, payloads));
+        }
+        let add =
+            |sent: &mut Sent| batches.iter().for_each(|(operation, payloads)| sent.add(operation, payloads, first));
+        if !is_urgent {
             // It can wait for the next write. The first one is stored to show that this peer reads the log.
             self.current.send_modify(|sent| add(Arc::make_mut(sent)));
             return Ok(());

@@ -29,7 +29,7 @@ use crate::messages::publication::lineage::Returned;
 use crate::messages::publication::live_log::{LiveLog, LogProgress};
 use crate::messages::publication::{Logs, Publication};
 use crate::replication::readership::Readership;
-use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, ServedLog};
+use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, Prepared, ServedLog};
 use crate::replication::session_error::SessionError;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
@@ -67,6 +67,14 @@ pub struct ServedMessages {
     dropped: Mutex<Option<(SourceSeq, Instant)>>,
     /// Set for a queue.
     sent: Option<SentStore>,
+}
+
+/// Reads the records of consecutive operations.
+pub struct Payloads {
+    history: Option<History>,
+    returned: Option<ReplicaReader>,
+    /// The records of the operations that are loaded next.
+    prefetched: Vec<SourceRecord>,
 }
 
 impl ServedMessages {
@@ -232,7 +240,7 @@ impl ServedMessages {
 
 impl ServedLog for ServedMessages {
     type Watch = (watch::Receiver<LogProgress>, watch::Receiver<Logs>);
-    type PayloadReader = (Option<History>, Option<ReplicaReader>);
+    type PayloadReader = Payloads;
     const PRIORITY: i32 = CATCH_UP_PRIORITY;
 
     fn status(&self) -> &EntryStatus {
@@ -288,19 +296,30 @@ impl ServedLog for ServedMessages {
         // A narrower filter reads less; a wider one must not read what the log does not cover.
         let wanted = self.selection.filter();
         let filter = if self.filter.covers(wanted) { wanted } else { &self.filter };
-        (self.source.as_ref().map(|source| source.history(filter)), None)
+        let history = self.source.as_ref().map(|source| source.history(filter));
+        Payloads { history, returned: None, prefetched: Vec::new() }
+    }
+
+    /// A queue is read by request, and what is sent of it is stored first.
+    fn is_grouped(&self) -> bool {
+        self.sent.is_some()
+    }
+
+    async fn prefetch(&self, payloads: &mut Payloads, operations: &[&Operation]) -> Result<(), SessionError> {
+        let Some(history) = &mut payloads.history else { return Ok(()) };
+        let entries: Vec<_> = operations.iter().flat_map(|operation| operation.records()).copied().collect();
+        payloads.prefetched = history.records(&entries, |position| self.selection.is_below_floors(position)).await?;
+        Ok(())
     }
 
     async fn load(
         &self,
-        (history, returned): &mut Self::PayloadReader,
+        Payloads { returned, prefetched, .. }: &mut Payloads,
         operation: &Operation,
         _: Option<&Bytes>,
     ) -> Result<EncodedBatch, SessionError> {
-        let mut records = match history {
-            Some(history) => history.records(operation.records(), |p| self.selection.is_below_floors(p)).await?,
-            None => Vec::new(),
-        };
+        let listed = prefetched.partition_point(|record| record.position.seq <= operation.through().seq);
+        let mut records: Vec<_> = prefetched.drain(..listed).collect();
         self.add_returned(returned, operation, &mut records).await?;
         // The stream was read under the subscriber's filter, so what it does not want looks as if it were gone.
         let mut selected = self.selection.select(operation, &records);
@@ -328,7 +347,7 @@ impl ServedLog for ServedMessages {
     }
 
     /// The ring holds the bytes that were hashed, so they need no verification.
-    fn cached(&self, next: OpSeq, connected: Instant) -> Option<(Arc<Operation>, EncodedBatch)> {
+    fn cached(&self, next: OpSeq, connected: Instant) -> Option<Prepared> {
         let live = self.live.as_ref()?;
         live.note_sent(next);
         let recent = live.sendable(next, connected)?;
@@ -346,9 +365,9 @@ impl ServedLog for ServedMessages {
         Ok(Box::pin(sent.resume(next)).await?)
     }
 
-    async fn sending(&self, operation: &Operation, selected: &[Selected]) -> Result<(), SessionError> {
+    async fn sending(&self, group: &[Prepared]) -> Result<(), SessionError> {
         let Some(sent) = &self.sent else { return Ok(()) };
-        Ok(Box::pin(sent.add(operation, selected)).await?)
+        Ok(Box::pin(sent.add(group)).await?)
     }
 
     fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count) {
