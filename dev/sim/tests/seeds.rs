@@ -54,6 +54,11 @@ fn every_object_arrives_as_it_was_signed_and_never_goes_back_whatever_goes_wrong
 }
 
 #[test]
+fn a_second_process_does_not_delete_a_later_version() {
+    assert!(run(About::HeldBuckets, 3680, None, false).problems.is_empty());
+}
+
+#[test]
 fn readers_have_from_each_other_what_the_author_lets_them_whatever_goes_wrong() {
     all_is_well(About::Holders, 700);
 }

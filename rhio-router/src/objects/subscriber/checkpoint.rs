@@ -154,6 +154,7 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
 /// Recovers the catalog and its checkpoint, and advertises the catalog to peers.
 pub async fn load(destination: &Destination) -> Result<(FollowedBucket, Option<Opened>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
+    destination.freshness.reset().await;
     if subscription.takes_pins() {
         subscription.pins.load(&cx.state).await?;
     }

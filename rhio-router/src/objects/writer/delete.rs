@@ -60,6 +60,7 @@ pub async fn delete(destination: &Destination, key: &ObjectKey, stop: &Cancellat
         if was_read && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(WriteError::CONCURRENT);
         }
+        destination.check_freshness().await?;
         // This is the last safe point to stop: an abandoned DELETE could remove the next version.
         if stop.is_cancelled() {
             return Err(WriteError::Superseded);

@@ -9,6 +9,8 @@ use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tokio::sync::Semaphore;
 
+use super::error::WriteError;
+use super::freshness::Freshness;
 use crate::objects::context::Context;
 use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
@@ -26,6 +28,7 @@ pub struct Destination {
     bucket: Arc<dyn Bucket>,
     /// `None` without high availability.
     pub fence: Option<Fence>,
+    pub freshness: Freshness,
     pub hashes: HashCache,
     pub side_files: SideFiles,
     pub quota: Quota,
@@ -61,6 +64,7 @@ impl Destination {
             subscription,
             bucket,
             fence,
+            freshness: Freshness::default(),
             hashes,
             side_files,
             quota,
@@ -73,6 +77,14 @@ impl Destination {
 
     pub fn bucket(&self) -> &dyn Bucket {
         &*self.bucket
+    }
+
+    /// Fails if an object that was just inspected may be newer than this process's catalog. A fence rules that out.
+    pub async fn check_freshness(&self) -> Result<(), WriteError> {
+        if self.fence.is_some() {
+            return Ok(());
+        }
+        Box::pin(self.freshness.check(&self.cx.state, &self.subscription.held)).await
     }
 }
 

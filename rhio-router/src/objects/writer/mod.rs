@@ -11,6 +11,7 @@ pub mod destination;
 pub mod download;
 pub mod error;
 pub mod fetcher;
+pub mod freshness;
 pub mod inspect;
 pub mod multipart;
 pub mod multipart_checkpoint;

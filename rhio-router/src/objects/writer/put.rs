@@ -167,6 +167,7 @@ impl<'a> ObjectWriter<'a> {
         let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
         self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
         if replaces {
+            destination.check_freshness().await?;
             self.content.replaces(&object);
         }
         Ok(match action {

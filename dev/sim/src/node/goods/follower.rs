@@ -1,6 +1,7 @@
 //! Follows an author's catalog: receives its operations, lets objects land, and notes what is settled.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use rhio_core::catalog::followed::{Append, Followed, Outlook};
@@ -89,7 +90,7 @@ async fn session(cx: &Cx, nats: &Nats, author: NodeId) -> Result<(), End> {
     let held = load(cx, &copied(nats, key, broken)).await?;
     let provider = cx.with(|w| w.config.catalog_provider(cx.node, author));
     let conn = Connection::dial(cx, provider).await?;
-    let landing = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken };
+    let landing = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, received: Rc::default() };
     let mut run = FollowRun {
         cx: cx.clone(),
         nats: nats.clone(),
@@ -345,6 +346,7 @@ impl FollowRun {
 
     /// Takes note of what has ended. Returns whether anything has.
     fn finished(&mut self) -> bool {
+        self.landing.received.set(self.held.copy().map(|copy| (copy.log(), self.held.plan.received())));
         let mut all = Vec::new();
         for (key, flight) in &mut self.in_flight {
             all.extend(ended(&mut flight.job).map(|outcome| (key.clone(), flight.task.clone(), outcome)));

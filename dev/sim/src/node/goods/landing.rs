@@ -1,8 +1,13 @@
 //! Brings one object here, or removes one.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::{Before, Outcome, Task};
-use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::id::{BlobHash, LogId, PublicKey};
+use rhio_core::log::commit::Commit;
+use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
 use rhio_policy::bucket::{
     BucketCapabilities, Check, Evidence, Existing, Observations, Origin, PutAction, WriteAttempts,
@@ -13,6 +18,7 @@ use crate::config::Broken;
 use crate::exec::Cx;
 use crate::model::bucket::{Condition, Object, Version};
 use crate::network::Connection;
+use crate::node::store::catalog_copy_subject;
 
 /// What the tasks of a session share.
 #[derive(Clone)]
@@ -21,6 +27,8 @@ pub struct Fetcher {
     pub conn: Connection,
     pub author: PublicKey,
     pub broken: Option<Broken>,
+    /// The catalog, and how many of its entries this process has stored or loaded.
+    pub received: Rc<Cell<Option<(LogId, u64)>>>,
 }
 
 /// Runs a decision of [`rhio_policy::bucket`], and answers its checks from the object.
@@ -56,6 +64,19 @@ impl Fetcher {
         if client::exists(&self.cx, &self.conn, key).await? { Err(Failed::Conflict) } else { Ok(()) }
     }
 
+    /// Fails if the stored catalog has entries that this process lacks.
+    fn check_freshness(&self) -> Result<(), Failed> {
+        let Some((log, received)) = self.received.get() else { return Ok(()) };
+        let subject = catalog_copy_subject(self.author, log);
+        let last = self.cx.with(|w| {
+            let commits = w.sites[self.cx.node].state.from(0).filter(|message| *message.subject == *subject);
+            commits.max_by_key(|message| message.seq).map(|message| message.payload.clone())
+        });
+        let last = last.and_then(|payload| Commit::decode(payload).expect("a commit").operations.pop());
+        let stored = last.map_or(0, |raw| Operation::read_stored(raw).expect("an operation").after().items);
+        if stored > received { Err(Failed::Conflict) } else { Ok(()) }
+    }
+
     /// Does a task. `here` is the key of another object of ours that has the same content.
     pub async fn work(&self, task: &Task, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
         match task {
@@ -64,6 +85,7 @@ impl Fetcher {
                 if let Some(object) = client::head(&self.cx, key).await?
                     && decide(&object, None, |evidence| self.existing(&object, None).on_delete(key, evidence))
                 {
+                    self.check_freshness()?;
                     client::delete(&self.cx, key, object.etag).await?;
                 }
                 Ok(Outcome::Done)
@@ -118,7 +140,7 @@ impl Fetcher {
     async fn compare(&self, put: &Put, before: Before, object: &Object) -> Result<Option<Outcome>, Failed> {
         let existing = self.existing(object, Some(put));
         Ok(match decide(object, Some(put.hash), |evidence| existing.on_put(put.size, before, evidence)) {
-            PutAction::Overwrite | PutAction::Repair => None,
+            PutAction::Overwrite | PutAction::Repair => self.check_freshness().map(|()| None)?,
             PutAction::Conflict => Some(Outcome::Kept),
             PutAction::Keep | PutAction::Confirm => Some(Outcome::Done),
             PutAction::Adopt | PutAction::UpdateMetadata => {
