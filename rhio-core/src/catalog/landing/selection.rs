@@ -4,6 +4,7 @@
 //! selection, and the unselected entries whose objects are stored. A replay under another selection converts it.
 
 use std::fmt::Debug;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -75,6 +76,10 @@ pub(super) struct Selection {
     /// During a replay: the checkpoint's `stored`, and its selector if that is another one.
     restored: (Progress, Option<Arc<dyn Selector>>),
 }
+
+// `Plan` was released with these auto traits, which `dyn Selector` lacks. A selector is never modified.
+impl UnwindSafe for Selection {}
+impl RefUnwindSafe for Selection {}
 
 impl Selection {
     pub fn selects(&self, key: &ObjectKey) -> bool {
