@@ -127,6 +127,15 @@ pub struct Audit {
     pub local: u64,
 }
 
+/// The destination's last sequence when each kind of removal was last observed. A message can be written and removed before its
+/// delta arrives, so a delta that starts earlier has to be checked although the stream has not changed since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Removals {
+    of_oldest: u64,
+    of_any: u64,
+    is_trim_due: bool,
+}
+
 /// What one destination stores of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
@@ -137,6 +146,9 @@ pub struct Coverage {
     /// The destination's order differs from the source's.
     is_unordered: bool,
     audit: Option<Audit>,
+    /// Deltas do not outlive the process.
+    #[serde(skip)]
+    removals: Removals,
 }
 
 impl Coverage {
@@ -183,6 +195,12 @@ impl Coverage {
         if delta.created != now.created {
             return self.move_to(delta.head);
         }
+        if !delta.stored.is_empty() {
+            self.removals.is_trim_due |= self.local < self.removals.of_oldest;
+            if self.local < self.removals.of_any {
+                self.request_audit();
+            }
+        }
         (self.head, self.local) = (mark(delta.head), delta.local);
         self.stored = self.stored.union(&delta.stored);
         self.stored.keep_highest(MAX_RANGES);
@@ -193,19 +211,27 @@ impl Coverage {
 
     /// Compares the destination with how it was. Returns whether it has dropped its oldest messages: see [`Self::trim`].
     pub fn observe(&mut self, now: Extent) -> bool {
-        let before = self.extent.replace(now).unwrap_or(Extent { created: now.created, first: 1, ..Extent::default() });
+        let empty = Extent { created: now.created, first: 1, ..Extent::default() };
+        let mut before = self.extent.replace(now).unwrap_or(empty);
         if now.created != before.created || now.last < before.last.max(self.local) {
             self.reset();
-            return false;
+            self.removals = Removals::default();
+            before = empty;
         }
-        if now.is_work_queue || now.removed() == before.removed() || self.stored.is_empty() {
-            return false;
+        if !now.is_work_queue && now.removed() != before.removed() {
+            let is_replacement = now.replaces && now.messages >= before.messages;
+            if self.is_unordered || now.holes() > 0 && !is_replacement {
+                self.removals.of_any = now.last;
+                if !self.stored.is_empty() {
+                    self.request_audit();
+                }
+            }
+            if now.first != before.first {
+                self.removals.of_oldest = now.last;
+                self.removals.is_trim_due = true;
+            }
         }
-        let is_replacement = now.replaces && now.messages >= before.messages;
-        if self.is_unordered || now.holes() > 0 && !is_replacement {
-            self.request_audit();
-        }
-        now.first != before.first
+        std::mem::take(&mut self.removals.is_trim_due) && !self.stored.is_empty()
     }
 
     /// The oldest message that is left has this source sequence; `None` when none is left.
@@ -265,6 +291,29 @@ mod tests {
         assert_eq!(*coverage.stored(), (1..16).into());
         coverage.move_to(head(2));
         assert!(coverage.stored().is_empty() && coverage.audit() == Some(Audit::default()));
+    }
+
+    #[test]
+    fn a_removal_that_is_observed_before_its_delta_still_counts() {
+        let late = Delta { after: head(4), head: head(5), local: 13, stored: (11..14).into(), ..Delta::default() };
+        for (now, trims, audits) in
+            [(extent(1, 13, 13), false, false), (extent(12, 13, 2), true, false), (extent(1, 13, 12), false, true)]
+        {
+            let mut coverage = synced(extent(1, 10, 10));
+            coverage.observe(now);
+            coverage.audited((now.first..11).into(), true);
+            coverage.apply(&late, &now);
+            assert_eq!((coverage.observe(now), coverage.audit().is_some()), (trims, audits), "{now:?}");
+            assert!(!coverage.observe(now));
+        }
+    }
+
+    #[test]
+    fn a_destination_that_overflows_before_the_first_delta_is_trimmed() {
+        let (mut coverage, now) = (Coverage::default(), extent(2, 3, 2));
+        assert!(!coverage.observe(now));
+        coverage.apply(&Delta { head: head(0), local: 3, stored: (1..4).into(), ..Delta::default() }, &now);
+        assert!(coverage.observe(now));
     }
 
     #[test]
