@@ -130,11 +130,16 @@ impl Connection {
     /// Whether the peer has a capability. Waits for its list, which takes at most one round trip after the handshake;
     /// `false` when the connection ends first or the list is overdue.
     pub async fn supports(&self, capability: &str) -> bool {
+        self.try_supports(capability).await == Some(true)
+    }
+
+    /// Like [`Self::supports`], but `None` without the list: for safeguards that only an older release may go without.
+    pub async fn try_supports(&self, capability: &str) -> Option<bool> {
         tokio::select! {
             biased;
-            capabilities = self.capabilities.wait() => capabilities.contains(capability),
-            _ = self.closed() => false,
-            () = tokio::time::sleep_until(self.established + CAPABILITIES_TIMEOUT) => false,
+            capabilities = self.capabilities.wait() => Some(capabilities.contains(capability)),
+            _ = self.closed() => None,
+            () = tokio::time::sleep_until(self.established + CAPABILITIES_TIMEOUT) => None,
         }
     }
 

@@ -37,9 +37,8 @@ pub async fn notify(
     (author, pull): (&Connection, &mut FrameWriter),
 ) -> Result<(), ApplyError> {
     let (_, Some(through)) = state.record::<Mark>(&records::skipped(log, filter)).await? else { return Ok(()) };
-    if author.supports(skipped::CAPABILITY).await {
-        return within(RESPONSE_TIMEOUT, pull.send_extension(skipped::NOTICE, &skipped::encode(through.into()))).await;
+    if !author.try_supports(skipped::CAPABILITY).await.ok_or(PeerTimeout)? {
+        return Ok(());
     }
-    // Only an older release goes without the notice, not an author whose capabilities are overdue.
-    author.capabilities().map(drop).ok_or(PeerTimeout.into())
+    within(RESPONSE_TIMEOUT, pull.send_extension(skipped::NOTICE, &skipped::encode(through.into()))).await
 }

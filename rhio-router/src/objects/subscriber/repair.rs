@@ -54,6 +54,8 @@ impl<'a> Repairs<'a> {
         let is_idle = |Expected { key, log, entry, .. }: &Expected| {
             catalog.copy().map(CatalogCopy::log) == Some(*log)
                 && catalog.plan.progress().contains(*entry)
+                // Only a transfer has the author confirm such a delete.
+                && !catalog.plan.is_omitted(key)
                 && !is_busy(key)
                 && !self.running.contains_key(key)
         };

@@ -20,12 +20,12 @@ use super::inspect::Inspection;
 pub async fn confirm_omitted(destination: &Destination, remote_key: &ObjectKey) -> Result<(), WriteError> {
     let subscription = &destination.subscription;
     let is_direct = subscription.provider() == Some(subscription.author);
-    let unconfirmed = WriteError::Retry("the author has not confirmed the delete");
+    let unconfirmed = || WriteError::Retry("the author has not confirmed the delete");
     let Some(author) = destination.cx.replication.links.get(&subscription.author) else {
-        return if is_direct { Err(unconfirmed) } else { Ok(()) };
+        return if is_direct { Err(unconfirmed()) } else { Ok(()) };
     };
-    if !author.supports(exists::CAPABILITY).await {
-        return author.capabilities().map(drop).ok_or(unconfirmed);
+    if !author.try_supports(exists::CAPABILITY).await.ok_or_else(unconfirmed)? {
+        return Ok(());
     }
     let exchange = async {
         let (mut writer, mut reader) = stream::open(&author).await?;
@@ -35,7 +35,7 @@ pub async fn confirm_omitted(destination: &Destination, remote_key: &ObjectKey) 
     match patiently(&author, exchange).await?.as_deref() {
         Ok([0]) => Ok(()),
         Ok(_) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
-        Err(_) => Err(unconfirmed),
+        Err(_) => Err(unconfirmed()),
     }
 }
 

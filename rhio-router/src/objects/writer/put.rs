@@ -166,8 +166,10 @@ impl<'a> ObjectWriter<'a> {
             .await?;
         let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
         self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
-        if replaces {
+        if action.is_destructive() {
             destination.check_freshness().await?;
+        }
+        if replaces {
             self.content.replaces(&object);
         }
         Ok(match action {

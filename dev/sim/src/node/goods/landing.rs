@@ -139,8 +139,12 @@ impl Fetcher {
     /// Settles a put against the object at its key. `None` when that is to be overwritten.
     async fn compare(&self, put: &Put, before: Before, object: &Object) -> Result<Option<Outcome>, Failed> {
         let existing = self.existing(object, Some(put));
-        Ok(match decide(object, Some(put.hash), |evidence| existing.on_put(put.size, before, evidence)) {
-            PutAction::Overwrite | PutAction::Repair => self.check_freshness().map(|()| None)?,
+        let action = decide(object, Some(put.hash), |evidence| existing.on_put(put.size, before, evidence));
+        if action.is_destructive() {
+            self.check_freshness()?;
+        }
+        Ok(match action {
+            PutAction::Overwrite | PutAction::Repair => None,
             PutAction::Conflict => Some(Outcome::Kept),
             PutAction::Keep | PutAction::Confirm => Some(Outcome::Done),
             PutAction::Adopt | PutAction::UpdateMetadata => {
