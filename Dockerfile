@@ -20,7 +20,7 @@ WORKDIR /src
 # Cargo.lock would not hold, but builds nothing of it. It gets an empty library in place of its programs.
 FROM rust AS sources
 COPY . .
-RUN set -e; for manifest in */Cargo.toml dev/*/Cargo.toml; do \
+RUN set -e; for manifest in */Cargo.toml crates/*/Cargo.toml dev/*/Cargo.toml; do \
         crate=${manifest%/*}; \
         if [ ! -d "$crate/src" ]; then \
             sed -i '/^\[\[/,/^$/d' "$manifest"; \
@@ -33,10 +33,10 @@ RUN set -e; for manifest in */Cargo.toml dev/*/Cargo.toml; do \
 # Cargo.lock has changed. Tools that do this exist; they would be one more thing to build and to trust.
 FROM sources AS manifests
 RUN set -e; \
-    find ./*/src -type f ! -path './*/src/lib.rs' ! -path './*/src/main.rs' -delete; \
-    find ./*/src -mindepth 1 -type d -empty -delete; \
-    for library in ./*/src/lib.rs; do : > "$library"; done; \
-    for program in ./*/src/main.rs; do echo 'fn main() {}' > "$program"; done
+    find ./*/src ./crates/*/src -type f ! -path './*/src/lib.rs' ! -path './*/src/main.rs' -delete; \
+    find ./*/src ./crates/*/src -mindepth 1 -type d -empty -delete; \
+    for library in ./*/src/lib.rs ./crates/*/src/lib.rs; do : > "$library"; done; \
+    for program in ./*/src/main.rs ./crates/*/src/main.rs; do echo 'fn main() {}' > "$program"; done
 
 FROM rust AS build
 # The programs, each in the package of its name. A package that is new here needs its code in .dockerignore, too.
@@ -49,7 +49,7 @@ RUN for program in ${PROGRAMS}; do set -- "$@" --package "$program"; done; \
 # The code itself. Cargo goes by times of change, and the empty files above were compiled after these were written.
 COPY --from=sources /src .
 RUN set -e; \
-    find ./*/src -name '*.rs' -exec touch {} +; \
+    find ./*/src ./crates/*/src -name '*.rs' -exec touch {} +; \
     for program in ${PROGRAMS}; do set -- "$@" --package "$program" --bin "$program"; done; \
     cargo build --release --locked --offline "$@"; \
     mkdir -p /image/bin /image/state; \

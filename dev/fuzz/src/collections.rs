@@ -7,8 +7,8 @@ use rhio_core::json::check_integers;
 use rhio_crdt::{Definition, Delta, DeltaId, EntityState, Op, Resolver, Seen, SignedDelta, Write, plan};
 use serde_json::Value;
 
-const DELTAS: &str = include_str!("../../../rhio-crdt/tests/vectors/deltas.jsonl");
-const DERIVED: &str = include_str!("../../../rhio-crdt/tests/vectors/derived.txt");
+const DELTAS: &str = include_str!("../../../crates/crdt/tests/vectors/deltas.jsonl");
+const DERIVED: &str = include_str!("../../../crates/crdt/tests/vectors/derived.txt");
 
 static GENUINE: LazyLock<Vec<Delta>> =
     LazyLock::new(|| DELTAS.lines().map(|line| SignedDelta::peek(line.as_bytes()).expect("a vector")).collect());

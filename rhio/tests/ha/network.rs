@@ -1,6 +1,6 @@
 //! Reaching the leader through a Service that also routes to standbys and to stopped replicas.
 
-#[path = "../../../rhio-net/tests/failover/balancer.rs"]
+#[path = "../../../crates/net/tests/failover/balancer.rs"]
 mod balancer;
 
 use std::net::SocketAddr;

@@ -6,20 +6,20 @@ use std::path::{Path, PathBuf};
 /// The crates that are looked at: those of the program, and what tests and measurements stand on.
 const CRATES: [&str; 20] = [
     "rhio-core",
-    "rhio-failpoint",
+    "crates/failpoint",
     "rhio-identity",
     "rhio-policy",
-    "rhio-collections",
-    "rhio-crdt",
+    "crates/collections",
+    "crates/crdt",
     "rhio-proof",
-    "rhio-nats",
-    "rhio-net",
+    "crates/nats",
+    "crates/net",
     "rhio-blobs",
-    "rhio-router",
+    "crates/router",
     "rhio",
     "rhio-client",
-    "rhio-key",
-    "rhio-operator",
+    "crates/key",
+    "crates/operator",
     "dev/testkit",
     "dev/daemon-fixtures",
     "dev/sim",
@@ -201,9 +201,9 @@ fn the_layers_of_the_router_import_only_lower_ones() {
         "replication" => 2,
         "runtime" => 3,
         "status" | "settings" => 4,
-        other => panic!("rhio-router/src/{other} belongs to no layer"),
+        other => panic!("crates/router/src/{other} belongs to no layer"),
     };
-    for (from, imported) in between_folders(&imports("rhio-router")).iter().filter(|(from, _)| from.len() == 1) {
+    for (from, imported) in between_folders(&imports("crates/router")).iter().filter(|(from, _)| from.len() == 1) {
         imported.iter().for_each(|to| assert!(layer(from) < layer(to), "{from:?} must not import {to:?}"));
     }
 }

@@ -96,7 +96,9 @@ fn every_event_has_a_code_and_is_in_the_reference() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
     for (name, _) in crate::ALLOWED {
-        sources(&root.join(name).join("src"), &mut files);
+        let internal = root.join("crates").join(name.trim_start_matches("rhio-"));
+        let folder = if internal.is_dir() { internal } else { root.join(name) };
+        sources(&folder.join("src"), &mut files);
     }
     let is_snake_case = |code: &str| code.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     let (mut rows, mut wrong) = (BTreeSet::new(), Vec::new());

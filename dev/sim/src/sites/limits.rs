@@ -28,15 +28,15 @@ mod tests {
     fn the_limits_are_the_daemons() {
         let seconds = |ms: u64| format!("Duration::from_secs({})", ms / 1000);
         let all = [
-            ("rhio-net/src/links.rs", "MAX_LINKS", MAX_LINKS.to_string()),
-            ("rhio-net/src/links.rs", "MAX_COMPANY", MAX_COMPANY.to_string()),
-            ("rhio-net/src/links/guests.rs", "MAX_GUESTS", MAX_GUESTS.to_string()),
-            ("rhio-net/src/gossip.rs", "PACE", format!("Duration::from_millis({STEP})")),
-            ("rhio-net/src/gossip.rs", "RATE", format!("{} * 1024", GOSSIP_RATE / 1024)),
-            ("rhio-net/src/gossip.rs", "PER_FRAME", FRAME_COST.to_string()),
-            ("rhio-net/src/claiming.rs", "APART", seconds(ADVERTISE_INTERVAL)),
-            ("rhio-router/src/messages/publisher/redirect.rs", "CHECK_INTERVAL", seconds(REDIRECT_INTERVAL)),
-            ("rhio-router/src/replication/source_selection.rs", "IDLE_TIMEOUT", seconds(IDLE_TIMEOUT)),
+            ("crates/net/src/links.rs", "MAX_LINKS", MAX_LINKS.to_string()),
+            ("crates/net/src/links.rs", "MAX_COMPANY", MAX_COMPANY.to_string()),
+            ("crates/net/src/links/guests.rs", "MAX_GUESTS", MAX_GUESTS.to_string()),
+            ("crates/net/src/gossip.rs", "PACE", format!("Duration::from_millis({STEP})")),
+            ("crates/net/src/gossip.rs", "RATE", format!("{} * 1024", GOSSIP_RATE / 1024)),
+            ("crates/net/src/gossip.rs", "PER_FRAME", FRAME_COST.to_string()),
+            ("crates/net/src/claiming.rs", "APART", seconds(ADVERTISE_INTERVAL)),
+            ("crates/router/src/messages/publisher/redirect.rs", "CHECK_INTERVAL", seconds(REDIRECT_INTERVAL)),
+            ("crates/router/src/replication/source_selection.rs", "IDLE_TIMEOUT", seconds(IDLE_TIMEOUT)),
         ];
         for (file, name, value) in all {
             let source = std::fs::read_to_string(format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();

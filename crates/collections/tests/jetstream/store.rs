@@ -110,7 +110,7 @@ async fn restricted(options: NatsOptions, limits: &str, permissions: &str) -> (N
 
 #[tokio::test]
 async fn the_documented_permissions_suffice_in_an_account_that_requires_max_bytes() {
-    let page = include_str!("../../../docs/reference/permissions.md");
+    let page = include_str!("../../../../docs/reference/permissions.md");
     let section = page.split("### Collections").nth(1).unwrap();
     let documented = section.split("```text").nth(1).unwrap().split("```").next().unwrap();
     let general =

@@ -2,7 +2,7 @@
 //!
 //! It drops what is more and takes the next, and does not say how many it allows. But that is the same for all its streams. So it
 //! is tried where no app listens: the state stream is sent messages that it refuses, faster than it can do that
-//! ([0018](../../../docs/decisions/0018-bursts-for-replicated-streams.md)).
+//! ([0018](../../../../docs/decisions/0018-bursts-for-replicated-streams.md)).
 
 use std::time::Duration;
 

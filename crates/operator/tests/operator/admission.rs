@@ -64,7 +64,7 @@ fn every_optional_field_reaches_a_configuration_that_the_daemon_accepts() {
 
 #[test]
 fn the_example_in_the_guide_is_accepted() {
-    let guide = include_str!("../../../docs/guides/operator.md").replace("<public key of lisbon>", PEER);
+    let guide = include_str!("../../../../docs/guides/operator.md").replace("<public key of lisbon>", PEER);
     let example = guide.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     let mut resources = example.split("---\n").map(|document| {
         let manifest: Value = serde_saphyr::from_str(document).unwrap();
