@@ -196,8 +196,9 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use parking_lot::Mutex;
     use tracing_subscriber::EnvFilter;
 
     use super::*;
@@ -224,7 +225,7 @@ mod tests {
             tracing::warn!(target: "netwatch::udp", "j");
             tracing::error!(target: "netlink_proto::connection", "k");
         });
-        let text = String::from_utf8(lines.lock().unwrap().clone()).unwrap();
+        let text = String::from_utf8(lines.lock().clone()).unwrap();
         text.lines().filter_map(|line| line.chars().next_back()).collect()
     }
 
@@ -232,7 +233,7 @@ mod tests {
 
     impl std::io::Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap().extend_from_slice(bytes);
+            self.0.lock().extend_from_slice(bytes);
             Ok(bytes.len())
         }
 
@@ -256,7 +257,7 @@ mod tests {
             tracing::warn!(parent: &other, code = "b", "two");
             tracing::warn!(parent: &hostile, code = "c", "three");
         });
-        let text = String::from_utf8(lines.lock().unwrap().clone()).unwrap();
+        let text = String::from_utf8(lines.lock().clone()).unwrap();
         assert!(!text.contains("hunter2") && !text.contains('\u{9b}'), "{text}");
         assert_eq!(text.lines().count(), 3, "{text}");
         text.lines().map(str::to_owned).collect()

@@ -1,9 +1,10 @@
 //! The handle of one collection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rhio_core::id::PublicKey;
 use rhio_crdt::{Definition, EntityState, Seen, Write};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
@@ -151,7 +152,7 @@ impl Collections {
         }
         if is_changed {
             let handles = running.iter().map(|(name, running)| (name.clone(), running.collection.clone()));
-            *self.registry.write().unwrap_or_else(PoisonError::into_inner) = handles.collect();
+            *self.registry.write() = handles.collect();
             self.names.send_replace(names);
         }
     }
@@ -168,12 +169,12 @@ impl Collections {
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     /// The collection with this name.
     pub fn get(&self, name: &str) -> Option<Collection> {
-        self.registry.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+        self.registry.read().get(name).cloned()
     }
 
     /// The names of the collections. It also notifies when one is redefined.

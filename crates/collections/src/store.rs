@@ -8,7 +8,9 @@
 //! | | `rhio-index.C.<random>.checkpoint` | the checkpoint |
 //! | `KV_rhio_C` | `$KV.rhio_C.<escaped id>` | the resolved view |
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use bytes::Bytes;
 use rhio_core::headers;
@@ -153,13 +155,12 @@ impl Store {
         let view = open(view, "resolved view", Layout::Bucket).await?;
         let deltas = open(deltas, "deltas", Layout::Log).await?;
         let index = open(index, "index", Layout::Table).await?;
-        *self.0.streams.write().unwrap_or_else(PoisonError::into_inner) =
-            Some(Arc::new(Streams { deltas, index, view }));
+        *self.0.streams.write() = Some(Arc::new(Streams { deltas, index, view }));
         Ok(())
     }
 
     fn streams(&self) -> Result<Arc<Streams>, StoreError> {
-        let streams = self.0.streams.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let streams = self.0.streams.read().clone();
         streams.ok_or_else(|| StoreError::new(ServerFault::Missing, "the collection's streams are not open yet"))
     }
 

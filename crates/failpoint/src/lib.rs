@@ -21,7 +21,9 @@ pub fn setting(_name: &str) -> Option<u64> {
 #[cfg(debug_assertions)]
 pub fn hit(name: &str) {
     use std::collections::HashMap;
-    use std::sync::{Mutex, OnceLock, PoisonError};
+    use std::sync::OnceLock;
+
+    use parking_lot::Mutex;
 
     /// Passes that are left, and whether the last one panics.
     static POINTS: OnceLock<Mutex<HashMap<String, (u64, bool)>>> = OnceLock::new();
@@ -32,7 +34,7 @@ pub fn hit(name: &str) {
         };
         Mutex::new(std::env::var("RHIO_FAILPOINTS").unwrap_or_default().split(',').filter_map(point).collect())
     });
-    let mut points = points.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut points = points.lock();
     let Some((left, panics)) = points.get_mut(name) else { return };
     *left = left.saturating_sub(1);
     if *left == 0 {

@@ -1,8 +1,9 @@
 //! What the server has said against us lately. Whoever asks through the library gets no answer then, and learns here why.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::fault::{Complaint, ServerFault};
 use crate::raw::connection::{Denied, Operation};
@@ -27,17 +28,17 @@ impl Complaints {
         if denied.operation == Operation::Subscribe && subject.starts_with(prefix.as_bytes()) {
             self.is_deaf.store(true, Ordering::Relaxed);
         }
-        *self.denied.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), denied.text.clone()));
+        *self.denied.lock() = Some((Instant::now(), denied.text.clone()));
     }
 
     /// Notes whether the servers refuse our credentials, in their words.
     pub fn refused(&self, words: Option<&str>) {
-        *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = words.map(ToOwned::to_owned);
+        *self.refused.lock() = words.map(ToOwned::to_owned);
     }
 
     /// What the servers said when they refused our credentials, as long as they do.
     pub fn refusal(&self) -> Option<String> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.refused.lock().clone()
     }
 
     /// Whether answers can't arrive any more; says it once.
@@ -54,7 +55,7 @@ impl Complaints {
         if let Some(words) = self.refusal() {
             return Complaint::Refused(words).into();
         }
-        let denied = self.denied.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let denied = self.denied.lock().clone();
         match denied {
             Some((at, words)) if fault == ServerFault::Silent && at.elapsed() < EXPLAINS => {
                 Complaint::Denied(words).into()

@@ -3,23 +3,26 @@
 use std::error::Error as StdError;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::client::Client;
 use super::complaints::Complaints;
 use super::fault::{is_crowded, is_refusal};
 use super::inbound::Inbound;
 pub use super::raw::connect::ConnectError;
+use async_nats::rustls;
+use async_nats::{Auth, AuthError, ClientError, ConnectErrorKind, ConnectOptions, Event, Server, ServerError};
+use data_encoding::BASE64URL_NOPAD;
+use rhio_core::secret::Secret;
+
 use super::raw::connection::Denied;
 use super::raw::exchange::Pool;
 use super::raw::servers::Servers;
 use super::raw::{auth, handshake, tls};
 use super::settings::{Credentials, Endpoint, Nats, Tls, Transport};
-use async_nats::rustls;
-use async_nats::{Auth, AuthError, ClientError, ConnectErrorKind, ConnectOptions, Event, Server, ServerError};
-use data_encoding::BASE64URL_NOPAD;
-use rhio_core::secret::Secret;
 
 /// Longest wait between two attempts to reconnect.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -258,7 +261,7 @@ impl Watch {
 
     fn state(&self) -> MutexGuard<'_, WatchState> {
         // Nothing in here is left half done by a panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn is_short_lived(&self) -> bool {

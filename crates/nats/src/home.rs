@@ -2,9 +2,10 @@
 //! JetStream domain. What is certain of a server next door is not certain there: messages may get lost on the way while
 //! the next ones arrive, and it may be started anew without our connection being lost.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -42,7 +43,7 @@ struct Server {
 impl Home {
     fn known(&self) -> MutexGuard<'_, Known> {
         // Nothing in here is left half done by a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Its id, another one after every restart, as it was when it was asked last; `None` if it has never answered.

@@ -1,10 +1,11 @@
 //! Shares the requests for a stream's info among its publications, its subscriptions and its health check.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{Info, Stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ struct StreamPolls {
 
 impl Polls {
     fn streams(&self) -> MutexGuard<'_, HashMap<String, StreamPolls>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn with<T>(&self, name: &str, access: impl FnOnce(&mut StreamPolls) -> T) -> T {

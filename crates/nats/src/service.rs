@@ -1,9 +1,10 @@
 //! A NATS service (micro API): requests that this node answers, discovery under `$SRV`, and calls to such a service.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::headers;
 use rhio_core::subject::Filter;
 use rhio_core::text::visible;
@@ -124,7 +125,7 @@ struct Stats {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Service {

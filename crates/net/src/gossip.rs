@@ -6,9 +6,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_core::address_book::Listener;
 use rhio_core::claims::{MAX_TOLD, Told};
 use rhio_core::id::PublicKey;
@@ -80,7 +81,7 @@ struct Guest<'a> {
 
 impl Drop for Guest<'_> {
     fn drop(&mut self) {
-        let mut begun = self.gossip.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut begun = self.gossip.begun.lock();
         if let Some(count) = begun.get_mut(&self.peer) {
             *count -= 1;
         }
@@ -187,7 +188,7 @@ impl Gossip {
     }
 
     fn admit(&self, peer: PublicKey) -> Option<Guest<'_>> {
-        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut begun = self.begun.lock();
         let count = begun.entry(peer).or_default();
         (*count < MAX_OF_PEER).then(|| {
             *count += 1;

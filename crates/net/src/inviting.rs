@@ -2,11 +2,12 @@
 //! it tell, and dials whom authors name. What is kept and who is told what, [`Invitations`] decides.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::invitation::{Invitation, Invitations, SignedInvitation};
@@ -63,7 +64,7 @@ impl Inviting {
     }
 
     fn here(&self) -> MutexGuard<'_, HashMap<PublicKey, usize>> {
-        self.here.lock().unwrap_or_else(PoisonError::into_inner)
+        self.here.lock()
     }
 
     /// A conversation begins. It ends when what is returned goes.
@@ -73,7 +74,7 @@ impl Inviting {
     }
 
     fn known(&self) -> MutexGuard<'_, Invitations> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Keeps up with where this node is, and forgets what is over, until stopped.

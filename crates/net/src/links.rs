@@ -12,10 +12,11 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
+use parking_lot::{Mutex, RwLock};
 use rhio_core::id::PublicKey;
 use rhio_core::policy::Readers;
 use rhio_core::wire::CloseCode;
@@ -232,7 +233,7 @@ impl Links {
     /// Replaces the directory, closes connections that it no longer admits, and dials those that it wants.
     pub fn set_directory(&self, directory: Directory) {
         // First the rule, then the connections: who is closed out may be back at once.
-        *self.inner.directory.write().unwrap_or_else(PoisonError::into_inner) = directory.clone();
+        *self.inner.directory.write() = directory.clone();
         self.inner.network.set_max_rate(directory.max_rate);
         for (peer, links) in self.lock_live().iter() {
             let rate = directory.max_rates.get(peer).copied();
@@ -244,7 +245,7 @@ impl Links {
 
     /// Replaces all addresses that became known in one way.
     pub fn learn(&self, origin: Origin, addresses: BTreeMap<PublicKey, Vec<SocketAddr>>) {
-        let is_new = self.inner.learnt.write().unwrap_or_else(PoisonError::into_inner).replace(origin, addresses);
+        let is_new = self.inner.learnt.write().replace(origin, addresses);
         if is_new {
             self.inner.changed.send_modify(|version| *version += 1);
         }
@@ -253,7 +254,7 @@ impl Links {
     /// Where a node may be: as configured, then as learnt.
     fn endpoints(&self, peer: &PublicKey) -> Vec<NodeEndpoint> {
         let mut endpoints = self.read_directory().nodes.get(peer).cloned().unwrap_or_default();
-        let learnt = self.inner.learnt.read().unwrap_or_else(PoisonError::into_inner).of(peer);
+        let learnt = self.inner.learnt.read().of(peer);
         let learnt = learnt.into_iter().map(|(address, _)| NodeEndpoint::from(address));
         let new: Vec<_> = learnt.filter(|endpoint| !endpoints.contains(endpoint)).collect();
         endpoints.extend(new);
@@ -328,7 +329,7 @@ impl Links {
                 peer,
                 known: known.contains(&peer),
                 addresses: endpoints.iter().map(ToString::to_string).collect(),
-                learnt: self.inner.learnt.read().unwrap_or_else(PoisonError::into_inner).of(&peer),
+                learnt: self.inner.learnt.read().of(&peer),
                 wanted: directory.wanted.contains(&peer),
                 live: best.map(|link| Live::of(&link.connection, link.dialled, link.since)),
                 record,
@@ -381,14 +382,14 @@ impl Links {
 
     /// Whether a peer has refused this node lately.
     pub fn is_refused_by(&self, peer: &PublicKey) -> bool {
-        let refusals = self.inner.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusals = self.inner.refusals.lock();
         refusals.get(&(*peer, TurnedAway::ByPeer)).is_some_and(|(_, last)| last.elapsed() < REPEAT)
     }
 
     /// Returns whether it is time to log it again.
     fn note_refusal(&self, peer: PublicKey, refusal: TurnedAway) -> bool {
         self.inner.counters.refused(refusal);
-        let mut refusals = self.inner.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.inner.refusals.lock();
         refusals.retain(|_, (_, last)| last.elapsed() < REPEAT);
         let (now, count) = (Instant::now(), refusals.len());
         match refusals.entry((peer, refusal)) {
@@ -408,16 +409,16 @@ impl Links {
         }
     }
 
-    fn read_directory(&self) -> std::sync::RwLockReadGuard<'_, Directory> {
-        self.inner.directory.read().unwrap_or_else(PoisonError::into_inner)
+    fn read_directory(&self) -> parking_lot::RwLockReadGuard<'_, Directory> {
+        self.inner.directory.read()
     }
 
-    fn lock_live(&self) -> std::sync::MutexGuard<'_, HashMap<PublicKey, Vec<Link>>> {
-        self.inner.live.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_live(&self) -> parking_lot::MutexGuard<'_, HashMap<PublicKey, Vec<Link>>> {
+        self.inner.live.lock()
     }
 
-    fn lock_records(&self) -> std::sync::MutexGuard<'_, PeerRecords> {
-        self.inner.records.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_records(&self) -> parking_lot::MutexGuard<'_, PeerRecords> {
+        self.inner.records.lock()
     }
 
     /// A connection is over.

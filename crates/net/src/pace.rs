@@ -1,7 +1,8 @@
 //! A limit to how fast something is sent.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::priority::{Priority, WriteQueue};
 
@@ -25,7 +26,7 @@ pub(crate) struct Limit {
 
 impl Limit {
     fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pace.lock()
     }
 
     /// Changes the rate, in bytes per second; `None` for no limit.

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::whereabouts::is_usable;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ impl Place {
     /// Finds out what the configured names stand for, unless that was done lately.
     pub async fn look(&self) {
         let is_known = {
-            let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+            let named = self.named.lock();
             named.as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE)
         };
         if self.configured.is_empty() || is_known {
@@ -54,7 +54,7 @@ impl Place {
             }
             Err(_) => None,
         };
-        let mut named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut named = self.named.lock();
         // A name server that is away has moved nobody.
         let found = found.or_else(|| named.take().map(|(before, _)| before)).unwrap_or_default();
         *named = Some((found, Instant::now()));
@@ -64,16 +64,16 @@ impl Place {
     pub fn seen(&self, by: PublicKey, at: SocketAddr) {
         // Anybody could have packets sent anywhere that way.
         if self.links.known().contains(&by) && is_usable(&at) {
-            self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert(by, at);
+            self.seen.lock().insert(by, at);
         }
     }
 
     /// Its addresses, the likeliest first: what somebody has said, then where others see it, then what the machine knows.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let named = self.named.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let named = self.named.lock().clone();
         let named = named.map(|(found, _)| found).unwrap_or_default();
         let mut counts: BTreeMap<SocketAddr, usize> = BTreeMap::new();
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let seen = self.seen.lock().clone();
         seen.values().for_each(|address| *counts.entry(*address).or_default() += 1);
         let mut seen: Vec<_> = counts.into_iter().collect();
         seen.sort_by_key(|(address, count)| (Reverse(*count), *address));

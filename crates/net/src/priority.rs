@@ -5,9 +5,10 @@
 
 #![expect(clippy::indexing_slicing, reason = "arrays have one element per priority")]
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Turns that higher priorities may take while a lower one waits.
@@ -46,7 +47,7 @@ impl Drop for Head<'_> {
 
 impl WriteQueue {
     fn skipped(&self) -> MutexGuard<'_, [Option<u32>; 3]> {
-        self.skipped.lock().unwrap_or_else(PoisonError::into_inner)
+        self.skipped.lock()
     }
 
     /// The resource may have become available.

@@ -1,11 +1,11 @@
 //! Tracks every connection of the node, so that they can be closed together.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use iroh::TransportAddr;
 use iroh::endpoint::{Connection, ConnectionError, VarInt, WeakConnectionHandle};
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::wire::CloseCode;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +28,7 @@ struct State {
 
 impl Registry {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Tracks a connection without keeping it open.

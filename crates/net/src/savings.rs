@@ -1,7 +1,9 @@
 //! Counts the bytes that a peer did not have to send.
 
 use std::ops::AddAssign;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// How bytes were saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ pub struct Savings(Arc<Mutex<Saved>>);
 impl Savings {
     /// Counts bytes that did not cross the link.
     pub fn add(&self, method: Method, bytes: u64) {
-        let mut saved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = self.0.lock();
         match method {
             Method::Compression => saved.compression += bytes,
             Method::Delta => saved.delta += bytes,
@@ -50,6 +52,6 @@ impl Savings {
 
     /// The totals so far.
     pub fn get(&self) -> Saved {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }

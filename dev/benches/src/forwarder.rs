@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
@@ -73,8 +74,8 @@ pub fn bytes(datagrams: &[Datagram]) -> u64 {
     datagrams.iter().map(|datagram| datagram.bytes as u64).sum()
 }
 
-fn lock(record: &Mutex<Record>) -> std::sync::MutexGuard<'_, Record> {
-    record.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(record: &Mutex<Record>) -> parking_lot::MutexGuard<'_, Record> {
+    record.lock()
 }
 
 async fn any_port() -> anyhow::Result<UdpSocket> {

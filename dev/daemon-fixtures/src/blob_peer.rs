@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use iroh::endpoint::{RecvStream, SendStream, VarInt};
 use p2panda_core::SigningKey;
+use parking_lot::Mutex;
 use rhio_blobs::bucket::folder::FolderRoot;
 use rhio_blobs::bucket::{Bucket, Condition, Content, Labels};
 use rhio_blobs::hashing::Hasher;
@@ -163,7 +164,7 @@ impl Blob {
     async fn response(&self, request: &BlobRequest) -> Vec<u8> {
         let sent = Kept::default();
         respond(request, &self.source, &mut sent.clone()).await.expect("an honest response");
-        std::mem::take(&mut sent.0.lock().expect("a lock"))
+        std::mem::take(&mut sent.0.lock())
     }
 }
 
@@ -214,18 +215,18 @@ impl Author {
 
     /// From now on pulls are answered so.
     pub fn set_answer(&self, answer: Answer) {
-        *self.answer.lock().expect("a lock") = answer;
+        *self.answer.lock() = answer;
     }
 
     /// From now on content is sent as it is. What was asked for before is forgotten.
     pub fn reform(&self) {
-        self.asked.lock().expect("a lock").clear();
+        self.asked.lock().clear();
         self.honest.store(true, Ordering::SeqCst);
     }
 
     /// Bytes of a blob that were asked for, in this order.
     pub fn asked_for(&self, hash: BlobHash) -> Vec<Range<u64>> {
-        let asked = self.asked.lock().expect("a lock");
+        let asked = self.asked.lock();
         asked.iter().filter(|(of, _)| *of == hash).map(|(_, range)| range.clone()).collect()
     }
 
@@ -242,7 +243,7 @@ impl Author {
         match reader.next().await {
             Ok(Some(frame @ (Frame::Watch(_) | Frame::Seek { .. } | Frame::Pull(_)))) => {
                 let answer = {
-                    let answer = self.answer.lock().expect("a lock");
+                    let answer = self.answer.lock();
                     match &frame {
                         Frame::Pull(pull) => (answer.pull)(pull),
                         _ => answer.watch.clone(),
@@ -275,7 +276,7 @@ impl Author {
         let len = blob.data.len() as u64;
         let bounds: Vec<u64> = request.ranges.boundaries().iter().map(|chunk| (chunk.0 * 1024).min(len)).collect();
         let range = bounds.first().copied().unwrap_or(0)..bounds.get(1).copied().unwrap_or(len);
-        self.asked.lock().expect("a lock").push((request.hash, range.clone()));
+        self.asked.lock().push((request.hash, range.clone()));
         let mut response = blob.response(&request).await;
         let then = if self.honest.load(Ordering::SeqCst) { Then::End } else { manner(range, &mut response) };
         if send.write_all(&response).await.is_err() {
@@ -330,7 +331,7 @@ impl iroh_blobs::util::SendStream for Kept {
         self.send(&bytes).await
     }
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.lock().expect("a lock").extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(())
     }
     async fn sync(&mut self) -> io::Result<()> {

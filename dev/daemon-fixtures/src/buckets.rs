@@ -1,10 +1,11 @@
 //! Clusters with buckets.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, ObjectServer, eventually};
 
@@ -178,7 +179,7 @@ impl Heard {
             let _client = client;
             while let Some(message) = messages.next().await {
                 let arrival = serde_json::from_slice(&message.payload).expect("JSON");
-                list.lock().expect("a lock").push(arrival);
+                list.lock().push(arrival);
             }
         });
         Self(heard)
@@ -186,7 +187,7 @@ impl Heard {
 
     /// The keys, in the order of their arrival.
     pub fn keys(&self) -> Vec<String> {
-        let list = self.0.lock().expect("a lock");
+        let list = self.0.lock();
         list.iter().map(|arrival| arrival["key"].as_str().expect("a key").to_owned()).collect()
     }
 

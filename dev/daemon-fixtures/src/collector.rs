@@ -1,7 +1,7 @@
 //! A collector for traces: takes OTLP over HTTP and remembers the spans.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -13,6 +13,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use prost::Message;
 
 /// A span and who sent it.
@@ -74,17 +75,17 @@ impl Collector {
 
     /// Every span so far.
     pub fn spans(&self) -> Vec<Seen> {
-        self.received.lock().unwrap().spans.clone()
+        self.received.lock().spans.clone()
     }
 
     /// The headers of every request so far.
     pub fn headers(&self) -> Vec<HeaderMap> {
-        self.received.lock().unwrap().headers.clone()
+        self.received.lock().headers.clone()
     }
 
     /// Whether any request so far held these bytes.
     pub fn holds(&self, bytes: &[u8]) -> bool {
-        self.received.lock().unwrap().bytes.windows(bytes.len()).any(|window| window == bytes)
+        self.received.lock().bytes.windows(bytes.len()).any(|window| window == bytes)
     }
 
     /// Waits until as many spans are there.
@@ -98,7 +99,7 @@ impl Collector {
 
 async fn take(State(received): State<Arc<Mutex<Received>>>, headers: HeaderMap, body: Bytes) -> StatusCode {
     let request = ExportTraceServiceRequest::decode(&body[..]).unwrap();
-    let mut received = received.lock().unwrap();
+    let mut received = received.lock();
     received.headers.push(headers);
     received.bytes.extend_from_slice(&body);
     for part in request.resource_spans {

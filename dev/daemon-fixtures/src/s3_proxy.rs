@@ -4,11 +4,12 @@
 mod provider;
 mod response;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use md5::Digest as _;
+use parking_lot::Mutex;
 use testkit::{Bucket, Cluster, Headers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -268,12 +269,12 @@ impl S3Proxy {
 
     /// Every request so far, in order of arrival.
     pub fn requests(&self) -> Vec<Asked> {
-        self.state.seen.lock().expect("a lock").clone()
+        self.state.seen.lock().clone()
     }
 
     /// From now on this decides.
     pub fn set(&self, rule: impl Fn(&Asked) -> Fate + Send + 'static) {
-        *self.state.rule.lock().expect("a lock") = Box::new(rule);
+        *self.state.rule.lock() = Box::new(rule);
     }
 
     /// From now on the server behaves like this provider.
@@ -298,7 +299,7 @@ impl S3Proxy {
 
     /// How many such requests there were.
     pub fn count(&self, which: impl Fn(&Asked) -> bool) -> usize {
-        self.state.seen.lock().expect("a lock").iter().filter(|asked| which(asked)).count()
+        self.state.seen.lock().iter().filter(|asked| which(asked)).count()
     }
 }
 
@@ -415,10 +416,10 @@ impl Request {
 /// Serves one request and closes the connection: connections are not what is tested.
 async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
     let Some(mut request) = Request::read(&mut client).await? else { return Ok(()) };
-    let mut fate = (state.rule.lock().expect("a lock"))(&request.asked);
-    state.seen.lock().expect("a lock").push(request.asked.clone());
+    let mut fate = (state.rule.lock())(&request.asked);
+    state.seen.lock().push(request.asked.clone());
     while matches!(fate, Fate::Hold) {
-        fate = match (state.rule.lock().expect("a lock"))(&request.asked) {
+        fate = match (state.rule.lock())(&request.asked) {
             next @ (Fate::Hold | Fate::Edit(_)) => next,
             _ => break,
         };

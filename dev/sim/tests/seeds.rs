@@ -11,18 +11,18 @@ fn from_env(name: &str) -> Option<u64> {
 /// Runs seeds on both cores. Returns the first that fails, with what is wrong.
 fn first_failure(about: About, seeds: std::ops::Range<u64>, broken: Option<Broken>) -> Option<(u64, Vec<Problem>)> {
     let next = std::sync::atomic::AtomicU64::new(seeds.start);
-    let failed = std::sync::Mutex::new(None::<(u64, Vec<Problem>)>);
+    let failed = parking_lot::Mutex::new(None::<(u64, Vec<Problem>)>);
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                    if seed >= seeds.end || failed.lock().unwrap().is_some() {
+                    if seed >= seeds.end || failed.lock().is_some() {
                         return;
                     }
                     let verdict = run(about, seed, broken, false);
                     if !verdict.problems.is_empty() {
-                        *failed.lock().unwrap() = Some((seed, verdict.problems));
+                        *failed.lock() = Some((seed, verdict.problems));
                     }
                 }
             });

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use rhio_core::object::ObjectKey;
 
 use super::{
@@ -81,12 +82,12 @@ impl Faulty {
 
     /// How often something was asked so far.
     pub fn calls(&self, operation: Operation) -> u64 {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).get(&operation).copied().unwrap_or(0)
+        self.calls.lock().get(&operation).copied().unwrap_or(0)
     }
 
     fn fault(&self, operation: Operation) -> Fault {
         let number = {
-            let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut calls = self.calls.lock();
             let number = calls.entry(operation).or_default();
             *number += 1;
             *number

@@ -1,8 +1,9 @@
 //! Compresses chunks, and skips those that are unlikely to shrink.
 
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use rhio_core::wire::packed::Effort;
 use tokio::sync::Semaphore;
 use zstd::bulk::Compressor;
@@ -78,7 +79,7 @@ fn compress(content: &[u8], effort: Effort) -> Option<Bytes> {
         Effort::Little => 1,
         Effort::Much => 6,
     };
-    let idle = CONTEXTS.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let idle = CONTEXTS.lock().pop();
     let (mut zstd, mut buffer) = idle.or_else(|| Some((Compressor::new(level).ok()?, Vec::new())))?;
     buffer.clear();
     buffer.reserve(zstd::zstd_safe::compress_bound(content.len()));
@@ -86,6 +87,6 @@ fn compress(content: &[u8], effort: Effort) -> Option<Bytes> {
     let len = zstd.compress_to_buffer(content, &mut buffer).ok()?;
     // Copied to its exact size, because the send buffer keeps the whole allocation until it is acknowledged.
     let chunk = (len <= content.len() / 16 * 15).then(|| [&header(content.len(), len)[..], &buffer].concat().into());
-    CONTEXTS.lock().unwrap_or_else(PoisonError::into_inner).push((zstd, buffer));
+    CONTEXTS.lock().push((zstd, buffer));
     chunk
 }

@@ -1,7 +1,8 @@
 //! A server on loopback that answers as a test wants, and remembers what it was asked.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -41,7 +42,7 @@ impl Fake {
             while let Ok((mut client, _)) = listener.accept().await {
                 let Some(request) = read(&mut client).await else { continue };
                 let (status, headers, body) = rule(&request);
-                seen.lock().expect("a lock").push(request.clone());
+                seen.lock().push(request.clone());
                 let length = body.len();
                 let body = if request.line.starts_with("HEAD") { String::new() } else { body };
                 let length = if headers.to_ascii_lowercase().contains("content-length") {
@@ -63,7 +64,7 @@ impl Fake {
     }
 
     pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().expect("a lock").clone()
+        self.asked.lock().clone()
     }
 }
 

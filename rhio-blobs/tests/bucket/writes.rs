@@ -1,7 +1,8 @@
 //! Writes to servers that reject headers, limit sizes or require options.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rhio_blobs::bucket::s3::{S3Bucket, S3Server, WriteOptions};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Upload};
 use rhio_core::object::Attributes;
@@ -277,12 +278,12 @@ async fn an_object_is_relabelled_only_if_its_storage_class_stays() {
     let class = Arc::new(Mutex::new("STANDARD"));
     let stored = Arc::clone(&class);
     let (_fake, bucket) = server(move |asked| {
-        let headers = format!("ETag: \"e\"\r\nx-amz-storage-class: {}\r\n", stored.lock().unwrap());
+        let headers = format!("ETag: \"e\"\r\nx-amz-storage-class: {}\r\n", stored.lock());
         asked.line.starts_with("HEAD").then(|| (200, headers, String::new()))
     })
     .await;
     assert!(bucket.can_relabel(&key("old")).await.unwrap());
-    *class.lock().unwrap() = "STANDARD_IA";
+    *class.lock() = "STANDARD_IA";
     assert!(!bucket.can_relabel(&key("old")).await.unwrap());
     assert!(bucket.with_options(options("STANDARD_IA")).can_relabel(&key("old")).await.unwrap());
 }

@@ -35,7 +35,7 @@ async fn check(blob: &Blob, ranges: &ChunkRanges) {
     assert!(bytes == expected(blob, ranges), "{ranges:?} of {} bytes", blob.size());
     assert_eq!(sent.unwrap().total, bytes.len() as u64);
     // One read for each stretch of groups, and no group twice.
-    let reads = blob.bucket.reads.lock().unwrap().split_off(0);
+    let reads = blob.bucket.reads.lock().split_off(0);
     assert!(reads.windows(2).all(|pair| pair[0].end < pair[1].start), "{reads:?} for {ranges:?}");
     let whole = |offset: u64| offset.is_multiple_of(GROUP as u64) || offset == blob.size();
     assert!(reads.iter().all(|read| whole(read.start) && whole(read.end)), "{reads:?} for {ranges:?}");
@@ -135,7 +135,7 @@ async fn wrong_content_is_noticed_before_it_is_sent() {
     for index in (0..data.len()).step_by(997) {
         let mut bad = data.to_vec();
         bad[index] ^= 1;
-        *blob.bucket.content.lock().unwrap() = bad.into();
+        *blob.bucket.content.lock() = bad.into();
         let offset = (index - index % GROUP) as u64;
         let (result, bytes) = response(&blob, &ChunkRanges::all()).await;
         assert!(matches!(result, Err(ServeError::Content { offset: at }) if at == offset), "byte {index}: {result:?}");

@@ -4,8 +4,8 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use iroh::endpoint::VarInt;
 use iroh_blobs::util::{
     AsyncReadRecvStream, AsyncReadRecvStreamExtra, AsyncWriteSendStream, AsyncWriteSendStreamExtra, SendStream,
 };
+use parking_lot::Mutex;
 use rhio_blobs::bucket::{
     BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, Upload,
     Written,
@@ -76,8 +77,8 @@ impl Bucket for Memory {
         if *version != etag() {
             return Err(BucketError::Changed);
         }
-        self.reads.lock().unwrap().push(range.clone());
-        let whole = self.content.lock().unwrap().clone();
+        self.reads.lock().push(range.clone());
+        let whole = self.content.lock().clone();
         let content = whole.slice(range.start as usize..range.end as usize);
         let mut pieces = Vec::new();
         for start in (range.start..range.end).step_by(PIECE) {
@@ -217,7 +218,7 @@ pub struct Kept(pub Arc<Mutex<Vec<u8>>>);
 
 impl Kept {
     pub fn take(&self) -> Vec<u8> {
-        std::mem::take(&mut self.0.lock().unwrap())
+        std::mem::take(&mut self.0.lock())
     }
 }
 
@@ -226,7 +227,7 @@ impl SendStream for Kept {
         self.send(&bytes).await
     }
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(())
     }
     async fn sync(&mut self) -> io::Result<()> {

@@ -3,9 +3,10 @@
 use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_client::Report;
 use testkit::{Cluster, eventually};
 
@@ -36,7 +37,7 @@ impl Terminal {
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok(len @ 1..) = output.read(&mut buffer) {
-                shown.lock().unwrap().push_str(&String::from_utf8_lossy(buffer.get(..len).unwrap()));
+                shown.lock().push_str(&String::from_utf8_lossy(buffer.get(..len).unwrap()));
             }
         });
         Self { child, screen }
@@ -45,7 +46,7 @@ impl Terminal {
     async fn type_and_see(&mut self, typed: &[u8], expected: &str) {
         self.child.stdin.as_mut().unwrap().write_all(typed).unwrap();
         eventually!(SOON, format!("{expected:?} on the screen"), {
-            let screen = self.screen.lock().unwrap();
+            let screen = self.screen.lock();
             if screen.contains(expected) { Ok(()) } else { Err(screen.clone()) }
         });
     }

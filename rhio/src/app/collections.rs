@@ -1,9 +1,10 @@
 //! Turns each configured collection into a spec for the engine, a publication, and a subscription for each other member.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rhio_collections::store::{Store, deltas_stream, published_filter};
 use rhio_collections::{Collections, Member, Spec};
 use rhio_core::id::PublicKey;
@@ -119,7 +120,7 @@ impl Reconciler {
     }
 
     fn update(&self, change: impl FnOnce(&mut Config)) {
-        let mut config = self.config.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut config = self.config.lock();
         change(&mut config);
         let nodes = self.nodes.borrow().clone();
         self.collections.reconcile(specs(&config, self.me, &nodes));

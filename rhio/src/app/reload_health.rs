@@ -1,7 +1,8 @@
 //! Shows in health, and logs once, why the configuration on disk is not in effect.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing::{error, warn};
 
 use crate::config::ConfigError;
@@ -63,7 +64,7 @@ impl ReloadHealth {
 
     /// Returns whether anything changed.
     fn update(&self, change: impl FnOnce(&mut State)) -> bool {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let before = state.clone();
         change(&mut state);
         if *state == before {

@@ -4,11 +4,11 @@
 //! With many streams, a stream's check likewise reuses a recent poll.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
-
+use parking_lot::RwLock;
 use rhio_nats::client::Client;
 use rhio_nats::idle::idle_interval;
 use rhio_nats::state::StateStore;
@@ -80,7 +80,7 @@ pub struct Checks {
 impl Checks {
     /// What is to be looked at besides NATS, the state stream and the network. Results of the rest are dropped.
     pub fn expect(&self, streams: BTreeSet<String>, buckets: BTreeMap<String, Vec<BucketUse>>) {
-        let mut probes = self.probes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut probes = self.probes.write();
         let streams = streams.into_iter().map(Subject::Stream);
         let wanted: BTreeSet<Subject> = [Subject::Nats, Subject::State, Subject::Network]
             .into_iter()
@@ -100,12 +100,12 @@ impl Checks {
 
     /// Gives NATS, the state stream or the network a name.
     pub fn name(&self, subject: Subject, name: String) {
-        self.names.write().unwrap_or_else(PoisonError::into_inner).insert(subject, name);
+        self.names.write().insert(subject, name);
     }
 
     /// Notes what a look showed.
     pub fn note(&self, subject: &Subject, result: Result<(), Diagnostic>) {
-        let mut probes = self.probes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut probes = self.probes.write();
         // What is not expected any more is not looked at.
         let Some(probe) = probes.get_mut(subject) else { return };
         let now = SystemTime::now();
@@ -118,8 +118,8 @@ impl Checks {
 
     /// All results.
     pub fn list(&self) -> Vec<(Subject, Check)> {
-        let probes = self.probes.read().unwrap_or_else(PoisonError::into_inner);
-        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.probes.read();
+        let names = self.names.read();
         let now = SystemTime::now();
         let check = |(subject, probe): (&Subject, &Probe)| {
             let name = match subject {
@@ -147,20 +147,20 @@ impl Checks {
 
     /// The problem while the S3 client keeps retrying. A failing bucket check reports the same cause, and takes precedence.
     pub fn s3_retries(&self) -> Option<Diagnostic> {
-        let probes = self.probes.read().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.probes.read();
         let is_failing = probes.values().any(|probe| !probe.uses.is_empty() && probe.ok == Some(false));
-        self.s3_retries.read().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| !is_failing)
+        self.s3_retries.read().clone().filter(|_| !is_failing)
     }
 
     /// What to check a bucket for, and whether its last check passed for the same.
     fn begin_bucket_check(&self, subject: &Subject) -> (Vec<BucketUse>, bool) {
-        let mut probes = self.probes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut probes = self.probes.write();
         let Some(probe) = probes.get_mut(subject) else { return Default::default() };
         (probe.uses.clone(), !std::mem::take(&mut probe.has_new_uses) && probe.ok == Some(true))
     }
 
     fn subjects(&self) -> Vec<Subject> {
-        self.probes.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+        self.probes.read().keys().cloned().collect()
     }
 }
 
@@ -183,7 +183,7 @@ pub async fn run(needed: Dependencies, checks: Checks) {
     let mut retries = RetryTracker::default();
     loop {
         let problem = needed.buckets.stats().and_then(|stats| retries.sample(&stats, tokio::time::Instant::now()));
-        *checks.s3_retries.write().unwrap_or_else(PoisonError::into_inner) = problem;
+        *checks.s3_retries.write() = problem;
         tick.tick().await;
         look(&needed, &checks).await;
     }

@@ -1,8 +1,7 @@
 //! Collects the conditions that need an operator or lose data while the node keeps running. Each one makes health `Degraded`;
 //! none makes the node unready. `docs/operations/troubleshooting.md` lists them, with what clears each.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use rhio_router::{Diagnostic, ErrorCode};
 
 /// Characters of a configuration error that are shown. The log has all of it.
@@ -40,29 +39,28 @@ impl ReloadStatus {
         });
         let words = format!("changed keys need a restart to take effect: {}", needs_restart.join(", "));
         let restart = (!needs_restart.is_empty()).then(|| Diagnostic::new(ErrorCode::RestartRequired, words));
-        let mut reload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reload = self.0.lock();
         (reload.refused, reload.restart) = (refused, restart);
     }
 
     /// Records the `config_revision` of the file whose peers and entries are in effect.
     pub fn set_revision(&self, revision: Option<String>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).revision = revision;
+        self.0.lock().revision = revision;
     }
 
     /// That revision. Read it before the state that it is reported with, which is then at least as new.
     pub fn revision(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).revision.clone()
+        self.0.lock().revision.clone()
     }
 
     /// Names the leader whose configuration differs from this standby's, if there is one.
     pub fn differs_from(&self, leader: Option<&str>) {
         let drift = leader.map(|leader| format!("the configuration differs from that of the leader, {leader}"));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).drift =
-            drift.map(|message| Diagnostic::new(ErrorCode::ReplicaDiffers, message));
+        self.0.lock().drift = drift.map(|message| Diagnostic::new(ErrorCode::ReplicaDiffers, message));
     }
 
     fn conditions(&self) -> Vec<Diagnostic> {
-        let reload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reload = self.0.lock();
         reload.refused.iter().chain(&reload.restart).chain(&reload.drift).cloned().collect()
     }
 }

@@ -1,8 +1,9 @@
 //! The last minutes of every publication and subscription, so that a page that is opened now has something to plot.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
 
 use super::model::{History, Series};
 use super::times::epoch_seconds;
@@ -44,7 +45,7 @@ struct Inner {
 impl Recorder {
     /// Adds a sample of every entry that there is; what is left out is forgotten.
     pub fn record(&self, now: SystemTime, samples: impl IntoIterator<Item = (String, Sample)>) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let mut before = std::mem::take(&mut inner.series);
         for (id, sample) in samples {
             let mut series = before.remove(&id).unwrap_or_default();
@@ -59,7 +60,7 @@ impl Recorder {
 
     /// An entry's recent backlog and its age in seconds: the oldest since the entry was last idle, paused or blocked.
     pub fn earlier_backlog(&self, id: &str, now: SystemTime) -> Option<(u64, f64)> {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         let recent = inner.series.get(id)?.iter().rev().take(RATE_WINDOW);
         let (age, backlog) = recent.map_while(|sample| sample.backlog.filter(|left| *left > 0)).enumerate().last()?;
         let since_newest = now.duration_since(inner.newest?).unwrap_or_default();
@@ -68,7 +69,7 @@ impl Recorder {
 
     /// All of it.
     pub fn history(&self) -> History {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         let series = inner.series.iter().map(|(id, samples)| Series {
             id: id.clone(),
             messages: samples.iter().map(|sample| sample.messages).collect(),

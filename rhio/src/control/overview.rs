@@ -1,18 +1,18 @@
 //! Puts together what the node says of itself.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use p2panda_core::SigningKey;
+use parking_lot::RwLock;
 use rhio_core::fork::Fork;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use tokio::sync::{Mutex, Semaphore};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-
 use rhio_nats::client::Client;
 use rhio_nats::state::StateError;
 use rhio_router::{Diagnostic, ErrorCode, Metrics, Status};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::checks::Checks;
 use super::collection_status;
@@ -126,11 +126,11 @@ impl Overview {
             mapped,
             redundancy: Redundancy::new(config),
         };
-        *self.configured.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configured);
+        *self.configured.write() = Arc::new(configured);
     }
 
     fn configured(&self) -> Arc<Configured> {
-        Arc::clone(&self.configured.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.configured.read())
     }
 
     /// The node's configured name.
@@ -150,27 +150,27 @@ impl Overview {
 
     /// Records the subjects for commands that the NATS user may not subscribe to.
     pub fn set_denied_subjects(&self, subjects: Vec<String>) {
-        *self.denied_subjects.write().unwrap_or_else(PoisonError::into_inner) = subjects;
+        *self.denied_subjects.write() = subjects;
     }
 
     /// Sets the router that requests go to, replacing the previous one. `None` while it restarts.
     pub fn set_running(&self, running: impl Into<Option<Running>>) {
-        *self.running.write().unwrap_or_else(PoisonError::into_inner) = running.into();
+        *self.running.write() = running.into();
     }
 
     /// The current router; `None` until the node has reached NATS, and while the router restarts.
     pub fn running(&self) -> Option<Running> {
-        self.running.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.running.read().clone()
     }
 
     /// Sets what a standby needs to reach the leader. `None` on the leader.
     pub fn set_standby(&self, standby: Option<(Client, SigningKey)>) {
-        *self.standby.write().unwrap_or_else(PoisonError::into_inner) = standby;
+        *self.standby.write() = standby;
     }
 
     /// A standby's NATS client and the node's key.
     pub(super) fn standby(&self) -> Option<(Client, SigningKey)> {
-        self.standby.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.standby.read().clone()
     }
 
     /// The NATS client, in either role.
@@ -336,7 +336,7 @@ impl Overview {
             uptime_seconds: now.duration_since(self.started).unwrap_or_default().as_secs_f64(),
             listens: self.listens.clone(),
             commands_enabled: configured.api_token.is_some(),
-            denied_subjects: self.denied_subjects.read().unwrap_or_else(PoisonError::into_inner).clone(),
+            denied_subjects: self.denied_subjects.read().clone(),
             under_replicated,
             health: self.judge(&publications, &subscriptions, &peers),
             peers,

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::callsite::Identifier;
 use tracing::{Event, Level, Metadata, Subscriber, info};
 use tracing_subscriber::Layer;
@@ -53,7 +54,7 @@ impl Sparing {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// What was left out since it was asked for last.
@@ -99,7 +100,7 @@ mod tests {
 
     impl<S: Subscriber> Layer<S> for Lines {
         fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-            *self.0.lock().unwrap().entry(*event.metadata().level()).or_default() += 1;
+            *self.0.lock().entry(*event.metadata().level()).or_default() += 1;
         }
     }
 
@@ -114,7 +115,7 @@ mod tests {
             }
             tracing::error!("something else");
         });
-        let logged = lines.0.lock().unwrap().clone();
+        let logged = lines.0.lock().clone();
         assert_eq!(logged, HashMap::from([(Level::WARN, MOST), (Level::DEBUG, 20_000), (Level::ERROR, 1)]));
         let left_out: Vec<_> = sparing.left_out().into_iter().map(|(_, code, lines)| (code.unwrap(), lines)).collect();
         assert_eq!(left_out, [("a".to_owned(), 19_000 - MOST), ("b".to_owned(), 1000)]);

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -43,7 +44,7 @@ impl Certificate {
             }
             match read(&self.files.cert, &self.files.key) {
                 Ok(new) => {
-                    *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+                    *self.now.write() = Arc::new(new);
                     info!(
                         code = "relay_certificate_reloaded",
                         certificate = %self.files.cert.display(),
@@ -73,7 +74,7 @@ fn read(cert: &Path, key: &Path) -> Result<CertifiedKey> {
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.now.read().unwrap_or_else(PoisonError::into_inner)))
+        Some(Arc::clone(&self.now.read()))
     }
 }
 

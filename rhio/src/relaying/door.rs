@@ -1,9 +1,10 @@
 //! Takes connections, finds out whose they are, and lets in who is listed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -48,7 +49,7 @@ pub(super) struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
     fn allows(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let is_due = last.is_none_or(|at| at.elapsed() > REPEAT);
         if is_due {
             *last = Some(Instant::now());

@@ -1,10 +1,11 @@
 //! Who is at the relay, and what waits for them.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use rhio_core::relaying::gone;
 use tokio::sync::mpsc;
 
@@ -114,7 +115,7 @@ impl Exchange {
     ///
     /// Connections with a bound login rank above the others, so a relayed login neither gets their packets nor evicts them.
     pub(super) fn enter(&self, node: Key, outbox: Outbox, is_bound: bool) -> u64 {
-        let mut seats = self.seats.write().unwrap_or_else(PoisonError::into_inner);
+        let mut seats = self.seats.write();
         seats.next += 1;
         let number = seats.next;
         let own = seats.of.entry(node).or_default();
@@ -130,7 +131,7 @@ impl Exchange {
     /// A connection is over. Those whom the node has sent something are told when it was its last one: they must not look
     /// for it here any more.
     pub(super) fn leave(&self, node: &Key, number: u64, sent_to: &HashSet<Key>) {
-        let mut seats = self.seats.write().unwrap_or_else(PoisonError::into_inner);
+        let mut seats = self.seats.write();
         let Some(own) = seats.of.get_mut(node) else { return };
         own.retain(|seat| seat.number != number);
         if own.is_empty() {
@@ -150,7 +151,7 @@ impl Exchange {
     /// Puts a packet where its receiver takes it from. `false` when it is dropped.
     pub(super) fn hand_on(&self, to: &Key, message: Bytes) -> bool {
         let length = message.len() as u64;
-        let seats = self.seats.read().unwrap_or_else(PoisonError::into_inner);
+        let seats = self.seats.read();
         let (count, is_there) = match seats.of.get(to).and_then(|own| own.last()) {
             None => (&self.counts.absent, false),
             Some(seat) if seat.outbox.put(message) => (&self.counts.handed_on, true),
@@ -162,7 +163,7 @@ impl Exchange {
 
     /// Ends the connections of everybody else, once they have what waits for them.
     pub(super) fn keep(&self, stays: impl Fn(&Key) -> bool) {
-        let mut seats = self.seats.write().unwrap_or_else(PoisonError::into_inner);
+        let mut seats = self.seats.write();
         seats.of.retain(|node, _| stays(node));
         self.count(&seats);
     }

@@ -1,7 +1,6 @@
 //! What comes before a node is at the relay: the request for a WebSocket, and the decision about it.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, anyhow, ensure};
 use axum::body::Body;
@@ -12,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rhio_core::relaying::{MAX_MESSAGE, admitted, refused};
 use rhio_net::relay_login::{CLIENT_AUTH_HEADER, ProtocolVersion};
 use tokio::net::TcpStream;
@@ -50,7 +50,7 @@ pub(super) async fn answer(stream: Stream, has_urls: bool) -> Result<Option<Open
         if let (StatusCode::SWITCHING_PROTOCOLS, Some(version)) = (response.status(), version) {
             let auth_header = request.headers_mut().remove(CLIENT_AUTH_HEADER);
             let upgrade = hyper::upgrade::on(&mut request);
-            *asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((upgrade, version, auth_header));
+            *asked.lock() = Some((upgrade, version, auth_header));
         }
         async { Ok::<_, Infallible>(response) }
     });
@@ -60,7 +60,7 @@ pub(super) async fn answer(stream: Stream, has_urls: bool) -> Result<Option<Open
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades()
         .await?;
-    let asked = asked.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let asked = asked.lock().take();
     let Some((upgrade, version, auth_header)) = asked else { return Ok(None) };
     // The login needs the TLS session.
     let parts = upgrade.await?.downcast::<TokioIo<Stream>>().map_err(|_| anyhow!("unexpected stream type"))?;

@@ -1,8 +1,8 @@
 //! What all connections of a relay share: who may come, how much each may send, and who is there.
 
 use std::collections::BTreeSet;
-use std::sync::{PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use rhio_core::id::PublicKey;
 
 use super::counts::Counts;
@@ -38,16 +38,16 @@ impl House {
     pub(super) fn change(&self, config: &Config) {
         let rules = Rules::of(config);
         let nodes = rules.nodes.clone();
-        *self.rules.write().unwrap_or_else(PoisonError::into_inner) = rules;
+        *self.rules.write() = rules;
         self.exchange.keep(|node| nodes.iter().any(|listed| listed.as_bytes() == node));
     }
 
     pub(super) fn admits(&self, node: &PublicKey) -> bool {
-        self.rules.read().unwrap_or_else(PoisonError::into_inner).nodes.contains(node)
+        self.rules.read().nodes.contains(node)
     }
 
     /// Bytes per second that each node may send.
     pub(super) fn max_rate(&self) -> Option<u64> {
-        self.rules.read().unwrap_or_else(PoisonError::into_inner).max_rate
+        self.rules.read().max_rate
     }
 }

@@ -1,11 +1,11 @@
 //! Finds the objects that need this node's vote, and runs the attempts. Without events it holds no timer.
 
 use std::future::pending;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::BlobHash;
 use rhio_router::{CandidateCursor, Verdicts};
 use tokio::sync::Notify;
@@ -38,7 +38,7 @@ pub struct Progress {
 
 impl Progress {
     pub fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn update(&self, change: impl FnOnce(&mut Queue, Instant)) {

@@ -1,12 +1,13 @@
 //! What idle buckets cost, and that health still shows failures and retries.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use common::buckets::{Kind, bucket_pair, pair_of, put, wait_for_object};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, counted, finish, start};
+use parking_lot::Mutex;
 use serde_json::Value;
 use testkit::{Cluster, eventually};
 
@@ -40,7 +41,7 @@ async fn idle_buckets_get_few_requests() {
     let times = Arc::clone(&listings);
     at_a.set(move |asked| {
         if asked.is_listing() && !is_check(asked) {
-            times.lock().unwrap().push(Instant::now());
+            times.lock().push(Instant::now());
         }
         Fate::Pass
     });
@@ -51,7 +52,7 @@ async fn idle_buckets_get_few_requests() {
 
     let (since, checks_a, listings_b) = (Instant::now(), at_a.count(is_check), at_b.count(Asked::is_listing));
     eventually!(SOON * 2, "polling to back off", {
-        let times = listings.lock().unwrap().clone();
+        let times = listings.lock().clone();
         let gaps: Vec<_> = times.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()).collect();
         assert!(gaps.iter().all(|gap| *gap >= 5), "{gaps:?}");
         gaps.len() >= 2 && gaps.last() >= Some(&10)

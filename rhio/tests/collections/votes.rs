@@ -1,10 +1,11 @@
 //! Validation votes, the validator, and subscriptions with `require: valid`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use common::SOON;
 use common::buckets::{self, ask, put, wait_for_object};
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use testkit::eventually;
 
@@ -150,7 +151,7 @@ impl Validator {
                 let (request, inbox) =
                     (serde_json::from_slice::<Value>(&message.payload).unwrap(), message.reply.unwrap());
                 let reply = reply(request["key"].as_str().unwrap());
-                requests.lock().unwrap().push((request, inbox.clone()));
+                requests.lock().push((request, inbox.clone()));
                 if let Some(reply) = reply {
                     client.publish(inbox, reply.into()).await.unwrap();
                 }
@@ -160,7 +161,7 @@ impl Validator {
     }
 
     fn requests(&self, key: &str) -> Vec<(Value, async_nats::Subject)> {
-        self.requests.lock().unwrap().iter().filter(|(request, _)| request["key"] == key).cloned().collect()
+        self.requests.lock().iter().filter(|(request, _)| request["key"] == key).cloned().collect()
     }
 
     async fn wait_for(&self, key: &str, count: usize) -> (Value, async_nats::Subject) {

@@ -1,9 +1,9 @@
 //! What the clients and the server of one collection share, and its status.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
 use rhio_crdt::{Digests, Seen};
 use tokio::time::Instant;
@@ -118,7 +118,7 @@ impl State {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     pub(super) fn summary(&self, progress: Progress, digests: Digests, seen: Option<&Seen>) -> Summary {

@@ -1,7 +1,8 @@
 //! One term of leadership, as its workers see it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Permission to act as the leader. Cheap to clone. The default, for a node without replicas, never expires.
@@ -17,7 +18,7 @@ struct Term {
 
 impl Term {
     fn deadline(&self) -> MutexGuard<'_, Instant> {
-        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deadline.lock()
     }
 }
 

@@ -5,10 +5,11 @@
 //! stops reading until the owner has taken some, and TCP stops the server. What is written gathers while the last write
 //! is under way, and goes out in one piece.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -413,7 +414,7 @@ impl WriteHalf {
 impl Shared {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         // Nothing in here is left half done by a panic.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     fn add<E>(&self, outbox: &mut Outbox, say: impl FnOnce(&mut Outbox) -> Result<(), E>) -> Result<(), E> {
@@ -464,7 +465,7 @@ impl Shared {
     }
 
     fn set_flood_slot(&self, slot: Option<OwnedSemaphorePermit>) {
-        *self.flood_slot.lock().unwrap_or_else(PoisonError::into_inner) = slot;
+        *self.flood_slot.lock() = slot;
     }
 
     fn break_off(&self, why: Lost) {

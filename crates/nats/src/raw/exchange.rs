@@ -1,10 +1,11 @@
 //! A connection whose owner asks questions over it and waits for the answers, and a few of them that are lent.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
@@ -347,13 +348,13 @@ impl Pool {
 
     /// Whether it makes sense to ask a server what this user may do.
     pub fn may_ask_for_rights(&self) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent = self.silent.lock();
         silent.is_none_or(|at| at.elapsed() > UNTOLD)
     }
 
     /// Notes that none said it.
     pub fn note_silence_about_rights(&self) {
-        *self.silent.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.silent.lock() = Some(Instant::now());
     }
 
     /// A connection for one reader, made now unless one waits.
@@ -375,7 +376,7 @@ impl Pool {
 
     fn idle(&self) -> MutexGuard<'_, Vec<Exchange>> {
         // Nothing in here is left half done by a panic.
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 }
 

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rhio_core::text::without_digits;
 
 use super::eviction::Replica;
@@ -63,11 +64,11 @@ impl Servers {
 
     /// What the next connection logs in with.
     pub(crate) fn credentials(&self) -> Option<Credentials> {
-        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.credentials.lock().clone()
     }
 
     pub(crate) fn set_credentials(&self, credentials: Option<Credentials>) {
-        *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials;
+        *self.credentials.lock() = credentials;
     }
 
     /// Whether the last server that was reached wanted the TLS handshake first.
@@ -99,7 +100,7 @@ impl Servers {
             |other: &Endpoint| named.iter().any(|named| named.host == other.host && named.port == other.port);
         let mut told: Vec<Endpoint> = told.filter(|other| !is_named(other)).collect();
         fastrand::shuffle(&mut told);
-        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut others = self.others.lock();
         others.retain(|other| !told.contains(other));
         told.append(&mut others);
         told.truncate(MAX_OTHERS);
@@ -108,7 +109,7 @@ impl Servers {
 
     /// Servers to try when none of the settings takes us, in this order.
     pub fn others(&self) -> Vec<Endpoint> {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.others.lock().clone()
     }
 
     /// Logs what a server has against us, when that is due. Not all of it is in the way of somebody who would tell.
@@ -127,7 +128,7 @@ impl Servers {
     pub fn due(&self, complaint: &str) -> Option<u64> {
         // Each acknowledgement, say, has a subject of its own.
         let kind = without_digits(complaint);
-        let mut complaints = self.complaints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut complaints = self.complaints.lock();
         let again = match complaints.get_mut(&kind) {
             Some((at, again)) if at.elapsed() < REPEAT => {
                 *again += 1;

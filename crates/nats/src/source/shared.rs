@@ -8,9 +8,10 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_core::budget::Budget;
 use rhio_policy::publisher::sharing::MIN_PUBLICATIONS;
 use tokio::sync::mpsc;
@@ -55,7 +56,7 @@ impl Default for SharedReaders {
 
 impl SharedReaders {
     fn group(&self, stream: &str) -> GroupHandle {
-        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.lock();
         let spawn = || {
             let ((requests, received), backpressure) = (mpsc::unbounded_channel(), Arc::default());
             tokio::spawn(Group::new(Arc::clone(&self.memory), Arc::clone(&backpressure)).run(received));

@@ -12,9 +12,9 @@
 //! | `catalog.<author>.<log>` | epoch u64, bucket string16 |
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::{Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
@@ -34,7 +34,7 @@ pub(super) struct StoredIds(Mutex<HashMap<LogId, (LogDescriptor, LogId)>>);
 
 impl StoredIds {
     fn lock(&self) -> MutexGuard<'_, HashMap<LogId, (LogDescriptor, LogId)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Follows a peer whose process is replaced: by another replica, or by a restart.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
@@ -28,7 +27,7 @@ pub(super) struct Loss {
 
 impl Links {
     pub(super) fn note_loss(&self, peer: PublicKey) {
-        let mut losses = self.inner.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut losses = self.inner.losses.lock();
         losses.retain(|_, loss| loss.at.elapsed() < FAILOVER_WINDOW);
         let in_a_row = losses.get(&peer).map_or(1, |loss| loss.in_a_row + 1);
         if in_a_row <= MAX_LOSSES && losses.len() < MAX_LINKS {
@@ -37,7 +36,7 @@ impl Links {
     }
 
     pub(super) fn recent_loss(&self, peer: &PublicKey) -> Option<Loss> {
-        let losses = self.inner.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        let losses = self.inner.losses.lock();
         losses.get(peer).copied().filter(|loss| loss.at.elapsed() < FAILOVER_WINDOW)
     }
 

@@ -1,15 +1,12 @@
 //! Nodes that the configuration does not have: those that may connect because of what others let them read here, and those
 //! that this node connects with because an author has named them.
 
-use std::sync::PoisonError;
-
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 
+use super::Links;
 use crate::learnt::Origin;
 use crate::stream::close;
-
-use super::Links;
 
 /// Connections that there may be at once with nodes that the configuration does not have: most of all are for those that it has.
 /// Further ones find room elsewhere.
@@ -26,7 +23,7 @@ impl Links {
 
     /// Whether nothing but an author's word leads to a node.
     pub(super) fn is_only_named(&self, peer: &PublicKey) -> bool {
-        let learnt = self.inner.learnt.read().unwrap_or_else(PoisonError::into_inner);
+        let learnt = self.inner.learnt.read();
         learnt.has(Origin::Invited, peer) && !self.read_directory().admits(peer)
     }
 

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -35,7 +36,7 @@ impl Balancer {
 
     /// Changes the rule for new sources.
     pub fn route(&self, rule: impl Fn(SocketAddr, usize) -> Option<SocketAddr> + Send + 'static) {
-        self.state.lock().unwrap().rule = Box::new(rule);
+        self.state.lock().rule = Box::new(rule);
     }
 
     /// Spreads new sources over these backends.
@@ -44,7 +45,7 @@ impl Balancer {
     }
 
     pub fn sources(&self) -> Vec<SocketAddr> {
-        self.state.lock().unwrap().pinned.keys().copied().collect()
+        self.state.lock().pinned.keys().copied().collect()
     }
 }
 
@@ -59,7 +60,7 @@ async fn run(front: Arc<UdpSocket>, state: Arc<Mutex<State>>, delay: Duration, s
     loop {
         let (len, source) = front.recv_from(&mut buffer).await.unwrap();
         let pinned = {
-            let State { rule, pinned } = &mut *state.lock().unwrap();
+            let State { rule, pinned } = &mut *state.lock();
             let number = pinned.len();
             let pin = || {
                 let (backend, back) = (rule(source, number)?, socket());

@@ -1,8 +1,9 @@
 //! What the watches have seen in one namespace.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::cluster::ObjectKind;
@@ -37,7 +38,7 @@ struct State {
 
 impl Cache {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub fn resources(&self) -> Vec<Arc<Resource>> {

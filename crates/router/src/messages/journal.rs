@@ -1,8 +1,8 @@
 //! What a subscription's sessions report for its receipts.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_nats::sink::Look;
 use rhio_nats::state::LogSubject;
 use rhio_policy::receipts::coverage::Delta;
@@ -35,7 +35,7 @@ pub struct Journal {
 
 impl Journal {
     fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 
     pub fn committed(&self, replica: &LogSubject, delta: Delta) {

@@ -1,8 +1,9 @@
 //! A publication of messages: what it is about, and what its tasks share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rhio_core::charter::SignedCharter;
 use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::LogId;
@@ -100,12 +101,12 @@ impl Publication {
 
     /// What is asked of apps' signatures from now on.
     pub fn demand(&self, signatures: Signatures) {
-        *self.signatures.lock().unwrap_or_else(PoisonError::into_inner) = signatures;
+        *self.signatures.lock() = signatures;
     }
 
     /// What is asked of apps' signatures.
     pub fn signatures(&self) -> Signatures {
-        *self.signatures.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.signatures.lock()
     }
 
     /// Its logs, now and whenever they change.
@@ -120,12 +121,12 @@ impl Publication {
 
     /// What others are told that they may do with it; `None` until that was said.
     pub fn charter(&self) -> Option<Arc<SignedCharter>> {
-        self.charter.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.charter.lock().clone()
     }
 
     /// Says it anew.
     pub fn set_charter(&self, charter: Arc<SignedCharter>) {
-        *self.charter.lock().unwrap_or_else(PoisonError::into_inner) = Some(charter);
+        *self.charter.lock() = Some(charter);
         // Whoever watches hears it at once.
         self.logs.send_modify(|_| ());
     }

@@ -1,9 +1,10 @@
 //! A subscription to messages: what its worker shares with status, commands and the forwarder.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::apply::Outgoing;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::policy::Readers;
@@ -102,7 +103,7 @@ impl Subscription {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// Whether messages that no reachable peer has count as lost.

@@ -4,10 +4,11 @@
 //! whoever has seen the message can count on the blob, or on being told why it does not come, whatever crashes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::apply::Outgoing;
 use rhio_core::headers;
 use rhio_core::id::{BlobHash, PublicKey};
@@ -81,7 +82,7 @@ impl BlobRequests {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobHash, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Goes on with what an earlier process has noted.
@@ -181,7 +182,7 @@ impl BlobRequests {
     }
 
     fn lock_doubted(&self) -> MutexGuard<'_, Vec<PublicKey>> {
-        self.doubted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.doubted.lock()
     }
 
     /// A node has sent something else than it was asked for, or nothing at all: from now on others are asked before it.
@@ -209,7 +210,7 @@ impl BlobRequests {
 
     /// Counts a blob that is not fetched any more.
     pub fn abandon(&self) {
-        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).add(1, Instant::now());
+        self.abandoned.lock().add(1, Instant::now());
     }
 
     /// What an operator must know of blobs that are not stored, one entry for each cause.
@@ -217,7 +218,7 @@ impl BlobRequests {
         let mut conditions = summarize(self.lock().values().filter_map(|open| {
             open.failure.as_ref().filter(|why| why.cause() != ErrorCode::BlobUnavailable || open.tries >= OVERDUE_TRIES)
         }));
-        let abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());
+        let abandoned = self.abandoned.lock().count(Instant::now());
         conditions.extend(abandoned.map(|count| {
             Diagnostic::new(
                 ErrorCode::BlobAbandoned,

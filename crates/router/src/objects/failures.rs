@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
 
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::summarize;
@@ -29,7 +30,7 @@ pub struct ObjectFailures(Mutex<BTreeMap<String, (Diagnostic, SystemTime)>>);
 
 impl ObjectFailures {
     fn with<T>(&self, change: impl FnOnce(&mut BTreeMap<String, (Diagnostic, SystemTime)>) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.0.lock())
     }
 
     /// Notes one. Returns whether it is new, or of another cause than before: then it is worth a line in the log.

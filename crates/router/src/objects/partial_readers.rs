@@ -2,8 +2,8 @@
 //! advertised the catalog yet.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
@@ -30,7 +30,7 @@ impl Drop for Notice<'_> {
 
 impl PartialReaders {
     fn open(&self) -> MutexGuard<'_, BTreeMap<(PublicKey, String), usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn contains(&self, reader: PublicKey, bucket: &str) -> bool {

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rhio_blobs::bucket::{Bucket, Etag};
 use rhio_core::catalog::{CatalogEntry, Put, inventory::Inventory};
 use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
@@ -16,6 +17,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::policy::Readers;
 use rhio_core::record::Position;
 use rhio_core::wire::LogState;
+use rhio_nats::state::LogSubject;
 use rhio_policy::keys::{KeyFilter, KeyPatterns};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -30,8 +32,6 @@ use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
 use unserved::Unserved;
-
-use rhio_nats::state::LogSubject;
 
 pub mod unserved;
 
@@ -185,12 +185,12 @@ impl BucketPublication {
 
     /// What the catalog knows of the bucket.
     pub fn inventory(&self) -> RwLockReadGuard<'_, Inventory> {
-        self.inventory.read().unwrap_or_else(PoisonError::into_inner)
+        self.inventory.read()
     }
 
     /// The same, to change it.
     pub fn inventory_mut(&self) -> RwLockWriteGuard<'_, Inventory> {
-        self.inventory.write().unwrap_or_else(PoisonError::into_inner)
+        self.inventory.write()
     }
 
     /// The catalog, now and whenever it changes; `None` while it can't be written.
@@ -282,7 +282,7 @@ impl BucketPublication {
         keys.retain(|key| self.filter.admits(key.as_str()));
         let known = keys.iter().find(|key| self.inventory().holds(key)).cloned();
         keys = known.map_or(keys, |known| vec![known]);
-        let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hints = self.hints.lock();
         if hints.len() + keys.len() > MAX_HINTS {
             return warn!(
                 parent: self.status.span(),
@@ -298,18 +298,18 @@ impl BucketPublication {
 
     /// What is to be looked at.
     pub fn take_hints(&self) -> BTreeSet<ObjectKey> {
-        std::mem::take(&mut *self.hints.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.hints.lock())
     }
 
     /// Keeps listings from having an object read that this node is writing itself. `None` when it is held already.
     pub fn hold(self: &Arc<Self>, key: &ObjectKey) -> Option<Hold> {
-        let new = self.held.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone());
+        let new = self.held.lock().insert(key.clone());
         new.then(|| Hold { publication: Arc::clone(self), key: key.clone() })
     }
 
     /// Whether this node is writing an object itself.
     pub fn is_held(&self, key: &ObjectKey) -> bool {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).contains(key)
+        self.held.lock().contains(key)
     }
 
     /// An object that has this content, if one is known: if there are several, one that nobody has asked for in vain.
@@ -335,7 +335,7 @@ pub struct Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.publication.held.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
+        self.publication.held.lock().remove(&self.key);
     }
 }
 

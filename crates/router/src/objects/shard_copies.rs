@@ -1,9 +1,9 @@
 //! The local copies that a shard handover is deleting or has verified. This outlives a change of configuration.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::bucket::Etag;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
@@ -76,7 +76,7 @@ impl Default for ShardCopies {
 
 impl ShardCopies {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub fn begin_delete(&self, place: Place) -> Deleting<'_> {

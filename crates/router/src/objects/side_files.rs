@@ -2,8 +2,9 @@
 //!
 //! One listing finds out whether there are any, so other buckets cost no request per object.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rhio_blobs::bucket::{Bucket, BucketError, Denied};
 use rhio_core::object::{ObjectKey, SIDE_FILE_FOLDER, is_side_file};
 use rhio_policy::bucket::SideFile;
@@ -31,7 +32,7 @@ impl SideFiles {
 
     /// Records what a listing of the whole bucket has found.
     pub fn set_listed(&self, exist: bool) {
-        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = Some(exist);
+        *self.listed.lock() = Some(exist);
     }
 
     /// An object's side file. `None` if it is missing, invalid, oversized or permanently unreadable.
@@ -50,7 +51,7 @@ impl SideFiles {
     }
 
     async fn exist(&self, bucket: &dyn Bucket) -> Result<bool, BucketError> {
-        if let Some(exist) = *self.listed.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(exist) = *self.listed.lock() {
             return Ok(exist);
         }
         let probe = || async {

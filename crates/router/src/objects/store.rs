@@ -1,8 +1,9 @@
 //! What the tasks about buckets share: the way to the buckets, the outboards, and bounds on what goes on at once.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, RwLock};
 use rhio_blobs::bucket::Bucket;
 use rhio_blobs::outboard::OutboardStore;
 use rhio_core::catalog::depth;
@@ -133,7 +134,7 @@ impl ObjectStore {
 
     /// Sets the bucket and the local key prefix of each configured subscription.
     pub fn set_destinations(&self, buckets: BTreeSet<(String, String)>) {
-        *self.destinations.write().unwrap_or_else(PoisonError::into_inner) = buckets;
+        *self.destinations.write() = buckets;
     }
 
     /// Whether something is brought into a bucket.
@@ -143,7 +144,7 @@ impl ObjectStore {
 
     /// Whether a subscription writes to this bucket under a prefix that `matches`.
     pub fn has_destination(&self, bucket: &str, matches: impl Fn(&str) -> bool) -> bool {
-        let destinations = self.destinations.read().unwrap_or_else(PoisonError::into_inner);
+        let destinations = self.destinations.read();
         destinations.iter().any(|(name, prefix)| name == bucket && matches(prefix))
     }
 
@@ -178,7 +179,7 @@ impl ObjectStore {
 
     pub(crate) fn lock_rebuilding(
         &self,
-    ) -> std::sync::MutexGuard<'_, HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>> {
-        self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner)
+    ) -> parking_lot::MutexGuard<'_, HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>> {
+        self.rebuilding.lock()
     }
 }

@@ -1,8 +1,9 @@
 //! A subscription to a bucket: its settings, and what its worker shares with other tasks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::bucket::Bucket;
 use rhio_core::catalog::Put;
 use rhio_core::catalog::landing::{Lag, Plan, Screened, Selector};
@@ -214,7 +215,7 @@ impl BucketSubscription {
     }
 
     fn snapshot(&self) -> MutexGuard<'_, Snapshot> {
-        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
+        self.snapshot.lock()
     }
 
     /// Publishes the plan's state. `catalog` is the log that it follows.

@@ -1,17 +1,17 @@
 //! What goes on between buckets, for whoever looks: kept in memory only.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use prometheus::IntCounter;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
+use tokio::time::Instant;
 
 use crate::status::metrics::Metrics;
-
-use tokio::time::Instant;
 
 /// Which way content goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,8 +142,8 @@ impl Running {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
+    mutex.lock()
 }
 
 /// A transfer that goes on.

@@ -1,8 +1,8 @@
 //! Passes requests for an audit to the task that posts a subscription's statements.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// How many objects are missing or changed, or why the destination could not be checked.
@@ -16,7 +16,7 @@ pub struct AuditQueue(Mutex<BTreeMap<String, Requesters>>);
 
 impl AuditQueue {
     fn queued(&self) -> MutexGuard<'_, BTreeMap<String, Requesters>> {
-        let mut queued = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queued = self.0.lock();
         queued.retain(|_, requesters| {
             requesters.retain(|requester| !requester.is_closed());
             !requesters.is_empty()

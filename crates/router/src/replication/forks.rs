@@ -1,10 +1,11 @@
 //! Detects forks: two versions of a log that one author has signed. The proofs are persisted and shown in the API.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::fork::Fork;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::About;
@@ -39,7 +40,7 @@ impl Forks {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<LogId, (u64, Arc<Fork>)>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Loads the stored proofs.

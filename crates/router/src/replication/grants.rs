@@ -2,9 +2,10 @@
 //! persisted, so that a restarted replica can forward while the author is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::charter::{Offer, SignedCharter, governing};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::statement::StatementError;
@@ -131,7 +132,7 @@ impl Grants {
     }
 
     fn by_log(&self) -> MutexGuard<'_, HashMap<LogId, Arc<SignedCharter>>> {
-        self.by_log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_log.lock()
     }
 
     /// The author's grant that lists a log.
@@ -140,7 +141,7 @@ impl Grants {
     }
 
     fn refusing(&self) -> MutexGuard<'_, BTreeSet<PublicKey>> {
-        self.refusing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusing.lock()
     }
 
     /// Records whether an author refuses this node. Its data is not forwarded until that ends or a newer grant arrives.
@@ -166,7 +167,7 @@ impl Grants {
 
     /// Remembers a superseded own grant until it expires.
     pub fn remember(&self, grant: Arc<SignedCharter>) {
-        let mut former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut former = self.former.lock();
         let now = now_millis();
         former.retain(|grant| grant.said().until > now);
         if former.len() == MAX_FORMER {
@@ -177,7 +178,7 @@ impl Grants {
 
     /// Own grants that revoke something from this reader: all forwarding, or its access.
     pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedCharter>> {
-        let former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
+        let former = self.former.lock();
         let had = |offer: &Offer| {
             former.iter().any(|grant| grant.said().offer == *offer && grant.said().admission.admits(reader))
         };

@@ -1,9 +1,10 @@
 //! Who may read a publication, and who reads it now. Sessions are kept in memory only.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::{Mutex, RwLock};
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::policy::Readers;
 use rhio_core::subject::Filter;
@@ -35,7 +36,7 @@ struct Sessions(Mutex<(u64, BTreeMap<u64, Session>)>);
 
 impl Sessions {
     fn with<T>(&self, change: impl FnOnce(&mut (u64, BTreeMap<u64, Session>)) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.0.lock())
     }
 }
 
@@ -45,21 +46,21 @@ impl Readership {
     }
 
     pub fn admits(&self, peer: &PublicKey) -> bool {
-        self.allowed.read().unwrap_or_else(PoisonError::into_inner).admit(peer)
+        self.allowed.read().admit(peer)
     }
 
     /// Whether any peer may read.
     pub fn is_open(&self) -> bool {
-        matches!(*self.allowed.read().unwrap_or_else(PoisonError::into_inner), Readers::Anyone)
+        matches!(*self.allowed.read(), Readers::Anyone)
     }
 
     pub fn rule(&self) -> Readers {
-        self.allowed.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.allowed.read().clone()
     }
 
     /// Changes who may read.
     pub fn allow(&self, readers: Readers) {
-        *self.allowed.write().unwrap_or_else(PoisonError::into_inner) = readers;
+        *self.allowed.write() = readers;
     }
 
     /// Registers a session until the guard is dropped.

@@ -1,9 +1,9 @@
 //! The latest receipt per signer, log and subscription: of this node's logs, of logs that it forwards, and its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
@@ -109,7 +109,7 @@ impl Receipts {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// The receipts for a log. At a subscriber, that includes its own.

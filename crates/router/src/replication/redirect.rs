@@ -1,10 +1,10 @@
 //! Supplies the author's [redirect policy](rhio_policy::sources) with facts, and introduces readers to replicas.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rhio_core::charter::SignedCharter;
 use rhio_core::claims::MAX_HANDED_ON;
 use rhio_core::id::{LogId, PublicKey};
@@ -29,7 +29,7 @@ pub struct Redirector(Mutex<Redirects>);
 impl Redirector {
     /// Runs `decide` with the policy and the time.
     pub fn with<T>(&self, decide: impl FnOnce(&mut Redirects, u64) -> T) -> T {
-        decide(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), monotonic_millis())
+        decide(&mut self.0.lock(), monotonic_millis())
     }
 
     /// Counts a content request as in flight until the guard is dropped.

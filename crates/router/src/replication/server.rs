@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::session::{Mismatch, Session, Step, Unsent};
@@ -295,11 +296,11 @@ struct CatchUp<A> {
 
 impl<S: ServedLog> ServerSession<'_, S> {
     fn session(&self) -> MutexGuard<'_, Session> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session.lock()
     }
 
     fn flow(&self) -> MutexGuard<'_, FlowControl> {
-        self.flow.lock().unwrap_or_else(PoisonError::into_inner)
+        self.flow.lock()
     }
 
     /// Runs [`send`](Self::send). An altered message resets the stream on every attempt, which discards the data in

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::Connection;
@@ -60,7 +61,7 @@ impl PeerRequests {
 
     /// Serves `service` for as long as the router runs. The handler must not own this value.
     pub fn register(&self, service: &'static str, handler: PeerHandler) {
-        self.handlers.lock().unwrap_or_else(PoisonError::into_inner).insert(service, handler);
+        self.handlers.lock().insert(service, handler);
     }
 
     /// Whether there is a connection with a peer.
@@ -118,7 +119,7 @@ impl PeerRequests {
         let reading = incoming.reader.next_extension(REQUEST, MAX_LEN);
         let payload = while_active(&incoming.connection, reading).await?.unwrap_or_default();
         let (service, body) = service::split(&payload).ok_or(StreamError::Unexpected)?;
-        let handler = self.handlers.lock().unwrap_or_else(PoisonError::into_inner).get(service).cloned();
+        let handler = self.handlers.lock().get(service).cloned();
         let response = timeout(HANDLER_TIMEOUT, handler.ok_or_else(unavailable)?(incoming.peer, body)).await;
         let response = response.ok().flatten().filter(|body| body.len() <= MAX_LEN).ok_or_else(unavailable)?;
         within(FRAME_TIMEOUT, incoming.writer.send_extension(RESPONSE, &response)).await

@@ -1,8 +1,8 @@
 //! Holds the configuration and the roster, and reconciles the workers whenever either changes.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
 use tokio::sync::watch;
 use tracing::warn;
@@ -50,7 +50,7 @@ impl Reconciler {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The entries of `nodes`.

@@ -1,8 +1,9 @@
 //! Keeps the roster in the state stream. A change takes effect once it is durable.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use tokio::sync::Notify;
@@ -37,7 +38,7 @@ impl RosterStore {
 
     /// Why the roster is not in sync with the state stream.
     pub fn failure(&self) -> Option<Diagnostic> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.lock().clone()
     }
 
     /// Applies `change`, which also gets the entries of `nodes`, to the latest roster. Nothing is stored when it refuses.
@@ -112,7 +113,7 @@ impl RosterStore {
         let is_ours = matches!(error, Some(StateError::Damaged { .. }))
             || failure.as_ref().is_some_and(|failure| failure.cause() == ErrorCode::StateFull);
         let failure = failure.filter(|_| is_ours && failures >= TOLERATED_FAILURES);
-        let mut shown = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.failure.lock();
         if let (None, Some(failure)) = (&*shown, &failure) {
             warn!(code = failure.code(), remedy = failure.remedy(), "cannot sync the joined peers: {failure}");
         }

@@ -4,9 +4,10 @@
 //! can resume the wait; a bucket is listed again there.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
 use rhio_policy::receipts::missing::{Missing, Tally};
 use rhio_policy::receipts::objects::MAX_NODES;
@@ -143,7 +144,7 @@ impl Default for Waits {
 }
 
 fn lock(running: &Running) -> MutexGuard<'_, HashMap<u64, (Target, watch::Sender<State>)>> {
-    running.lock().unwrap_or_else(PoisonError::into_inner)
+    running.lock()
 }
 
 impl Router {

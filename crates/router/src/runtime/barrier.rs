@@ -6,9 +6,10 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio::time::timeout;
@@ -37,7 +38,7 @@ struct Gate {
 
 impl<K: Clone + Eq + Hash> Barrier<K> {
     fn gate(&self, key: &K) -> Gate {
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner).entry(key.clone()).or_default().clone()
+        self.gates.lock().entry(key.clone()).or_default().clone()
     }
 
     /// Takes shared access. The caller must stop when the token is cancelled, and drop the guard once nothing is in flight.
@@ -60,7 +61,7 @@ impl<K: Clone + Eq + Hash> Barrier<K> {
     }
 
     fn halt(&self, key: &K) {
-        let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gates = self.gates.lock();
         std::mem::take(&mut gates.entry(key.clone()).or_default().halt).cancel();
     }
 }

@@ -1,9 +1,9 @@
 //! Logs a peer's repeated, denied request once a minute.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 
 /// The minimum time between equal log lines.
@@ -18,7 +18,7 @@ pub struct LogThrottle(Mutex<HashMap<(PublicKey, String), Instant>>);
 impl LogThrottle {
     /// Records a denial, and returns whether to log it.
     pub fn should_log(&self, peer: PublicKey, what: &str) -> bool {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.0.lock();
         told.retain(|_, at| at.elapsed() < INTERVAL);
         let key = (peer, what.to_owned());
         if told.contains_key(&key) || told.len() >= MAX_ENTRIES {

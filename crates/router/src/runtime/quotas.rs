@@ -2,8 +2,9 @@
 //! see [`Pool`].
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -72,7 +73,7 @@ impl Quotas {
     }
 
     fn of(&self, peer: PublicKey) -> [Arc<Semaphore>; 2] {
-        let mut peers = self.by_peer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.by_peer.lock();
         peers.retain(|_, [own, _]| Arc::strong_count(own) > 1);
         let new = || [self.each, self.each / PEER_RESERVE_DIVISOR].map(|most| Arc::new(Semaphore::new(most)));
         peers.entry(peer).or_insert_with(new).clone()

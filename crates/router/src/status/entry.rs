@@ -1,8 +1,9 @@
 //! The in-memory status of a publication or subscription.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use rhio_core::apply::Lost;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
@@ -181,7 +182,7 @@ impl EntryStatus {
     }
 
     fn with<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
-        change(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.inner.lock())
     }
 
     /// A snapshot.

@@ -4,8 +4,10 @@
 //! Garage.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::{Asked, Fate, Response};
 
@@ -45,13 +47,13 @@ impl Provider {
     /// A rule for [`S3Proxy::set`](super::S3Proxy::set). It keeps state, so ask it once for each request.
     pub fn rule(self) -> impl Fn(&Asked) -> Fate + Send + 'static {
         let state = Arc::<Mutex<State>>::default();
-        move |asked| match self.reject(asked, &mut state.lock().expect("a lock")) {
+        move |asked| match self.reject(asked, &mut state.lock()) {
             Some(response) => Fate::Respond(response),
             None => {
                 let (asked, state) = (asked.clone(), Arc::clone(&state));
                 Fate::edit(
                     move |asked| self.edit_request(asked),
-                    move |response| self.edit_response(&asked, response, &mut state.lock().expect("a lock")),
+                    move |response| self.edit_response(&asked, response, &mut state.lock()),
                 )
             }
         }

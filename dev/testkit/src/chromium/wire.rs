@@ -1,10 +1,11 @@
 //! The DevTools protocol over a pipe: JSON messages, each with a zero byte behind it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe::{Receiver, Sender};
@@ -60,7 +61,7 @@ impl Wire {
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut Shared) -> T) -> T {
-        action(&mut self.shared.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.shared.lock())
     }
 
     /// Sends a command and waits for its answer; a session is one page.
@@ -91,7 +92,7 @@ impl Wire {
 }
 
 fn take_in(shared: &Mutex<Shared>, message: Value) {
-    let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = shared.lock();
     if let Some(id) = message["id"].as_u64() {
         // Who does not wait any more is not told.
         let _ = shared.calls.remove(&id).map(|done| done.send(message));

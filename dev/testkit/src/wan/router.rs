@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tun_rs::SyncDevice;
 
@@ -129,7 +130,7 @@ impl Router {
     }
 
     pub(super) fn network(&self) -> MutexGuard<'_, Network> {
-        self.network.lock().unwrap_or_else(PoisonError::into_inner)
+        self.network.lock()
     }
 }
 
@@ -165,7 +166,7 @@ impl Work {
 
     /// Takes what the sites send. Returns whether there was anything.
     fn take(&mut self, random: &mut Rng, count: &mut u64) -> bool {
-        let mut network = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut network = self.network.lock();
         let mut taken = false;
         for (from, device) in self.devices.iter().enumerate() {
             for _ in 0..TURN {
@@ -194,7 +195,7 @@ impl Work {
         let now = Instant::now();
         while self.under_way.peek().is_some_and(|Reverse((due, ..))| *due <= now) {
             let Some(Reverse((_, _, to, mut bytes))) = self.under_way.pop() else { return };
-            let admitted = self.network.lock().unwrap_or_else(PoisonError::into_inner).admits(to, &mut bytes);
+            let admitted = self.network.lock().admits(to, &mut bytes);
             if admitted {
                 // A site whose interface is down gets nothing.
                 let _ = self.devices[to].send(&bytes);

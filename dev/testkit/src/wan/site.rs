@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -48,7 +49,7 @@ impl Place {
     }
 
     pub(super) fn address(&self) -> Ipv4Addr {
-        Ipv4Addr::new(198, 18, *self.moves.lock().unwrap_or_else(PoisonError::into_inner), self.number)
+        Ipv4Addr::new(198, 18, *self.moves.lock(), self.number)
     }
 
     /// 2001:2::/48 is for measurements, too.
@@ -100,7 +101,7 @@ impl Site {
 
     /// It gets another address, as a laptop does that leaves the house; behind a router that translates, the router does.
     pub fn move_away(&self) {
-        *self.place.moves.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+        *self.place.moves.lock() += 1;
         let address = self.address();
         let mut network = self.router.network();
         let access = &mut network.sites[self.index()];
@@ -186,7 +187,7 @@ struct Porter {
 
 impl Doors {
     fn open(&self, place: &Arc<Place>, port: u16) -> anyhow::Result<()> {
-        let mut porter = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut porter = self.0.lock();
         let porter = match &mut *porter {
             Some(porter) => porter,
             none => none.insert(Porter::start(Arc::clone(place))?),

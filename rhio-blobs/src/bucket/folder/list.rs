@@ -7,7 +7,6 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
-use std::sync::PoisonError;
 
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
 use rhio_core::text::visible;
@@ -110,7 +109,7 @@ impl Place {
     }
 
     fn resume_walk(&self, token: &str) -> Result<Walk, BucketError> {
-        let mut walks = self.root.walks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut walks = self.root.walks.lock();
         let found = walks.0.iter().position(|(of, walk)| of == token && walk.bucket == self.name);
         let (_, walk) = found
             .and_then(|index| walks.0.remove(index))
@@ -119,7 +118,7 @@ impl Place {
     }
 
     fn keep_walk(&self, walk: Walk) -> String {
-        let mut walks = self.root.walks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut walks = self.root.walks.lock();
         if walks.0.len() >= MAX_WALKS {
             walks.0.pop_front();
         }

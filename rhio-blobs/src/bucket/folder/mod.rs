@@ -25,10 +25,11 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::object::ObjectKey;
 use thiserror::Error;
 
@@ -61,6 +62,9 @@ struct Root {
     places: Mutex<()>,
     walks: Mutex<Walks>,
 }
+
+// The released `FolderRoot` and `FolderBucket` are unwind safe, and the mutexes would take that away.
+impl std::panic::RefUnwindSafe for Root {}
 
 impl FolderRoot {
     /// Takes a folder, and removes what earlier writers left half done. It may be on a disk that is not there yet, or that
@@ -109,7 +113,7 @@ impl Place {
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
-        self.root.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.root.places.lock()
     }
 
     /// Fails when the bucket is not there.

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
@@ -80,7 +81,7 @@ impl Keyring {
 
     /// Replaces the login. A lookup in flight finishes with the old one, and cannot overwrite the new one.
     pub(super) fn set(&self, login: &S3Login, ca_pem: Option<&[u8]>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Provider::new(login, ca_pem));
+        *self.0.write() = Arc::new(Provider::new(login, ca_pem));
     }
 
     /// What to sign with now, and where it is from; `None`: nothing.
@@ -97,7 +98,7 @@ impl Keyring {
     }
 
     fn provider(&self) -> Arc<Provider> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 }
 
@@ -178,19 +179,19 @@ impl Provider {
         };
         let since = Instant::now();
         let state = State { held: new.clone(), since, again: since + wait };
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = Some(state);
+        *self.state.write() = Some(state);
         new.ready()
     }
 
     fn refused(&self) {
-        if let Some(state) = self.state.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
+        if let Some(state) = self.state.write().as_mut() {
             state.again = state.again.min(state.since + FAILED);
         }
     }
 
     /// What is held, and whether it is time to look again.
     fn held(&self) -> Option<(Brought, bool)> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.as_ref().map(|state| (state.held.clone(), state.again <= Instant::now()))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// About 100 MiB. Further entries are looked up with every listing.
 const MAX_ENTRIES: usize = 500_000;
@@ -46,7 +47,7 @@ impl<T: Clone> ListCache<T> {
     }
 
     fn values(&self) -> MutexGuard<'_, HashMap<[u64; 2], (T, bool)>> {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+        self.values.lock()
     }
 }
 

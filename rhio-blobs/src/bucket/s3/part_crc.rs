@@ -4,11 +4,12 @@
 //! part's CRC in CompleteMultipartUpload.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
+use quick_xml::escape::escape;
 
 use super::xml;
 use crate::bucket::{Part, Upload};
-use quick_xml::escape::escape;
 
 pub(super) const ALGORITHM: &str = "CRC64NVME";
 /// Further uploads use `Content-MD5`.
@@ -25,7 +26,7 @@ pub(super) struct PartCrcs(Mutex<HashMap<String, Crcs>>);
 
 impl PartCrcs {
     fn uploads(&self) -> MutexGuard<'_, HashMap<String, Crcs>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn has_room(&self) -> bool {

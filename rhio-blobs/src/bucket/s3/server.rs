@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::{Client, Url};
 use thiserror::Error;
 
@@ -97,7 +98,7 @@ pub(super) struct Shared {
 impl Shared {
     /// When each bucket was last listed. A bucket is removed by any failure that may concern all of it.
     pub(super) fn listed(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.listed.lock()
     }
 }
 

@@ -3,12 +3,13 @@
 //! All servers know MD5, and most call an object by it. Newer ones compare CRC-64/NVME as well, which takes a tenth of the
 //! time or less.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest as Crc};
 use data_encoding::{BASE64, HEXLOWER};
 use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
 
 use crate::bucket::{BucketError, Content, Etag, Part, Written};
 use crate::hashing::md5::Md5;
@@ -33,7 +34,7 @@ impl Sum {
         let taken = Arc::clone(&sum);
         let body = content.body.inspect(move |chunk| {
             if let Ok(chunk) = chunk {
-                taken.lock().unwrap_or_else(PoisonError::into_inner).update(chunk);
+                taken.lock().update(chunk);
             }
         });
         (Self::Passing(sum), Content { len: content.len, body: Box::pin(body) })
@@ -48,7 +49,7 @@ impl Sum {
     fn now(&self) -> [u8; LEN] {
         match self {
             Self::Known(sum) => *sum,
-            Self::Passing(sum) => sum.lock().unwrap_or_else(PoisonError::into_inner).clone().finalize(),
+            Self::Passing(sum) => sum.lock().clone().finalize(),
         }
     }
 

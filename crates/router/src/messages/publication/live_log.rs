@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::budget::Allotment;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -14,10 +15,9 @@ use rhio_core::seal::{Sealed, Tail};
 use rhio_core::wire::batch::TARGET_BATCH_LEN;
 use rhio_core::wire::encode_batch;
 use rhio_nats::source::SourceStream;
+use rhio_policy::queue::{Acknowledged, Committed};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
-
-use rhio_policy::queue::{Acknowledged, Committed};
 
 /// Bytes that a ring holds, at most; a single larger batch is held too.
 const RING_BYTES: usize = 6 * 1024 * 1024;
@@ -202,7 +202,7 @@ impl LiveLog {
     pub fn release(&self, sealed: Sealed, is_signing: bool) {
         let recent = Arc::new(Recent::new(sealed));
         let tail = Tail::after(&recent.operation);
-        let mut pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pace = self.pace.lock();
         // A session that had nothing to send did not stand still.
         if let Some(pace) = pace.as_mut().filter(|pace| pace.next == recent.operation.seq()) {
             pace.moved = recent.sealed;
@@ -224,7 +224,7 @@ impl LiveLog {
     pub fn note_sent(&self, next: OpSeq) {
         let (now, standstill) = (Instant::now(), self.ring().standstill());
         {
-            let mut pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut pace = self.pace.lock();
             match pace.as_mut().filter(|pace| pace.moved.elapsed() < standstill) {
                 Some(pace) if next > pace.next => (pace.next, pace.moved) = (next, now),
                 Some(_) => return,
@@ -241,8 +241,7 @@ impl LiveLog {
     pub fn is_ahead(&self, held: usize) -> bool {
         let standstill = self.ring().standstill();
         let moving = |pace: &&Pace| pace.moved.elapsed() < standstill && pace.begun.elapsed() < HEAD_START;
-        let next =
-            self.pace.lock().unwrap_or_else(PoisonError::into_inner).as_ref().filter(moving).map(|pace| pace.next);
+        let next = self.pace.lock().as_ref().filter(moving).map(|pace| pace.next);
         // A batch takes more in the ring than its records did in the sealer.
         let added = BATCH_COST + 2 * held.min(TARGET_BATCH_LEN);
         held > 0 && next.is_some_and(|next| self.ring().would_drop(next, added))
@@ -263,7 +262,7 @@ impl LiveLog {
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ring.lock()
     }
 
     /// A batch from the ring.

@@ -1,10 +1,11 @@
 //! Where what a subscriber gets of a log about messages comes from: the ring, and the source's stream read again.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
+use parking_lot::Mutex;
 use rhio_core::apply::Lost;
 use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
@@ -20,6 +21,8 @@ use rhio_nats::replicas::{ReplicaReader, Replicas};
 use rhio_nats::source::{History, SourceError, SourceStream};
 use rhio_nats::state::LogSubject;
 use rhio_net::connection::Connection;
+use rhio_policy::queue::LogOffset;
+use rhio_policy::queue::sent::Wanted;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -34,8 +37,6 @@ use crate::replication::session_error::SessionError;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
 use crate::status::{Absence, AbsenceRule, Count, EntryStatus};
-use rhio_policy::queue::LogOffset;
-use rhio_policy::queue::sent::Wanted;
 
 /// How long it is believed where the source's stream begins: there may be thousands of small operations in a second.
 const CERTAIN: Duration = Duration::from_millis(100);
@@ -173,7 +174,7 @@ impl ServedMessages {
             return Ok(SourceSeq(0));
         }
         let Some(source) = &self.source else { return Ok(SourceSeq(u64::MAX)) };
-        let known = *self.dropped.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *self.dropped.lock();
         if let Some((first, asked)) = known
             && asked.elapsed() < CERTAIN
         {
@@ -183,7 +184,7 @@ impl ServedMessages {
         let bounds = source.bounds().await?;
         // What a queue without limits does not have somebody has worked off.
         let first = if bounds.is_queue && !bounds.may_lose { SourceSeq(0) } else { bounds.first };
-        *self.dropped.lock().unwrap_or_else(PoisonError::into_inner) = Some((first, asked));
+        *self.dropped.lock() = Some((first, asked));
         Ok(first)
     }
 

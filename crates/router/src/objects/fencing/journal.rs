@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::catalog::depth;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::{Note, StateError, StateStore};
@@ -96,7 +96,7 @@ impl Drop for Entry<'_> {
 
 impl Journal {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until the mutation is recorded. If [`run`](Self::run) fails, its session ends and drops the caller.

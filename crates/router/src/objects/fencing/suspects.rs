@@ -1,9 +1,10 @@
 //! Stores the keys on which a request of an earlier leader or session may still land. [`Rechecks`] schedules their checks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::log::operation::Operation;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::subject::StateSubject;
@@ -40,7 +41,7 @@ impl Fence {
     }
 
     pub fn rechecks(&self) -> MutexGuard<'_, Rechecks> {
-        self.rechecks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rechecks.lock()
     }
 
     /// Turns what was in flight into suspects. It has to run before the catalog is loaded.

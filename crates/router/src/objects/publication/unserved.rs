@@ -2,9 +2,9 @@
 //! archived, are forbidden by now, or a disk fails. No listing tells of that.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// How long one counts that nobody asks for any more. Who wants it asks again within five minutes.
@@ -20,7 +20,7 @@ pub struct Unserved(Mutex<BTreeMap<String, (Instant, Instant)>>);
 
 impl Unserved {
     fn all(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// One was asked for in vain. Returns whether that lasts.

@@ -4,8 +4,8 @@
 //! an earlier release published side files.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rhio_core::catalog::CatalogEntry;
 use rhio_core::catalog::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
 use rhio_core::catalog::scope::ScopeMark;
@@ -42,11 +42,11 @@ pub(super) async fn recover(
     let history = Mutex::new(History { filter: filter.clone(), scope, ..History::default() });
     let catalogs = OwnCatalogs { cx, bucket: wanted.bucket, server, history: &history };
     let mut resumed = resume(&catalogs, wanted).await?;
-    if history.lock().unwrap_or_else(PoisonError::into_inner).other_scope.contains(&resumed.descriptor.epoch) {
+    if history.lock().other_scope.contains(&resumed.descriptor.epoch) {
         drop(resumed);
         resumed = resume(&catalogs, WantedCatalog { doubted: true, ..wanted }).await?;
     }
-    let History { scope, other_scope, tombstones, .. } = history.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let History { scope, other_scope, tombstones, .. } = history.into_inner();
     let Resumed { descriptor, end, inventory, remembered, older, .. } = &mut resumed;
     let outside: Vec<_> = remembered.keys().filter(|key| !filter::may_name(filter, key.as_str())).cloned().collect();
     outside.into_iter().for_each(|key| remembered.apply(&CatalogEntry::Delete(key)));
@@ -109,7 +109,7 @@ impl Commits for OwnCommits<'_> {
 
     async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
         let commit = self.reader.next().await?;
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         for operation in commit.iter().flat_map(|(_, operations)| operations) {
             history.observe(self.epoch, operation);
         }

@@ -4,12 +4,13 @@
 //! holds a stream, a flow-control window or a provider's permit, and readers of the same content share its segments.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::BlobHash;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,7 +38,7 @@ pub struct Reads(Arc<Mutex<Buffer>>);
 
 impl Reads {
     fn buffer(&self) -> MutexGuard<'_, Buffer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts a read, and waits for its first bytes. The range must be within the object.

@@ -6,9 +6,9 @@
 //! what the bucket has.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_core::id::BlobHash;
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ impl Checksums {
         now: Instant,
     ) -> bool {
         let Some(fits) = fits else { return true };
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let known = all.entry(bucket.to_owned()).or_default();
         if fits {
             known.has_fitted = true;

@@ -4,10 +4,11 @@
 //! goes on, and what is read then is read again when somebody wants it.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_blobs::memory::InMemory;
 use rhio_core::id::BlobHash;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -67,17 +68,17 @@ impl Default for ContentCache {
 }
 
 impl ContentCache {
-    fn kept(&self) -> std::sync::MutexGuard<'_, HashMap<BlobHash, Kept>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn kept(&self) -> parking_lot::MutexGuard<'_, HashMap<BlobHash, Kept>> {
+        self.kept.lock()
     }
 
     fn moves(&self) {
-        *self.moved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.moved.lock() = Some(Instant::now());
     }
 
     /// How long reading may still wait for something to move.
     fn patience(&self) -> Duration {
-        let moved = *self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let moved = *self.moved.lock();
         moved.map_or(Duration::ZERO, |at| STANDSTILL.saturating_sub(at.elapsed()))
     }
 

@@ -1,7 +1,6 @@
 //! What a sharded subscription's handover shares with other tasks.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use rhio_core::id::LogId;
 use tokio::sync::watch;
 
@@ -45,11 +44,11 @@ pub struct Handover {
 
 impl Handover {
     pub fn status(&self) -> HandoverStatus {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.status.lock().clone()
     }
 
     pub fn set_status(&self, status: HandoverStatus) {
-        *self.status.lock().unwrap_or_else(PoisonError::into_inner) = status;
+        *self.status.lock() = status;
     }
 
     /// Changes at most twice for each catalog.

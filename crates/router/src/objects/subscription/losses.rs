@@ -2,8 +2,8 @@
 //! changed, because an object that an application has deleted stays deleted until a resync.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tokio::sync::Notify;
@@ -33,7 +33,7 @@ pub struct Losses {
 
 impl Losses {
     pub fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 
     /// A read has found this copy missing or changed.

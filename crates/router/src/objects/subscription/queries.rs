@@ -2,7 +2,7 @@
 //!
 //! A query waits while the catalog is loading, so the caller needs a timeout.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use rhio_core::catalog::Known;
 use rhio_core::catalog::followed::Followed;
@@ -54,7 +54,7 @@ pub struct QueryHandle {
     sender: mpsc::Sender<Query>,
     /// Locked by the worker while it can respond.
     pub receiver: Mutex<mpsc::Receiver<Query>>,
-    parked: std::sync::Mutex<Option<Followed<Note>>>,
+    parked: parking_lot::Mutex<Option<Followed<Note>>>,
     changes: watch::Sender<()>,
 }
 
@@ -68,12 +68,12 @@ impl Default for QueryHandle {
 impl QueryHandle {
     /// Responds from this catalog until the next call. The worker must not hold the receiver.
     pub fn park(&self, catalog: Option<Followed<Note>>) {
-        *self.parked.lock().unwrap_or_else(PoisonError::into_inner) = catalog;
+        *self.parked.lock() = catalog;
         self.respond_if_parked();
     }
 
     fn respond_if_parked(&self) {
-        if let Some(catalog) = &mut *self.parked.lock().unwrap_or_else(PoisonError::into_inner)
+        if let Some(catalog) = &mut *self.parked.lock()
             && let Ok(mut receiver) = self.receiver.try_lock()
         {
             while let Ok(query) = receiver.try_recv() {

@@ -2,9 +2,10 @@
 //! wait for replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::spread::{Request, Spread, Stock, WantedContent};
@@ -45,7 +46,7 @@ fn stock(state: &LogState) -> Stock {
 
 impl Sources {
     fn open(&self) -> MutexGuard<'_, State> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Starts a session, with its provider as the only source.

@@ -1,9 +1,10 @@
 //! A destination bucket, and what its writers remember about it. It outlives connections to the author.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::bucket::{Bucket, Etag};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
@@ -43,7 +44,7 @@ pub struct Destination {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Destination {

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, BucketError, Content, Object};
 use rhio_blobs::outboard::Assembly;
 use rhio_core::catalog::Put;
@@ -129,7 +130,7 @@ impl Fetcher<'_> {
                 }
                 Err(error) => {
                     let message = error.to_string();
-                    *failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                    *failure.lock() = Some(error);
                     Some((Err(BodyError(message)), None))
                 }
             }
@@ -139,6 +140,6 @@ impl Fetcher<'_> {
             offset += bytes.len() as u64;
         });
         let result = upload(Content { len, body: Box::pin(body) }).await;
-        result.map_err(|error| failure.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or(error.into()))
+        result.map_err(|error| failure.lock().take().unwrap_or(error.into()))
     }
 }

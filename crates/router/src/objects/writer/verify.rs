@@ -1,8 +1,9 @@
 //! Verifies that the bucket has stored what it acknowledged.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, Bucket, BucketError, Condition, Content, Etag, Object, Written};
 use rhio_core::catalog::Put;
 use rhio_core::object::ObjectKey;
@@ -94,10 +95,10 @@ pub async fn before_commit<T, F: Future<Output = Result<T, BucketError>>>(
     let check = async move {
         let error = precondition(&*bucket, &key, &condition).await.err()?;
         let message = error.to_string();
-        *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *failed.lock() = Some(error);
         Some(Err(BodyError(message)))
     };
     let body = content.body.chain(stream::once(check).filter_map(std::future::ready));
     let result = put(Content { len: content.len, body: Box::pin(body) }).await;
-    result.map_err(|error| failure.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or(error))
+    result.map_err(|error| failure.lock().take().unwrap_or(error))
 }

@@ -1,9 +1,9 @@
 //! Accepts the receipts that a reader or a replica sends.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::wire::CloseCode;
@@ -47,7 +47,7 @@ pub async fn serve(
     let (exchange, evictions, mut changes) = (Exchange::new(store, author), store.evictions(), store.changes());
     let is_admitted = |(signer, log): &(PublicKey, LogId)| *signer != cx.me && admits(signer, &author, *log);
     let rejected = Mutex::new(BTreeSet::new());
-    let rejected = || rejected.lock().unwrap_or_else(PoisonError::into_inner);
+    let rejected = || rejected.lock();
     let receiving = async {
         while let Some(receipt) = exchange.read(&mut reader).await? {
             let of = (receipt.signer(), receipt.claim().log);

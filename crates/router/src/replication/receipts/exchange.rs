@@ -1,9 +1,9 @@
 //! What both ends of a receipt stream do: read receipts, and send those that the peer lacks.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
@@ -29,7 +29,7 @@ impl<'a> Exchange<'a> {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<Key, Rank>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// The next receipt, verified; `None` for the end of the initial list.

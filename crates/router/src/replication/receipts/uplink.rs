@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
@@ -125,16 +125,16 @@ async fn session(
 
 /// Suspends [`METERED_INTERVAL`], because an author waits.
 pub(super) fn expedite(cx: &Context) {
-    *cx.receipts.audited.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    *cx.receipts.audited.lock() = Some(Instant::now());
 }
 
 fn is_expedited(cx: &Context) -> bool {
-    cx.receipts.audited.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < EXPEDITE_FOR)
+    cx.receipts.audited.lock().is_some_and(|at| at.elapsed() < EXPEDITE_FOR)
 }
 
 /// Signs what differs from the latest known receipts, and withdraws those that no subscription stands behind.
 pub(super) fn sign(cx: &Context, author: PublicKey) {
-    let _signing = cx.receipts.signing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _signing = cx.receipts.signing.lock();
     let (store, board) = (&cx.receipts, cx.receipts.board.of(author));
     let own = store.select(|of| of.receipt.signer() == cx.me && of.receipt.claim().author == author);
     for claim in own.iter().map(|of| of.receipt.claim()) {

@@ -1,5 +1,6 @@
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use parking_lot::Mutex;
 
 use super::*;
 use crate::status::State;
@@ -113,7 +114,7 @@ fn what_is_wanted_stays_or_begins_and_the_rest_is_stopped() {
         &[Arc::clone(&a), Arc::clone(&b)],
         &["c", "b", "impossible"],
         |work, wanted| work.status.name() == *wanted,
-        |_, wanted| kept.lock().unwrap().push(*wanted),
+        |_, wanted| kept.lock().push(*wanted),
         |wanted| (*wanted != "impossible").then(|| Work::new(wanted)),
     );
     let names: Vec<_> = after.iter().map(|work| work.status.name()).collect();

@@ -1,13 +1,14 @@
 //! Flows from site 0 to site 1 that send as fast as they can until they are dropped.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use p2panda_core::SigningKey;
+use parking_lot::Mutex;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
 use rhio_net::priority::Priority;
@@ -94,7 +95,7 @@ impl Bulk {
     }
 
     pub fn reset_latency(&self) {
-        self.received.latencies.lock().expect("no panic").clear();
+        self.received.latencies.lock().clear();
     }
 
     /// The median and 99th percentile of the messages' latency, if any arrived. Fails if the flow ended early.
@@ -102,7 +103,7 @@ impl Bulk {
         if let Some(error) = self.ends.iter_mut().find_map(|end| end.result.try_recv().ok()?.err()) {
             return Err(error);
         }
-        let latencies = self.received.latencies.lock().expect("no panic");
+        let latencies = self.received.latencies.lock();
         Ok((!latencies.is_empty()).then(|| [0.5, 0.99].map(|q| quantile(&latencies, q))))
     }
 }
@@ -141,7 +142,7 @@ async fn receive(connection: &Connection, epoch: Instant, received: &Received) -
             let mut sent = [0; 8];
             live.read_exact(&mut sent).await?;
             let latency = epoch.elapsed().as_secs_f64() - f64::from_le_bytes(sent);
-            received.latencies.lock().expect("no panic").push(latency * 1e3);
+            received.latencies.lock().push(latency * 1e3);
         }
     };
     tokio::select! { result = bulk => result, result = live => result }

@@ -7,8 +7,8 @@ mod metadata;
 mod nesting;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
 
 use super::S3Bucket;
@@ -49,20 +49,20 @@ impl Detected {
     }
 
     pub(super) fn support(&self) -> MutexGuard<'_, Support> {
-        self.support.lock().unwrap_or_else(PoisonError::into_inner)
+        self.support.lock()
     }
 
     pub(super) fn behavior(&self) -> MutexGuard<'_, ServerBehavior> {
-        self.behavior.lock().unwrap_or_else(PoisonError::into_inner)
+        self.behavior.lock()
     }
 
     /// Whether this is the first warning about a topic.
     pub(super) fn is_first_warning(&self, topic: &'static str) -> bool {
-        self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(topic)
+        self.warned.lock().insert(topic)
     }
 
     pub(super) fn has_warned(&self, topic: &'static str) -> bool {
-        self.warned.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
+        self.warned.lock().contains(topic)
     }
 
     /// The value of a field. While it is unknown, one caller at a time runs the probe.

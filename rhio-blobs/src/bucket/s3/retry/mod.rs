@@ -5,9 +5,9 @@ mod limiter;
 mod policy;
 mod stats;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::{debug, warn};
 
 use limiter::{Limiter, Permit};
@@ -135,6 +135,6 @@ impl Retrier {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

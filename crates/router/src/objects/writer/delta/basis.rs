@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
+use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::blocks::BLOCK;
 use rhio_blobs::bucket::{BucketError, Etag, Object};
 use rhio_policy::delta::Planner;
@@ -37,7 +38,7 @@ impl Basis {
     }
 
     pub(super) fn planner(&self) -> MutexGuard<'_, Planner> {
-        self.planner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.planner.lock()
     }
 
     /// The bytes of these blocks of the new version.
