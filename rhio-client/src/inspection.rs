@@ -1,6 +1,6 @@
 //! Verifies what a stream holds.
 
-use rhio_core::signed::SubjectMapping;
+use rhio_core::messages::signed::SubjectMapping;
 use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::settings::Nats;
 

@@ -53,7 +53,7 @@ pub use reading::InspectError;
 pub use received::{Received, Report, Verdict};
 pub use resume::LookError;
 pub use rhio_core::id::{BlobHash, OpHash, PublicKey};
-pub use rhio_core::signed::{Flaw, Invalid, MappingError, Place, Proof, SubjectMapping};
+pub use rhio_core::messages::signed::{Flaw, Invalid, MappingError, Place, Proof, SubjectMapping};
 pub use rhio_key::memory::MemoryError;
 pub use rhio_key::{Identity, IdentityError};
 pub use rhio_nats::raw::exchange::AskError;

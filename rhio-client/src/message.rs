@@ -1,10 +1,10 @@
 //! A message as an app writes it.
 
 use bytes::Bytes;
-use rhio_core::headers;
 use rhio_core::id::BlobHash;
+use rhio_core::messages::headers;
 
-pub use rhio_core::headers::{BLOB, Unsendable};
+pub use rhio_core::messages::headers::{BLOB, Unsendable};
 
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rhio_core::id::{OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::signed::{self, Forked, HEADER, MessageRef, Unsignable};
+use rhio_core::messages::signed::{self, Forked, HEADER, MessageRef, Unsignable};
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 use rhio_nats::raw::connection::Lost;

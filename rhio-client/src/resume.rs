@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rhio_core::id::PublicKey;
 use rhio_core::log::operation::Head;
-use rhio_core::signed::{self, Forked, Proof};
+use rhio_core::messages::signed::{self, Forked, Proof};
 use rhio_key::memory::Ends;
 use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::sender::{Captor, Sender};

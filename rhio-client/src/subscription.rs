@@ -1,6 +1,6 @@
 //! Listens and verifies.
 
-use rhio_core::signed::SubjectMapping;
+use rhio_core::messages::signed::SubjectMapping;
 use rhio_nats::listener::{Heard, Listener};
 use rhio_nats::raw::exchange::AskError;
 use rhio_nats::settings::Nats;

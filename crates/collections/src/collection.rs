@@ -128,7 +128,7 @@ impl Collection {
 
     /// A collection of the same node.
     pub fn sibling(&self, name: &str) -> Option<Self> {
-        self.0.registry.upgrade()?.read().ok()?.get(name).cloned()
+        self.0.registry.upgrade()?.read().get(name).cloned()
     }
 
     /// Whether it serves requests.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use bytes::Bytes;
-use rhio_core::headers;
+use rhio_core::messages::headers;
 use rhio_crdt::entity_token;
 use rhio_nats::client::Client;
 use rhio_nats::fault::ServerFault;

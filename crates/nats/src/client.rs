@@ -13,11 +13,11 @@ use futures_util::Stream;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 
-use crate::complaints::Complaints;
 use crate::home::Home;
 use crate::inbound::{Inbound, Messages};
 use crate::polling::Polls;
 use crate::raw::exchange::Pool;
+use crate::server_errors::ServerErrors;
 use crate::settings::Credentials;
 
 /// NATS did not do what it was asked for, in the words of the library.
@@ -104,7 +104,7 @@ pub struct Client {
     /// Who keeps the streams, where that is not the server that we talk to.
     pub(crate) home: Arc<Home>,
     /// What the server has said against us.
-    pub(crate) complaints: Arc<Complaints>,
+    pub(crate) complaints: Arc<ServerErrors>,
     pub(crate) polls: Arc<Polls>,
     pub(crate) pins_server: bool,
 }

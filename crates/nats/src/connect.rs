@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::client::Client;
-use super::complaints::Complaints;
 use super::fault::{is_crowded, is_refusal};
 use super::inbound::Inbound;
 pub use super::raw::connect::ConnectError;
@@ -22,6 +21,7 @@ use super::raw::connection::Denied;
 use super::raw::exchange::Pool;
 use super::raw::servers::Servers;
 use super::raw::{auth, handshake, tls};
+use super::server_errors::ServerErrors;
 use super::settings::{Credentials, Endpoint, Nats, Tls, Transport};
 
 /// Longest wait between two attempts to reconnect.
@@ -233,7 +233,7 @@ struct Watch {
     purpose: String,
     /// The same with their settings, and what they say to other connections.
     known: Arc<Servers>,
-    complaints: Arc<Complaints>,
+    complaints: Arc<ServerErrors>,
     /// Lives as long as any clone of the client.
     owner: Weak<Inbound>,
     pins_server: bool,

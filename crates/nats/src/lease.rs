@@ -1,4 +1,4 @@
-//! The lease that picks one leader among the replicas of a node. [`rhio_policy::lease`] has the rules.
+//! The lease that picks one leader among the replicas of a node. [`rhio_core::lease`] has the rules.
 //!
 //! | module | job |
 //! | --- | --- |
@@ -14,4 +14,4 @@ mod unleased;
 
 pub use election::{Election, Standing};
 pub use guard::Lease;
-pub use rhio_policy::lease::Record;
+pub use rhio_core::lease::Record;

@@ -5,7 +5,6 @@
 pub mod account;
 pub mod address;
 pub mod client;
-mod complaints;
 pub mod connect;
 mod creation;
 pub mod fault;
@@ -25,6 +24,7 @@ mod refusal;
 pub mod replicas;
 pub mod scan;
 pub mod sender;
+mod server_errors;
 pub mod service;
 pub mod settings;
 pub mod sink;

@@ -10,7 +10,7 @@ use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionP
 use bytes::Bytes;
 use futures_util::future::select_all;
 use rhio_core::id::SourceSeq;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 use thiserror::Error;
 
 use super::client::Client;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::stream::Stream;
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, SourceSeq};
-use rhio_core::manifest::ManifestEntry;
-use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_core::log::manifest::ManifestEntry;
+use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_core::messages::headers;
+use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::subject::Filter;
-use rhio_core::subject_map::SubjectMap;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -22,7 +22,6 @@ use super::reader::single::get_all;
 use super::scan::walk::Walk;
 use super::source::{CONCURRENT_READS, SourceError};
 use super::state::is_missing;
-
 use places::Places;
 
 mod places;

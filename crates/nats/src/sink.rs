@@ -8,12 +8,12 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, Stream};
-use rhio_core::apply::Outgoing;
-use rhio_core::headers::Stamp;
 use rhio_core::id::{LocalSeq, OpHash, PublicKey};
-use rhio_core::record::MAX_HEADERS_LEN;
+use rhio_core::log::record::MAX_HEADERS_LEN;
+use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::subject::Filter;
-use rhio_policy::stream::StreamCapabilities;
 use thiserror::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -3,13 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_nats::jetstream::stream::{Config, Info, RetentionPolicy, Stream};
-use rhio_core::headers::Marks;
 use rhio_core::id::{PublicKey, SourceSeq};
-use rhio_core::manifest::ManifestEntry;
-use rhio_core::record::{CanonicalRecord, Position, RecordError, SourceRecord};
+use rhio_core::log::manifest::ManifestEntry;
+use rhio_core::log::record::{CanonicalRecord, Position, RecordError, SourceRecord};
+use rhio_core::messages::headers::Marks;
+use rhio_core::messages::publisher::ingest::gaps::GapCounter;
+use rhio_core::messages::publisher::ingest::recovery::Bounds;
 use rhio_core::subject::Filter;
-use rhio_policy::publisher::gaps::GapCounter;
-use rhio_policy::publisher::recovery::Bounds;
 use thiserror::Error;
 
 use super::client::{Ack, Client};

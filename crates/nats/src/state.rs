@@ -20,7 +20,7 @@ use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{Kind, LogDescriptor};
 use rhio_core::log::operation::{Operation, OperationError};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 use thiserror::Error;
 use tracing::warn;
 
@@ -32,7 +32,7 @@ pub use identity::Checkpoint;
 pub use intake::Intake;
 pub(crate) use lease::LeaseWrite;
 use messages::Messages;
-pub use rhio_policy::overlap::Scope;
+pub use rhio_core::messages::subscriber::overlap::Scope;
 use subject::{StatePattern, StateSubject};
 
 mod appending;

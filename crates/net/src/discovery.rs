@@ -8,18 +8,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
-use rhio_core::address_book::{AddressBook, Heard};
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
-use rhio_core::policy::Readers;
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::address_book::{AddressBook, RecordOutcome};
+use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
 use rhio_core::statement::StatementError;
-use rhio_core::whereabouts::{SignedWhereabouts, Whereabouts};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::learnt::Origin;
+use super::discovered::Origin;
 use super::links::Links;
 use super::place::Place;
 
@@ -115,9 +115,9 @@ impl Discovery {
         self.book.send_modify(|book| {
             let now = now();
             let version = book.next_version(now);
-            let said = Whereabouts::new(version, &own.known, self.salt(version), &own.addresses);
+            let said = PeerRecord::new(version, &own.known, self.salt(version), &own.addresses);
             debug!(addresses = ?said.addresses, "advertising this node's addresses");
-            book.say(SignedWhereabouts::sign(&self.key, said), now);
+            book.say(SignedPeerRecord::sign(&self.key, said), now);
         });
     }
 
@@ -133,18 +133,18 @@ impl Discovery {
     ///
     /// # Errors
     /// When nobody has signed it.
-    pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<SignedWhereabouts, DecodeError> {
+    pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<SignedPeerRecord, DecodeError> {
         let is_known = |by: &PublicKey, _: &_| self.book.borrow().has(by, &raw);
-        let signed = SignedWhereabouts::read_again(raw.clone(), is_known).map_err(|error| match error {
+        let signed = SignedPeerRecord::read_again(raw.clone(), is_known).map_err(|error| match error {
             StatementError::Decode(error) => error,
             StatementError::Signature(_) => DecodeError::Invalid("peer record signature"),
         })?;
-        let mut heard = Heard::Known;
+        let mut heard = RecordOutcome::Known;
         self.book.send_if_modified(|book| {
             heard = book.hear(from, signed.clone(), now());
-            heard == Heard::News
+            heard == RecordOutcome::News
         });
-        if heard == Heard::News {
+        if heard == RecordOutcome::News {
             let (of, addresses) = (signed.by(), &signed.said().addresses);
             debug!(peer = %of, from = %from, ?addresses, "received a peer record");
             self.show();
@@ -153,11 +153,11 @@ impl Discovery {
     }
 
     /// Takes in what this node knew before it was started anew. Returns whether it is of any use still.
-    pub fn remember(&self, signed: SignedWhereabouts) -> bool {
+    pub fn remember(&self, signed: SignedPeerRecord) -> bool {
         self.meet(&self.links.acquaintances());
         let (of, mut is_new) = (signed.by(), false);
         self.book.send_if_modified(|book| {
-            is_new = book.hear(self.me, signed, now()) == Heard::News;
+            is_new = book.hear(self.me, signed, now()) == RecordOutcome::News;
             is_new
         });
         self.show();

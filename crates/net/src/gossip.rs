@@ -10,20 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rhio_core::address_book::Listener;
-use rhio_core::claims::{MAX_TOLD, Told};
 use rhio_core::id::PublicKey;
-use rhio_core::invitation::SignedInvitation;
+use rhio_core::peers::address_book::GossipState;
+use rhio_core::peers::advertisement::{MAX_TOLD, PeerVersions};
+use rhio_core::peers::introduction::SignedIntroduction;
 use rhio_core::wire::{CloseCode, Frame};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::claiming::Claiming;
+use super::advertiser::Advertiser;
 use super::connection::Connection;
 use super::discovery::{Discovery, now};
-use super::inviting::Inviting;
+use super::introducer::Introducer;
 use super::links::{Incoming, Links};
 use super::pace::Pace;
 use super::place::Place;
@@ -51,9 +51,9 @@ pub struct Topics {
     /// Where nodes are.
     pub discovery: Option<Arc<Discovery>>,
     /// What they hold.
-    pub claiming: Option<Arc<Claiming>>,
+    pub claiming: Option<Arc<Advertiser>>,
     /// Which readers an author may name to others.
-    pub inviting: Option<Arc<Inviting>>,
+    pub inviting: Option<Arc<Introducer>>,
 }
 
 /// What nodes tell each other. Cheap to share.
@@ -68,9 +68,9 @@ pub struct Gossip {
 /// What the other node has heard, or said itself.
 #[derive(Default)]
 struct Has {
-    whereabouts: Listener,
-    claims: Told,
-    invitation: Option<SignedInvitation>,
+    whereabouts: GossipState,
+    claims: PeerVersions,
+    invitation: Option<SignedIntroduction>,
 }
 
 /// A conversation that a node has begun; it ends when this goes.
@@ -96,12 +96,12 @@ impl Gossip {
     }
 
     /// Who holds what, as far as this node takes part in that.
-    pub fn claiming(&self) -> Option<&Claiming> {
+    pub fn claiming(&self) -> Option<&Advertiser> {
         self.topics.claiming.as_deref()
     }
 
     /// Which readers authors name to others, as far as this node takes part in that.
-    pub fn inviting(&self) -> Option<&Inviting> {
+    pub fn inviting(&self) -> Option<&Introducer> {
         self.topics.inviting.as_deref()
     }
 

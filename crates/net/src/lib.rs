@@ -3,20 +3,20 @@
 #![forbid(unsafe_code)]
 
 mod accept;
+pub mod advertiser;
 pub mod buffers;
-pub mod claiming;
 pub mod connection;
 mod detour;
+pub mod discovered;
 pub mod discovery;
 pub mod endpoint;
 mod estimate;
 mod flow;
 pub mod forwarder;
 pub mod gossip;
-pub mod inviting;
-pub mod learnt;
+pub mod introducer;
 pub mod links;
-pub mod nearby;
+pub mod mdns;
 pub mod observer;
 mod pace;
 pub mod place;

@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::PublicKey;
-use rhio_core::policy::Readers;
+use rhio_core::peers::access::Readers;
 use rhio_core::wire::CloseCode;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -27,8 +27,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::connection::{Connection, Ended};
+use super::discovered::{Discovered, Origin};
 use super::endpoint::Network;
-use super::learnt::{Learnt, Origin};
 use super::records::{Live, PeerRecords, PeerReport, Unconnected, traffic};
 use super::settings::NodeEndpoint;
 use super::stream::{FrameReader, FrameWriter, close};
@@ -41,7 +41,7 @@ const MAX_PER_PEER: usize = 4;
 /// Connections in all.
 const MAX_LINKS: usize = 1024;
 /// Nodes that company is kept with at once, because they may know where others are.
-const MAX_COMPANY: usize = 64;
+const MAX_DISCOVERY_PEERS: usize = 64;
 /// How often it is looked at whether everybody who is here may still be.
 const LOOK: Duration = Duration::from_secs(2);
 /// A node that has said nothing for so long, and has not hung up, has taken a connection.
@@ -148,7 +148,7 @@ struct Inner {
     me: PublicKey,
     network: Network,
     directory: RwLock<Directory>,
-    learnt: RwLock<Learnt>,
+    learnt: RwLock<Discovered>,
     guests: OnceLock<Arc<dyn Guests>>,
     inviter: OnceLock<Weak<dyn Inviter>>,
     /// Limits the unknown nodes that may be about to join.
@@ -462,7 +462,7 @@ impl Links {
         let unwanted = |peer: &&PublicKey| !directory.wanted.contains(peer) && others(peer);
         let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, Purpose::Named));
         let company =
-            known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_COMPANY);
+            known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_DISCOVERY_PEERS);
         let kept: BTreeSet<_> = wanted.chain(named).chain(company.map(|peer| (*peer, Purpose::Company))).collect();
         dials.retain(|link, stop| {
             let keep = kept.contains(link) && !stop.is_cancelled();

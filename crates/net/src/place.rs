@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
-use rhio_core::whereabouts::is_usable;
+use rhio_core::peers::record::is_usable;
 use tokio::time::Instant;
 use tracing::debug;
 

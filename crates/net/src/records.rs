@@ -9,7 +9,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 
 use super::connection::{Connection, Ended};
-use super::learnt::Origin;
+use super::discovered::Origin;
 use super::protocol::{Capabilities, Version};
 use super::savings::Saved;
 

@@ -1,13 +1,13 @@
 //! Verifies the logins of iroh's relay protocol that are valid at one relay only.
 //!
-//! The plain challenge of protocol versions 1 and 2, [`rhio_core::relaying::proven`], names no relay, so a relay can have its
+//! The plain challenge of protocol versions 1 and 2, [`rhio_core::wire::relay::proven`], names no relay, so a relay can have its
 //! own client sign another relay's challenge. A signature over the TLS session or over the relay's URL rules that out.
 
 use data_encoding::BASE64URL_NOPAD;
 pub use iroh_relay::http::{CLIENT_AUTH_HEADER, ProtocolVersion};
 use p2panda_core::{Signature, VerifyingKey};
 use rhio_core::id::PublicKey;
-use rhio_core::relaying::{CHALLENGE_LEN, Nonsense};
+use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError};
 
 /// The TLS exporter label (RFC 5705). The context is the client's public key.
 const EXPORTER_LABEL: &[u8] = b"iroh-relay handshake v1";
@@ -32,16 +32,16 @@ pub fn verify_session(header: &[u8], export: impl FnOnce(&[u8], &[u8]) -> Option
 /// The key that signed the challenge together with one of `urls`, which come from [`signed_url`].
 ///
 /// # Errors
-/// [`Nonsense::Signature`] when it signed something else, such as the URL of another relay.
-pub fn verify_url(message: &[u8], challenge: &[u8; CHALLENGE_LEN], urls: &[String]) -> Result<PublicKey, Nonsense> {
+/// [`DecodeError::Signature`] when it signed something else, such as the URL of another relay.
+pub fn verify_url(message: &[u8], challenge: &[u8; CHALLENGE_LEN], urls: &[String]) -> Result<PublicKey, DecodeError> {
     let Some((key, signature, [])) = message.strip_prefix(&[CLIENT_AUTH]).and_then(split_signed) else {
-        return Err(Nonsense::Message);
+        return Err(DecodeError::Message);
     };
     let is_signed = |url: &String| {
         let digest = blake3::Hasher::new_derive_key(URL_CONTEXT).update(challenge).update(url.as_bytes()).finalize();
         key.verify(digest.as_bytes(), &signature)
     };
-    if urls.iter().any(is_signed) { Ok(key.into()) } else { Err(Nonsense::Signature) }
+    if urls.iter().any(is_signed) { Ok(key.into()) } else { Err(DecodeError::Signature) }
 }
 
 /// What a node with this entry in `network.relays` signs. `None` when it is not a relay URL.

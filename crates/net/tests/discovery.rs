@@ -13,22 +13,22 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use p2panda_core::SigningKey;
-use rhio_core::claims::{Claim, SignedClaim};
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
-use rhio_core::policy::Readers;
-use rhio_core::whereabouts::{SignedWhereabouts, Whereabouts};
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::advertisement::{Advertisement, SignedAdvertisement};
+use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
 use rhio_core::wire::{CloseCode, Frame};
-use rhio_net::claiming::{Claiming, Held, Shelf};
+use rhio_net::advertiser::{AdvertisedLogs, Advertiser, Held};
 use rhio_net::connection::{Connection, Ended};
+use rhio_net::discovered::Origin;
 use rhio_net::discovery::Discovery;
 use rhio_net::endpoint::Network;
 use rhio_net::gossip::{Gossip, Topics};
-use rhio_net::inviting::Inviting;
-use rhio_net::learnt::Origin;
+use rhio_net::introducer::Introducer;
 use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
-use rhio_net::nearby;
+use rhio_net::mdns;
 use rhio_net::place::Place;
 use rhio_net::settings::NodeEndpoint;
 use rhio_net::stream::{self, FrameReader, FrameWriter};
@@ -74,7 +74,7 @@ fn log_of(n: u8) -> LogId {
     LogId::from_bytes([n; 32])
 }
 
-impl Shelf for OwnLog {
+impl AdvertisedLogs for OwnLog {
     fn holds(&self) -> Vec<Held> {
         let head = Head { seq: OpSeq(0), hash: OpHash::from_bytes([self.0; 32]) };
         vec![Held { author: public(self.0), log: log_of(self.0), head, total: Total { items: 1, bytes: 1 } }]
@@ -100,8 +100,8 @@ impl Shelf for OwnLog {
 struct Node {
     links: Links,
     discovery: Arc<Discovery>,
-    claiming: Arc<Claiming>,
-    inviting: Arc<Inviting>,
+    claiming: Arc<Advertiser>,
+    inviting: Arc<Introducer>,
     stop: CancellationToken,
     port: u16,
 }
@@ -147,8 +147,8 @@ impl Node {
         });
         let place = Arc::new(Place::new(links.clone(), Vec::new()));
         let discovery = Arc::new(Discovery::new(key(n), links.clone(), Arc::clone(&place)));
-        let claiming = Arc::new(Claiming::new(key(n), Arc::new(OwnLog(n))));
-        let inviting = Arc::new(Inviting::new(key(n), links.clone(), Arc::clone(&place), Arc::new(OwnLog(n))));
+        let claiming = Arc::new(Advertiser::new(key(n), Arc::new(OwnLog(n))));
+        let inviting = Arc::new(Introducer::new(key(n), links.clone(), Arc::clone(&place), Arc::new(OwnLog(n))));
         let (telling, showing) = (Some(Arc::clone(&discovery)), Some(Arc::clone(&claiming)));
         let topics = Topics { discovery: telling, claiming: showing, inviting: Some(Arc::clone(&inviting)) };
         let gossip = Arc::new(Gossip::new(links.clone(), place, topics));
@@ -230,7 +230,7 @@ async fn told(connection: &Connection) -> BTreeSet<PublicKey> {
     let mut told = BTreeSet::new();
     while let Ok(Ok(Some(frame))) = tokio::time::timeout(Duration::from_secs(2), reader.next()).await {
         if let Frame::Whereabouts(raw) = frame {
-            told.insert(SignedWhereabouts::read(raw).expect("it is signed").by());
+            told.insert(SignedPeerRecord::read(raw).expect("it is signed").by());
         }
     }
     told
@@ -258,12 +258,12 @@ async fn a_liar_changes_nothing_and_who_brings_what_nobody_signed_is_cut_off() {
     let connection = network.dial(public(3), &[at]).await.expect("a connection");
     let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
     writer.send(&Frame::Hello { seen_at: None }).await.expect("it is sent");
-    let elsewhere = |version| Whereabouts::new(version, &Readers::Anyone, [0; 16], &[([10, 9, 9, 9], 9).into()]);
+    let elsewhere = |version| PeerRecord::new(version, &Readers::Anyone, [0; 16], &[([10, 9, 9, 9], 9).into()]);
     // What a itself said long ago.
-    let old = SignedWhereabouts::sign(&key(1), elsewhere(1)).raw().clone();
+    let old = SignedPeerRecord::sign(&key(1), elsewhere(1)).raw().clone();
     writer.send(&Frame::Whereabouts(old)).await.expect("it is sent");
     // What it never said.
-    let mut forged = SignedWhereabouts::sign(&key(2), elsewhere(u64::MAX)).raw().to_vec();
+    let mut forged = SignedPeerRecord::sign(&key(2), elsewhere(u64::MAX)).raw().to_vec();
     forged[1..33].copy_from_slice(public(1).as_bytes());
     writer.send(&Frame::Whereabouts(forged.into())).await.expect("it is sent");
     let ended = tokio::time::timeout(SOON, connection.closed()).await.expect("in time");
@@ -278,7 +278,7 @@ async fn nodes_on_one_network_find_each_other_without_any_address() {
     let b = Node::new(2, &[(1, None)], &[1]).await;
     for (n, node) in [(1, &a), (2, &b)] {
         let (links, stop) = (node.links.clone(), node.stop.clone());
-        tokio::spawn(async move { nearby::run(public(n), NETWORK, links, stop).await });
+        tokio::spawn(async move { mdns::run(public(n), NETWORK, links, stop).await });
     }
     eventually("b to reach a", || b.is_connected(1)).await;
 }
@@ -306,8 +306,8 @@ impl Talker {
     async fn claim(&mut self, by: u8, author: u8, version: u64) {
         let head = Head { seq: OpSeq(0), hash: OpHash::from_bytes([author; 32]) };
         let total = Total { items: 1, bytes: 1 };
-        let claim = Claim { author: public(author), log: log_of(author), version, head, total };
-        let frame = Frame::Claim(SignedClaim::sign(&key(by), claim).raw().clone());
+        let claim = Advertisement { author: public(author), log: log_of(author), version, head, total };
+        let frame = Frame::Claim(SignedAdvertisement::sign(&key(by), claim).raw().clone());
         self.writer.send(&frame).await.expect("it is sent");
     }
 }

@@ -29,7 +29,7 @@ pub use objects::subscription::handover::HandoverStatus;
 pub use objects::transfers::{Direction, Transfer};
 pub use objects::validation::{Candidate, HeldBack, Verdict, Verdicts};
 pub use replication::readership::Reader;
-pub use rhio_policy::receipts::missing::{Missing, Reason as MissingReason};
+pub use rhio_core::receipts::missing::{Missing, Reason as MissingReason};
 pub use router::CandidateCursor;
 pub use router::{AuditState, NodeAudit, ReaderReceipts, WaitPart, WaitProgress, WaitRequest};
 pub use router::{CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};

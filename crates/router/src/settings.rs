@@ -4,17 +4,17 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use rhio_core::catalog::landing::Deletes;
 use rhio_core::id::PublicKey;
+use rhio_core::messages::signed::Signatures;
+use rhio_core::messages::subject_map::SubjectMap;
+use rhio_core::messages::subscriber::overlap;
+pub use rhio_core::messages::subscriber::overlap::Conflict;
+pub use rhio_core::messages::subscriber::start::Start;
+pub use rhio_core::objects::keys::{KeyFilter, KeyPatterns};
+pub use rhio_core::objects::subscriber::transfer_plan::Deletes;
 use rhio_core::secret::Secret;
-use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
-use rhio_core::subject_map::SubjectMap;
 use rhio_net::settings::NodeEndpoint;
-pub use rhio_policy::keys::{KeyFilter, KeyPatterns};
-use rhio_policy::overlap;
-pub use rhio_policy::overlap::Conflict;
-pub use rhio_policy::start::Start;
 
 /// Region that S3 requests are signed for, unless set.
 pub const DEFAULT_S3_REGION: &str = "eu-central-1";

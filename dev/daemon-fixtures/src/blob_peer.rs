@@ -15,16 +15,16 @@ use rhio_blobs::bucket::{Bucket, Condition, Content, Labels};
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::outboard::OutboardStore;
 use rhio_blobs::serve::{BlobLocation, BlobRequest, read_request, respond};
-use rhio_core::catalog::progress::Progress;
-use rhio_core::catalog::{Catalog, CatalogEntry, Put};
-use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter, Trimmed};
 use rhio_core::id::BlobHash;
 use rhio_core::log::body::Body;
+use rhio_core::log::catalog::progress::Progress;
+use rhio_core::log::catalog::{Catalog, CatalogEntry, Put};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::record::Position;
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant, Trimmed};
 use rhio_core::wire::{Batch, Frame, LogState, Pull};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::content;
@@ -98,8 +98,8 @@ impl CatalogLog {
     pub fn charter(&self) -> Bytes {
         let terms = LogTerms { epoch: self.descriptor.epoch, created: 0, closed: None, trimmed: Trimmed::default() };
         let (offer, admission) = (Offer::of(&self.descriptor), Admission::Anyone);
-        let charter = Charter { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
-        Frame::Charter(SignedCharter::sign(&self.key, charter).raw().clone()).encode()
+        let charter = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
+        Frame::Charter(SignedGrant::sign(&self.key, charter).raw().clone()).encode()
     }
 
     /// What an honest holder answers.

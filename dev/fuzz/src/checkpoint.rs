@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use rhio_core::catalog::followed::{CatalogCopies, Followed};
-use rhio_core::catalog::landing::{Deletes, Plan, Selector};
-use rhio_core::catalog::resume::Commits;
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Operation, OperationError};
+use rhio_core::objects::publisher::resume::Commits;
+use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica};
+use rhio_core::objects::subscriber::transfer_plan::{Deletes, Selector, TransferPlan};
 
 use crate::{seeds, world};
 
@@ -76,8 +76,8 @@ impl Selector for Pin {
 /// Whatever a checkpoint says, it loads, and counts no entry as settled that the catalog lacks.
 pub fn run(input: &[u8]) {
     let state = State(Bytes::copy_from_slice(input));
-    let empty = || Plan::new(Deletes::Follow).with_prefix("a/").with_selector(Arc::new(Pin("a/b".into())));
-    let loading = pin!(Followed::load_with(&state, empty, 0));
+    let empty = || TransferPlan::new(Deletes::Follow).with_prefix("a/").with_selector(Arc::new(Pin("a/b".into())));
+    let loading = pin!(CatalogReplica::load_with(&state, empty, 0));
     let Poll::Ready(Ok(followed)) = loading.poll(&mut Context::from_waker(Waker::noop())) else {
         panic!("nothing here waits");
     };

@@ -2,27 +2,27 @@
 
 use bytes::{Bytes, BytesMut};
 use p2panda_core::SigningKey;
-use rhio_core::catalog::progress::{MAX_RANGES, Progress};
-use rhio_core::catalog::{Catalog, CatalogEntry, MAX_ENTRIES, MAX_OBJECT_SIZE};
-use rhio_core::charter::{Charter, MAX_LOGS as MAX_CHARTERED, Offer, SignedCharter};
-use rhio_core::claims::{Claim, Claims, SignedClaim};
 use rhio_core::codec::Decoder;
-use rhio_core::fork::Fork;
-use rhio_core::headers::{Lifetimes, Stamp, restore};
 use rhio_core::id::OpHash;
-use rhio_core::invitation::{Invitation, Invitations, SignedInvitation};
 use rhio_core::log::body::{Body, BodyContent, MAX_BODY_LEN};
+use rhio_core::log::catalog::progress::{MAX_RANGES, Progress};
+use rhio_core::log::catalog::{Catalog, CatalogEntry, MAX_ENTRIES, MAX_OBJECT_SIZE};
 use rhio_core::log::commit::{Commit, MAX_OPERATIONS};
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::fork::Fork;
+use rhio_core::log::manifest::MAX_RECORDS;
+use rhio_core::log::omission::{Omission, SignedOmission};
 use rhio_core::log::operation::MAX_OPERATION_LEN;
+use rhio_core::log::record::{CanonicalRecord, Position, RecordParts};
 use rhio_core::log::total::Total;
-use rhio_core::manifest::MAX_RECORDS;
-use rhio_core::nearby::{self, Said};
+use rhio_core::messages::headers::{Lifetimes, Stamp, restore};
 use rhio_core::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, OWN_PREFIX};
-use rhio_core::omission::{Omission, SignedOmission};
-use rhio_core::record::{CanonicalRecord, Position, RecordParts};
+use rhio_core::peers::advertisement::{Advertisement, Advertisements, SignedAdvertisement};
+use rhio_core::peers::grant::{Grant, MAX_LOGS as MAX_CHARTERED, Offer, SignedGrant};
+use rhio_core::peers::introduction::{Introduction, Introductions, SignedIntroduction};
+use rhio_core::peers::mdns::{self, Packet};
+use rhio_core::peers::record::{MAX_ADDRESSES, PeerRecord, SignedPeerRecord, is_usable};
 use rhio_core::statement::Statement;
-use rhio_core::whereabouts::{MAX_ADDRESSES, SignedWhereabouts, Whereabouts, is_usable};
 use rhio_core::wire::{CloseCode, Frame, FrameHeader, HEADER_LEN, MAX_FLOORS, MAX_LOGS, Pull, Want};
 
 use crate::world;
@@ -208,13 +208,13 @@ pub fn descriptor(input: &[u8]) {
 /// What an author lets others do, with and without a signature around it.
 pub fn charter(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
-    if let Ok(signed) = SignedCharter::read(bytes.clone()) {
+    if let Ok(signed) = SignedGrant::read(bytes.clone()) {
         assert_eq!(signed.raw(), &bytes);
     }
     let mut reader = Decoder::new(bytes.clone());
-    let Ok(charter) = Charter::read(&mut reader) else { return };
+    let Ok(charter) = Grant::read(&mut reader) else { return };
     let len = bytes.len() - reader.remaining();
-    assert!(len <= Charter::MAX_LEN && charter.logs.len() <= MAX_CHARTERED);
+    assert!(len <= Grant::MAX_LEN && charter.logs.len() <= MAX_CHARTERED);
     let mut written = BytesMut::new();
     charter.put(&mut written);
     assert_eq!(written.freeze(), bytes.slice(..len));
@@ -222,8 +222,8 @@ pub fn charter(input: &[u8]) {
         let descriptor = charter.descriptor(world::author(), terms);
         assert!(charter.terms(world::author(), descriptor.id()).is_some() && Offer::of(&descriptor) == charter.offer);
     }
-    let signed = SignedCharter::sign(&SigningKey::from_bytes(&[1; 32]), charter);
-    assert_eq!(SignedCharter::read(signed.raw().clone()), Ok(signed));
+    let signed = SignedGrant::sign(&SigningKey::from_bytes(&[1; 32]), charter);
+    assert_eq!(SignedGrant::read(signed.raw().clone()), Ok(signed));
 }
 
 /// Two operations that should contradict each other.
@@ -238,33 +238,34 @@ pub fn fork(input: &[u8]) {
 /// Where a node says that it is, with and without a signature around it.
 pub fn whereabouts(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
-    if let Ok(signed) = SignedWhereabouts::read(bytes.clone()) {
+    if let Ok(signed) = SignedPeerRecord::read(bytes.clone()) {
         assert_eq!(signed.raw(), &bytes);
     }
     let mut reader = Decoder::new(bytes.clone());
-    let Ok(said) = Whereabouts::read(&mut reader) else { return };
+    let Ok(said) = PeerRecord::read(&mut reader) else { return };
     let len = bytes.len() - reader.remaining();
     assert!(said.addresses.len() <= MAX_ADDRESSES && said.addresses.iter().all(is_usable));
     let mut written = BytesMut::new();
     said.put(&mut written);
     assert_eq!(written.freeze(), bytes.slice(..len));
-    let signed = SignedWhereabouts::sign(&SigningKey::from_bytes(&[1; 32]), said);
+    let signed = SignedPeerRecord::sign(&SigningKey::from_bytes(&[1; 32]), said);
     // One that names too many nodes is written by nobody, and not taken.
-    assert!(len > Whereabouts::MAX_LEN || SignedWhereabouts::read(signed.raw().clone()) == Ok(signed));
+    assert!(len > PeerRecord::MAX_LEN || SignedPeerRecord::read(signed.raw().clone()) == Ok(signed));
 }
 
 /// What a node says that it holds, with and without a signature around it.
 pub fn claim(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
-    if let Ok(signed) = SignedClaim::read(bytes.clone()) {
+    if let Ok(signed) = SignedAdvertisement::read(bytes.clone()) {
         assert_eq!(signed.raw(), &bytes);
     }
     let mut reader = Decoder::new(bytes.clone());
-    let Ok(claim) = Claim::read(&mut reader) else { return };
+    let Ok(claim) = Advertisement::read(&mut reader) else { return };
     let mut written = BytesMut::new();
     claim.put(&mut written);
     assert_eq!(written.freeze(), bytes.slice(..bytes.len() - reader.remaining()));
-    let (mut claims, signed) = (Claims::default(), SignedClaim::sign(&SigningKey::from_bytes(&[1; 32]), claim));
+    let (mut claims, signed) =
+        (Advertisements::default(), SignedAdvertisement::sign(&SigningKey::from_bytes(&[1; 32]), claim));
     let by = signed.by();
     assert!(claims.hear(by, signed.clone(), 0) && !claims.hear(by, signed, 0), "each version is news once");
 }
@@ -272,18 +273,18 @@ pub fn claim(input: &[u8]) {
 /// Where an author's readers find a holder, with and without a signature around it.
 pub fn invitation(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
-    if let Ok(signed) = SignedInvitation::read(bytes.clone()) {
+    if let Ok(signed) = SignedIntroduction::read(bytes.clone()) {
         assert_eq!(signed.raw(), &bytes);
     }
     let mut reader = Decoder::new(bytes.clone());
-    let Ok(said) = Invitation::read(&mut reader) else { return };
+    let Ok(said) = Introduction::read(&mut reader) else { return };
     assert!(said.addresses.len() <= MAX_ADDRESSES && said.addresses.iter().all(is_usable));
     let mut written = BytesMut::new();
     said.put(&mut written);
     assert_eq!(written.freeze(), bytes.slice(..bytes.len() - reader.remaining()));
-    let (author, signed) = (said.author, SignedInvitation::sign(&SigningKey::from_bytes(&[1; 32]), said));
+    let (author, signed) = (said.author, SignedIntroduction::sign(&SigningKey::from_bytes(&[1; 32]), said));
     let (by, until) = (signed.by(), signed.said().until);
-    let mut known = Invitations::new(author);
+    let mut known = Introductions::new(author);
     assert_eq!(known.hear(by, signed, 0), by != author && until > 0);
 }
 
@@ -306,15 +307,15 @@ pub fn omission(input: &[u8]) {
 
 /// What anybody says on the local network.
 pub fn nearby(input: &[u8]) {
-    match nearby::read(Bytes::copy_from_slice(input)) {
-        Ok(Some(Said::Here(node))) => {
+    match mdns::read(Bytes::copy_from_slice(input)) {
+        Ok(Some(Packet::Here(node))) => {
             assert!(!node.addresses.is_empty() && node.addresses.len() <= MAX_ADDRESSES);
             assert!(node.addresses.iter().all(is_usable));
-            let again = nearby::answer(&node).expect("it has an address");
-            assert!(again.len() <= nearby::MAX_LEN);
-            assert_eq!(nearby::read(again), Ok(Some(Said::Here(node))));
+            let again = mdns::answer(&node).expect("it has an address");
+            assert!(again.len() <= mdns::MAX_LEN);
+            assert_eq!(mdns::read(again), Ok(Some(Packet::Here(node))));
         }
-        Ok(Some(Said::Question) | None) | Err(_) => {}
+        Ok(Some(Packet::Question) | None) | Err(_) => {}
     }
 }
 

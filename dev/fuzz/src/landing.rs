@@ -3,11 +3,11 @@
 
 use arbitrary::{Result, Unstructured};
 use bytes::Bytes;
-use rhio_core::catalog::landing::{Deletes, Lag, Outcome, Plan, Refusal, Task};
-use rhio_core::catalog::progress::Progress;
-use rhio_core::catalog::{CatalogEntry, Put, Unread};
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::progress::Progress;
+use rhio_core::log::catalog::{CatalogEntry, Put, Unread};
 use rhio_core::object::{Attributes, ObjectKey};
+use rhio_core::objects::subscriber::transfer_plan::{Deletes, Lag, Outcome, Refusal, Task, TransferPlan};
 
 /// A script of events.
 pub fn run(input: &[u8]) {
@@ -18,14 +18,14 @@ pub fn run(input: &[u8]) {
 /// The landing and the tasks that are out.
 struct Game {
     deletes: Deletes,
-    landing: Plan,
+    landing: TransferPlan,
     flights: Vec<Task>,
     now: u64,
 }
 
 fn play(u: &mut Unstructured<'_>) -> Result<()> {
     let deletes = if u.arbitrary()? { Deletes::Follow } else { Deletes::Keep };
-    let mut game = Game { deletes, landing: Plan::new(deletes), flights: Vec::new(), now: 0 };
+    let mut game = Game { deletes, landing: TransferPlan::new(deletes), flights: Vec::new(), now: 0 };
     let mut ending = Ok(());
     while ending.is_ok() && !u.is_empty() {
         ending = game.step(u);
@@ -101,14 +101,14 @@ impl Game {
     }
 
     fn succeed(&mut self) {
-        let old = std::mem::replace(&mut self.landing, Plan::new(self.deletes));
-        self.landing = Plan::succeed(old);
+        let old = std::mem::replace(&mut self.landing, TransferPlan::new(self.deletes));
+        self.landing = TransferPlan::succeed(old);
     }
 
     /// With whatever progress the storage has, and a log that is another one.
     fn restart(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         self.flights.clear();
-        self.landing = Plan::new(self.deletes);
+        self.landing = TransferPlan::new(self.deletes);
         let mut progress = Progress::decode(Bytes::copy_from_slice(u.bytes(6)?)).unwrap_or_default();
         (0..u.int_in_range(0..=8u8)?).try_for_each(|_| u.int_in_range(0..=20).map(|entry| progress.insert(entry)))?;
         self.landing.restore(progress);

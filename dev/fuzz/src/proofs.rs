@@ -4,10 +4,10 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
-use rhio_proof::{NumberSet, Proof, Receipt};
+use rhio_core::receipts::format::{NumberSet, Proof, Receipt};
 
-const RECEIPTS: &str = include_str!("../../../rhio-proof/tests/vectors/receipts.txt");
-const PROOFS: &str = include_str!("../../../rhio-proof/tests/vectors/proofs.txt");
+const RECEIPTS: &str = include_str!("../../../rhio-core/tests/vectors/receipts.txt");
+const PROOFS: &str = include_str!("../../../rhio-core/tests/vectors/proofs.txt");
 
 /// The bytes of a proof before its contents.
 const ENVELOPE_LEN: usize = 8 + 1 + 32 + 8 + 4;

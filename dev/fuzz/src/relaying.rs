@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use data_encoding::BASE64URL_NOPAD;
-use rhio_core::relaying::{CHALLENGE_LEN, MAX_MESSAGE, Said, gone, ping, proven, read};
+use rhio_core::wire::relay::{CHALLENGE_LEN, MAX_MESSAGE, RelayFrame, gone, ping, proven, read};
 use rhio_net::relay_login::{verify_session, verify_url};
 
 const FROM: [u8; 32] = [0xa5; 32];
@@ -16,12 +16,12 @@ pub fn run(input: &[u8]) {
     }
     let Ok(said) = read(BytesMut::from(input), &FROM) else { return };
     match said {
-        Said::Packet { to, message } => {
+        RelayFrame::Packet { to, message } => {
             assert!(message.len() == input.len() && input.len() <= MAX_MESSAGE);
             assert_eq!((&to[..], &message[1..33], &message[33..]), (&input[1..33], &FROM[..], &input[33..]));
         }
-        Said::Ping(answer) => assert_eq!(answer[1..], input[1..]),
-        Said::Pong => {}
+        RelayFrame::Ping(answer) => assert_eq!(answer[1..], input[1..]),
+        RelayFrame::Pong => {}
     }
 }
 

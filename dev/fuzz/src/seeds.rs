@@ -4,21 +4,21 @@
 use arbitrary::Unstructured;
 use bytes::Bytes;
 use p2panda_core::SigningKey;
-use rhio_core::catalog::progress::{MAX_RANGES, Progress};
-use rhio_core::catalog::{Catalog, CatalogEntry, Put};
-use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter};
-use rhio_core::fork::Fork;
 use rhio_core::id::{BlobHash, LocalSeq, LogId, OpHash};
 use rhio_core::log::body::Body;
+use rhio_core::log::catalog::progress::{MAX_RANGES, Progress};
+use rhio_core::log::catalog::{Catalog, CatalogEntry, Put};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::fork::Fork;
+use rhio_core::log::omission::{Omission, SignedOmission};
 use rhio_core::log::operation::Operation;
+use rhio_core::log::record::CanonicalRecord;
 use rhio_core::log::total::Total;
+use rhio_core::messages::publisher::signer::SignedBatch;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::omission::{Omission, SignedOmission};
-use rhio_core::policy::Readers;
-use rhio_core::record::CanonicalRecord;
-use rhio_core::seal::Sealed;
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{Batch, CloseCode, Floor, Frame, LogState, Pull, Want};
 
 use crate::world::World;
@@ -59,7 +59,7 @@ fn worlds() -> impl Iterator<Item = World> {
     })
 }
 
-fn sealed() -> impl Iterator<Item = Sealed> {
+fn sealed() -> impl Iterator<Item = SignedBatch> {
     worlds().flat_map(|world| world.log)
 }
 
@@ -103,11 +103,11 @@ pub fn charters() -> Vec<Vec<u8>> {
         let terms = LogTerms { epoch: log.epoch, created, closed: Some(None), trimmed: Default::default() };
         let readers = Readers::Listed([log.author].into());
         let admission = Admission::of(&readers, [3; 16]);
-        Charter { offer: Offer::of(&log), version: 1, until: 2, admission, logs: vec![terms; 2] }
+        Grant { offer: Offer::of(&log), version: 1, until: 2, admission, logs: vec![terms; 2] }
     };
     let bucket = LogDescriptor::bucket(world::author(), 1, "b");
-    let both = |charter: Charter| {
-        let signed = SignedCharter::sign(&SigningKey::from_bytes(&[1; 32]), charter).raw().to_vec();
+    let both = |charter: Grant| {
+        let signed = SignedGrant::sign(&SigningKey::from_bytes(&[1; 32]), charter).raw().to_vec();
         // What is said alone, too: behind version and key, before the signature.
         [signed[33..signed.len() - 64].to_vec(), signed]
     };

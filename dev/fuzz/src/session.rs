@@ -3,9 +3,9 @@
 use arbitrary::{Result, Unstructured};
 use rhio_core::id::{OpHash, OpSeq};
 use rhio_core::log::operation::Head;
+use rhio_core::log::record::{Position, SourceRecord};
 use rhio_core::log::session::{Session, Step};
-use rhio_core::record::{Position, SourceRecord};
-use rhio_core::select::{Selected, Selection};
+use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 

@@ -6,8 +6,8 @@ use rhio_core::id::{OpHash, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::chain::Chain;
 use rhio_core::log::descriptor::{Kind, LogDescriptor, Source};
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_core::seal::{Sealed, Sealer, Tail};
+use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_core::messages::publisher::signer::{SignedBatch, Signer, Tail};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 
@@ -64,7 +64,7 @@ pub struct World {
     /// What it takes of the stream.
     pub filter: Filter,
     /// Its operations with their records, in order.
-    pub log: Vec<Sealed>,
+    pub log: Vec<SignedBatch>,
 }
 
 impl World {
@@ -73,7 +73,7 @@ impl World {
         let filter = filter(u)?;
         let source = Source { stream: "s".to_owned(), created: 1, filter: filter.clone() };
         let descriptor = LogDescriptor::messages(author(), u64::from(u.arbitrary::<u8>()?), source);
-        let mut sealer = Sealer::new(key(1), descriptor.clone(), Tail::default(), Position::default());
+        let mut sealer = Signer::new(key(1), descriptor.clone(), Tail::default(), Position::default());
         let mut log = Vec::new();
         let (mut seq, mut time) = (0, 0);
         for _ in 0..u.int_in_range(1..=MAX_OPERATIONS)? {
@@ -100,7 +100,7 @@ impl World {
     }
 
     /// The log's own operation behind this head, if this is a head of the log's.
-    pub fn behind(&self, head: Option<Head>) -> Option<&Sealed> {
+    pub fn behind(&self, head: Option<Head>) -> Option<&SignedBatch> {
         let next = match head {
             None => 0,
             Some(head) => self.place(head.seq).filter(|_| self.holds(head))? + 1,
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// The log's own operation with this number.
-    pub fn at(&self, seq: OpSeq) -> Option<&Sealed> {
+    pub fn at(&self, seq: OpSeq) -> Option<&SignedBatch> {
         self.log.get(self.place(seq)?)
     }
 

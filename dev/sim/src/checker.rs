@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rhio_core::charter::SignedCharter;
 use rhio_core::id::LogId;
+use rhio_core::peers::grant::SignedGrant;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
@@ -124,7 +124,7 @@ fn check_without_author(
     let others = world.config.readers(author).into_iter().filter(|other| *other != reader && Some(*other) != liar);
     for other in others.filter(|other| world.config.wanted(*other, author) == whole) {
         let state = world.sites[other].state.from(0).filter(|message| message.subject.starts_with("charter."));
-        let Some(charter) = state.filter_map(|m| SignedCharter::read(m.payload.clone()).ok()).next_back() else {
+        let Some(charter) = state.filter_map(|m| SignedGrant::read(m.payload.clone()).ok()).next_back() else {
             continue;
         };
         let covered = covered(world, other, author, |log| charter.said().terms(charter.by(), log).is_some());

@@ -1,8 +1,8 @@
 //! What a run is made of, drawn from its seed.
 
-use rhio_core::seal::MAX_CLOSED;
+use rhio_core::messages::publisher::signer::MAX_CLOSED;
+use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::subject::Filter;
-use rhio_policy::stream::StreamCapabilities;
 
 use crate::base::{NodeId, SECOND};
 use crate::rng::Rng;

@@ -11,7 +11,7 @@
 //! | [`nats`] | connections that lose requests and answers |
 //! | [`bucket`] | buckets, the apps that change them, and what must hold of them |
 //! | [`network`] | connections and streams between nodes, with real frames as bytes |
-//! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core and rhio-policy |
+//! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core |
 //! | [`config`], [`faults`] | what a run is made of, and what goes wrong in it |
 //! | [`invariant`], [`checker`] | the invariants, and their check at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |

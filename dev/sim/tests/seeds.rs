@@ -28,7 +28,7 @@ fn first_failure(about: About, seeds: std::ops::Range<u64>, broken: Option<Broke
             });
         }
     });
-    failed.into_inner().unwrap()
+    failed.into_inner()
 }
 
 fn all_is_well(about: About, count: u64) {

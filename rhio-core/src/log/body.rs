@@ -6,16 +6,15 @@
 //! | kind | u8, see [`Kind`] |
 //! | items in this log before this operation | varint |
 //! | bytes in this log before this operation | varint |
-//! | content | the rest: see [`crate::manifest`] for messages, [`crate::catalog`] for a bucket |
+//! | content | the rest: see [`crate::log::manifest`] for messages, [`crate::log::catalog`] for a bucket |
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::catalog::{Catalog, CatalogEntry};
-use crate::codec::{DecodeError, Decoder, put_varint};
-use crate::manifest::{MAX_MANIFEST_LEN, Manifest};
-
 use super::descriptor::Kind;
 use super::total::Total;
+use crate::codec::{DecodeError, Decoder, put_varint};
+use crate::log::catalog::{Catalog, CatalogEntry};
+use crate::log::manifest::{MAX_MANIFEST_LEN, Manifest};
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 2;

@@ -1,11 +1,10 @@
 //! What must hold between one operation of a log and the next. Whoever takes operations from somewhere else checks them
 //! here: a subscriber, and an author that takes back what it lost.
 
-use crate::id::{LogId, OpSeq, PublicKey};
-
 use super::descriptor::Kind;
 use super::operation::{Head, Operation, OperationError};
 use super::total::Total;
+use crate::id::{LogId, OpSeq, PublicKey};
 
 /// One log as far as it is known, to check what comes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,11 +120,10 @@ impl Chain {
 mod tests {
     use p2panda_core::SigningKey;
 
-    use crate::catalog::{Catalog, CatalogEntry};
-    use crate::log::body::Body;
-    use crate::log::writer::Writer;
-
     use super::*;
+    use crate::log::body::Body;
+    use crate::log::catalog::{Catalog, CatalogEntry};
+    use crate::log::writer::Writer;
 
     const LOG: LogId = LogId::from_bytes([5; 32]);
 

@@ -8,19 +8,18 @@
 //! | records that were gone at the source before they were sent, ever | u64 |
 //! | operation count, 1..=[`MAX_OPERATIONS`] | u16 |
 //! | per operation: length, bytes | u32, n |
-//! | version 2, per operation: length, bytes of what its author left out, see [`crate::omission`] | u16, n |
+//! | version 2, per operation: length, bytes of what its author left out, see [`crate::log::omission`] | u16, n |
 //!
 //! An author commits each operation of its own log before anyone sees it, with nothing written locally. A subscriber
 //! commits operations once all their records are in its local stream: the last commit of a log is the cursor.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::operation::MAX_OPERATION_LEN;
 use crate::codec::{DecodeError, Decoder};
 use crate::id::LocalSeq;
-use crate::omission::Omission;
+use crate::log::omission::Omission;
 use crate::statement;
-
-use super::operation::MAX_OPERATION_LEN;
 
 /// The latest format version. Version 1 has no omissions, and is written when there are none.
 pub const VERSION: u8 = 2;

@@ -7,10 +7,15 @@
 
 pub mod append;
 pub mod body;
+pub mod catalog;
 pub mod chain;
 pub mod commit;
 pub mod descriptor;
+pub mod fork;
+pub mod manifest;
+pub mod omission;
 pub mod operation;
+pub mod record;
 pub mod session;
 pub mod start;
 pub mod total;

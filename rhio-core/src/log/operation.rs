@@ -13,15 +13,14 @@ use p2panda_core::{Header, SigningKey, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
-use crate::catalog::CatalogEntry;
-use crate::codec::{DecodeError, Decoder};
-use crate::id::{LogId, OpHash, OpSeq, PublicKey};
-use crate::manifest::ManifestEntry;
-use crate::record::Position;
-
 use super::body::{Body, MAX_BODY_LEN};
 use super::descriptor::Kind;
 use super::total::Total;
+use crate::codec::{DecodeError, Decoder};
+use crate::id::{LogId, OpHash, OpSeq, PublicKey};
+use crate::log::catalog::CatalogEntry;
+use crate::log::manifest::ManifestEntry;
+use crate::log::record::Position;
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 2;

@@ -25,12 +25,11 @@ pub fn startable(logs: &[LogState], is_done: impl Fn(&LogState) -> bool) -> Vec<
 mod tests {
     use p2panda_core::SigningKey;
 
-    use crate::log::descriptor::{LogDescriptor, Source};
-    use crate::log::total::Total;
-    use crate::record::Position;
-    use crate::subject::Filter;
-
     use super::*;
+    use crate::log::descriptor::{LogDescriptor, Source};
+    use crate::log::record::Position;
+    use crate::log::total::Total;
+    use crate::subject::Filter;
 
     fn log(epoch: u64, filter: &str, closed: bool) -> LogState {
         let author = SigningKey::from_bytes(&[1; 32]).verifying_key().into();

@@ -8,11 +8,10 @@
 
 use p2panda_core::SigningKey;
 
-use crate::id::LogId;
-
 use super::body::{Body, BodyContent};
 use super::operation::{Head, Operation};
 use super::total::Total;
+use crate::id::LogId;
 
 /// Writes one log.
 #[derive(Debug)]
@@ -72,11 +71,10 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
-    use crate::catalog::{Catalog, CatalogEntry};
+    use super::*;
+    use crate::log::catalog::{Catalog, CatalogEntry};
     use crate::log::chain::Chain;
     use crate::log::descriptor::Kind;
-
-    use super::*;
 
     #[test]
     fn one_operation_is_under_way_at_a_time_and_the_next_one_follows_it() {

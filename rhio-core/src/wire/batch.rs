@@ -3,10 +3,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{DecodeError, Decoder};
+use crate::log::manifest::MAX_RECORDS;
+use crate::log::omission::Omission;
 use crate::log::operation::MAX_OPERATION_LEN;
-use crate::manifest::MAX_RECORDS;
-use crate::omission::Omission;
-use crate::record::{CanonicalRecord, MAX_RECORD_LEN, RecordParts, SubjectProof, read_subject};
+use crate::log::record::{CanonicalRecord, MAX_RECORD_LEN, RecordParts, SubjectProof, read_subject};
 use crate::statement;
 
 /// A batch holds records of at most this many canonical bytes, or a single larger one.

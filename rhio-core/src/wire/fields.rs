@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use crate::codec::{DecodeError, Decoder};
 use crate::id::{OpHash, OpSeq, SourceSeq};
 use crate::log::operation::Head;
-use crate::record::Position;
+use crate::log::record::Position;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Bytes of a frame's header.

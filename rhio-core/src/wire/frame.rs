@@ -5,20 +5,20 @@
 //! | kind | frame | payload |
 //! | --- | --- | --- |
 //! | 1 | Watch | kind of log u8; 1: filter string16; 2: bucket string16 |
-//! | 2 | Logs | count u16, then per log: descriptor, flags u8 (1 = closed, 2 = has head, 4 = pending known, 8 = consumed, 16 = settled known), head seq u64 and hash 32 if flagged, for messages through seq u64 and time u64, items u64, bytes u64, pending u64 if flagged, what is settled if flagged: [progress](crate::catalog::progress) without its version |
+//! | 2 | Logs | count u16, then per log: descriptor, flags u8 (1 = closed, 2 = has head, 4 = pending known, 8 = consumed, 16 = settled known), head seq u64 and hash 32 if flagged, for messages through seq u64 and time u64, items u64, bytes u64, pending u64 if flagged, what is settled if flagged: [progress](crate::log::catalog::progress) without its version |
 //! | 3 | Pull | log 32, next u64, has-held u8, held 32 if so, kind u8 (0 settle, 1 messages, 2 bucket); 1: filter string16, floor count u8, per floor: seq u64, time u64, filter string16 |
-//! | 4 | Batch | operation length u32, operation, then per record of its manifest: u8 (0 gone, 1 present, 2 left out, 3 proven), if present its canonical bytes, if proven its subject and a proof; then, if its author signed what was left out, u8 4, length u16, an [omission](crate::omission) |
+//! | 4 | Batch | operation length u32, operation, then per record of its manifest: u8 (0 gone, 1 present, 2 left out, 3 proven), if present its canonical bytes, if proven its subject and a proof; then, if its author signed what was left out, u8 4, length u16, an [omission](crate::log::omission) |
 //! | 5 | Pruned | first operation that is left u64 |
 //! | 6 | Applied | op seq u64, hash 32 |
 //! | 7 | End | nothing |
 //! | 8 | Refused | close code u32, reason string16 |
 //! | 9 | Blob | nothing; from here on the stream speaks the iroh-blobs protocol |
 //! | 10 | Seek | author 32, then as Watch |
-//! | 11 | Charter | a signed charter, see [`crate::charter`] |
+//! | 11 | Charter | a signed charter, see [`crate::peers::grant`] |
 //! | 12 | Hello | address at which the other node is seen: IPv6, or IPv4 mapped into it, 16, port u16; all 0 when it is not known |
-//! | 13 | Whereabouts | signed whereabouts, see [`crate::whereabouts`] |
-//! | 14 | Claim | a signed claim, see [`crate::claims`] |
-//! | 15 | Invitation | a signed invitation, see [`crate::invitation`] |
+//! | 13 | Whereabouts | signed whereabouts, see [`crate::peers::record`] |
+//! | 14 | Claim | a signed claim, see [`crate::peers::advertisement`] |
+//! | 15 | Invitation | a signed invitation, see [`crate::peers::introduction`] |
 //! | 16 | Referral | count u8, then per reader its key 32 |
 //! | 132 | Batch | the same as 4, [packed](super::packed) |
 
@@ -28,21 +28,20 @@ use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::charter::Charter;
-use crate::claims::Claim;
-use crate::codec::{DecodeError, Decoder, put_string16};
-use crate::id::{OpSeq, PublicKey};
-use crate::invitation::Invitation;
-use crate::log::operation::Head;
-use crate::statement;
-use crate::whereabouts::{ADDRESS_LEN, Whereabouts, put_address, read_address};
-
 use super::batch::{Batch, MAX_BATCH_LEN, SlotRef, batch_len, put_batch, put_omission};
 use super::close::CloseCode;
 use super::fields::{BATCH, HEAD_LEN, HEADER_LEN, put_head, read_head};
 use super::packed::{PACKED, unpack};
 use super::pull::{Interest, MAX_INTEREST_LEN, MAX_PULL_LEN, Pull};
 use super::state::{LogState, MAX_LOG_STATE_LEN};
+use crate::codec::{DecodeError, Decoder, put_string16};
+use crate::id::{OpSeq, PublicKey};
+use crate::log::operation::Head;
+use crate::peers::advertisement::Advertisement;
+use crate::peers::grant::Grant;
+use crate::peers::introduction::Introduction;
+use crate::peers::record::{ADDRESS_LEN, PeerRecord, put_address, read_address};
+use crate::statement;
 
 /// Format version in every frame.
 pub const VERSION: u8 = 3;
@@ -87,11 +86,11 @@ impl FrameKind {
         (Self::Refused, 8, 4 + 2 + MAX_REASON_LEN),
         (Self::Blob, 9, 0),
         (Self::Seek, 10, 32 + MAX_INTEREST_LEN),
-        (Self::Charter, 11, statement::max_len::<Charter>()),
+        (Self::Charter, 11, statement::max_len::<Grant>()),
         (Self::Hello, 12, ADDRESS_LEN),
-        (Self::Whereabouts, 13, statement::max_len::<Whereabouts>()),
-        (Self::Claim, 14, statement::max_len::<Claim>()),
-        (Self::Invitation, 15, statement::max_len::<Invitation>()),
+        (Self::Whereabouts, 13, statement::max_len::<PeerRecord>()),
+        (Self::Claim, 14, statement::max_len::<Advertisement>()),
+        (Self::Invitation, 15, statement::max_len::<Introduction>()),
         (Self::Referral, 16, 1 + MAX_REFERRED * 32),
     ];
 

@@ -11,6 +11,7 @@ mod fields;
 pub mod frame;
 pub mod packed;
 pub mod pull;
+pub mod relay;
 pub mod state;
 
 pub use batch::{Absent, Batch, MAX_BATCH_LEN, Slot, TARGET_BATCH_LEN};

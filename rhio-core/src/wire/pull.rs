@@ -2,14 +2,13 @@
 
 use bytes::{BufMut, BytesMut};
 
+use super::fields::{put_hash, put_position, read_filter, read_hash, read_position};
 use crate::codec::{DecodeError, Decoder, put_string16};
 use crate::id::{LogId, OpHash, OpSeq};
 use crate::log::descriptor::{Kind, read_bucket};
+use crate::log::record::Position;
 use crate::object::MAX_BUCKET_LEN;
-use crate::record::Position;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
-
-use super::fields::{put_hash, put_position, read_filter, read_hash, read_position};
 
 /// Most earlier logs whose records a subscriber asks to leave out.
 pub const MAX_FLOORS: usize = 32;
@@ -151,9 +150,8 @@ fn read_messages(reader: &mut Decoder) -> Result<Want, DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    use crate::id::SourceSeq;
-
     use super::*;
+    use crate::id::SourceSeq;
 
     #[test]
     fn a_floor_holds_only_what_is_not_newer_in_either_sense() {

@@ -2,14 +2,13 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::catalog::progress::{MAX_TOLD, MAX_TOLD_LEN, Progress};
+use super::fields::{HEAD_LEN, put_head, put_position, read_head, read_position};
 use crate::codec::{DecodeError, Decoder};
+use crate::log::catalog::progress::{MAX_TOLD, MAX_TOLD_LEN, Progress};
 use crate::log::descriptor::{LogDescriptor, MAX_DESCRIPTOR_LEN};
 use crate::log::operation::Head;
+use crate::log::record::Position;
 use crate::log::total::Total;
-use crate::record::Position;
-
-use super::fields::{HEAD_LEN, put_head, put_position, read_head, read_position};
 
 /// Longest state.
 pub(super) const MAX_LOG_STATE_LEN: usize = MAX_DESCRIPTOR_LEN + 1 + HEAD_LEN + 16 + 16 + 8 + MAX_TOLD_LEN;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::catalog::inventory::{Ended, Inventory, Observed};
-use rhio_core::catalog::{CatalogEntry, Put};
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::object::{Attributes, ObjectKey};
+use rhio_core::objects::publisher::inventory::{Ended, Inventory, Observed};
 
 use crate::random::Random;
 

@@ -18,9 +18,10 @@ mod subscriber;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use rhio_core::objects::subscriber::transfer_plan::Deletes;
+
 use author::Author;
 use random::Random;
-use rhio_core::catalog::landing::Deletes;
 use subscriber::Subscriber;
 
 const SEEDS: u64 = 4000;

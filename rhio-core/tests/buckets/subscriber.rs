@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rhio_core::catalog::landing::{Before, Deletes, Lag, Outcome, Plan, Refusal, Task};
-use rhio_core::catalog::progress::Progress;
-use rhio_core::catalog::{CatalogEntry, Put};
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::progress::Progress;
+use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::object::{Attributes, ObjectKey};
+use rhio_core::objects::subscriber::transfer_plan::{Before, Deletes, Lag, Outcome, Refusal, Task, TransferPlan};
 
 use crate::author::{Author, random_key};
 use crate::random::Random;
@@ -41,7 +41,7 @@ pub struct Subscriber {
     pub tasks: u64,
     pub crashes: u64,
     deletes: Deletes,
-    landing: Plan,
+    landing: TransferPlan,
     stored: Vec<Stored>,
     /// What the landing has received of the current epoch.
     received: Vec<CatalogEntry>,
@@ -76,7 +76,7 @@ impl Subscriber {
             tasks: 0,
             crashes: 0,
             deletes,
-            landing: Plan::new(deletes),
+            landing: TransferPlan::new(deletes),
             stored: vec![fresh(0)],
             received: Vec::new(),
             settled: Progress::default(),
@@ -165,8 +165,8 @@ impl Subscriber {
         self.stored.push(fresh(epoch));
         self.received.clear();
         self.settled = Progress::default();
-        let old = std::mem::replace(&mut self.landing, Plan::new(self.deletes));
-        self.landing = Plan::succeed(old);
+        let old = std::mem::replace(&mut self.landing, TransferPlan::new(self.deletes));
+        self.landing = TransferPlan::succeed(old);
     }
 
     fn confirm(&mut self, random: &mut Random) {
@@ -334,9 +334,9 @@ impl Subscriber {
             }
         }
         self.certain.clear();
-        let mut landing: Option<Plan> = None;
+        let mut landing: Option<TransferPlan> = None;
         for stored in &self.stored {
-            let mut next = landing.map_or_else(|| Plan::new(self.deletes), Plan::succeed);
+            let mut next = landing.map_or_else(|| TransferPlan::new(self.deletes), TransferPlan::succeed);
             self.settled = Progress::decode(stored.progress.clone()).unwrap();
             next.restore(self.settled.clone());
             for (first, entry) in stored.log.iter().enumerate() {

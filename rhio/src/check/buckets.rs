@@ -8,19 +8,18 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::s3::S3Server;
 use rhio_blobs::bucket::{Bucket, BucketError};
-use rhio_policy::bucket::{BucketCapabilities, Observations};
-use rhio_policy::keys::KeyFilter;
+use rhio_core::objects::keys::KeyFilter;
+use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations};
+use rhio_router::ErrorCode;
 use tokio::task::JoinError;
 use tokio::time::timeout;
-
-use crate::config::{S3, S3Endpoint};
-use crate::control::render::numbers::counted;
-use rhio_router::ErrorCode;
 
 use super::finding::quoted;
 use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
+use crate::config::{S3, S3Endpoint};
+use crate::control::render::numbers::counted;
 
 /// How long a server may take to list a bucket's first objects.
 const LIST: Duration = Duration::from_secs(8);

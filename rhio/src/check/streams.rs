@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::subject::Filter;
-use tokio::time::timeout;
-
-use crate::config::{Publish, PublishSubject, SubscribeSubject};
-use crate::control::render::numbers::{bytes, counted, duration};
 use p2panda_core::SigningKey;
+use rhio_core::messages::subscriber::write_strategy::Contention;
+use rhio_core::subject::Filter;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::survey::{Retention, StreamFacts};
-use rhio_policy::stream::Contention;
 use rhio_router::{Diagnostic, ErrorCode};
+use tokio::time::timeout;
 
 use super::finding::quoted;
 use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
+use crate::config::{Publish, PublishSubject, SubscribeSubject};
+use crate::control::render::numbers::{bytes, counted, duration};
 
 /// How long opening a stream may take, with a connection of its own.
 const OPEN: Duration = Duration::from_secs(6);

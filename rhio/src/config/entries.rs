@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 
-use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::PublicKey;
-use rhio_core::signed::Signatures;
+use rhio_core::messages::signed::Signatures;
+use rhio_core::messages::subject_map::SubjectMap;
+use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::subject::Filter;
-use rhio_core::subject_map::SubjectMap;
 use rhio_router::settings::{
     Deletes, Fetch, KeyFilter, Missing, Node, PeerRef, Publish, PublishBucket, PublishSubject, Start, Subscribe,
     SubscribeBucket, SubscribeSubject, check_name,

@@ -27,8 +27,8 @@ mod values;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-pub use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::PublicKey;
+pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_router::settings::{Desired, Settings};
 
 pub use crate::logging::LogFormat;
@@ -40,8 +40,8 @@ pub use keys::{KEYS, KeyInfo, KeyKind};
 pub(crate) use network::parse_node_endpoint;
 pub use original::KeyVariable;
 pub(crate) use original::{ORIGINAL_KEY_FILE, default_key_file};
+pub use rhio_core::messages::signed::Signatures;
 pub use rhio_core::secret::Secret;
-pub use rhio_core::signed::Signatures;
 pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};
 pub use rhio_net::settings::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 pub use rhio_router::settings::{

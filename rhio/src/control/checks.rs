@@ -9,11 +9,11 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use parking_lot::RwLock;
+use rhio_core::objects::publisher::polling;
 use rhio_nats::client::Client;
 use rhio_nats::idle::idle_interval;
 use rhio_nats::state::StateStore;
 use rhio_nats::survey::Survey;
-use rhio_policy::polling;
 use rhio_router::LastError;
 use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode};
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use rhio_core::claims::Claim;
-use rhio_core::fork::{Contradiction, Fork};
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor;
+use rhio_core::log::fork::{Contradiction, Fork};
 use rhio_core::log::operation::Operation;
-
-use rhio_net::learnt::Origin;
+use rhio_core::peers::advertisement::Advertisement;
+use rhio_net::discovered::Origin;
 use rhio_router::{
     Count, Direction, LogEnd, ObjectFailure, ObjectInfo, PeerStatus, PublicationStatus, Reader, Rejection, Report,
     State, SubscriptionStatus, Transfer,
@@ -43,7 +42,7 @@ fn learnt((address, origin): (SocketAddr, Origin)) -> model::LearntAddress {
 }
 
 /// What a node says to hold of a log.
-fn held((claim, name): (Claim, Option<String>)) -> model::HeldLog {
+fn held((claim, name): (Advertisement, Option<String>)) -> model::HeldLog {
     model::HeldLog {
         author: claim.author.to_string(),
         log: claim.log.to_string(),

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use rhio_collections::store::deltas_stream;
-use rhio_core::fork::{Contradiction, Fork};
+use rhio_core::log::fork::{Contradiction, Fork};
+use rhio_router::ErrorCode;
 
 use super::checks::Subject;
 use super::conditions::Condition;
 use super::model::{
     Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
 };
-use rhio_router::ErrorCode;
 
 /// The code of what was not looked at yet.
 const NOT_KNOWN: &str = "not-known-yet";

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use p2panda_core::SigningKey;
 use parking_lot::RwLock;
-use rhio_core::fork::Fork;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
+use rhio_core::log::fork::Fork;
 use rhio_nats::client::Client;
 use rhio_nats::state::StateError;
 use rhio_router::{Diagnostic, ErrorCode, Metrics, Status};

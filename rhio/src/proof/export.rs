@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::http::Request;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rhio_client::datasets::{Body, Client};
-use rhio_proof::{MAX_PROOF_LEN, Proof};
+use rhio_core::receipts::format::{MAX_PROOF_LEN, Proof};
 
 use super::report::Report;
 use crate::config::Config;

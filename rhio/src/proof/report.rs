@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rhio_core::id::{BlobHash, Digest, LogId, OpHash, PublicKey};
 use rhio_core::log::descriptor::About;
-use rhio_proof::{Binding, Item, Proof};
+use rhio_core::receipts::format::{Binding, Item, Proof};
 use serde::Serialize;
 
 use crate::control::output;

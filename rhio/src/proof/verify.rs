@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_proof::{Binding, Item, MAX_PROOF_LEN, Proof};
+use rhio_core::receipts::format::{Binding, Item, MAX_PROOF_LEN, Proof};
 
 use super::report::Report;
 use crate::control::output;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::BytesMut;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
-use rhio_core::relaying::{Said, ping, read};
+use rhio_core::wire::relay::{RelayFrame, ping, read};
 use tokio::time::timeout;
 use tokio_websockets::Message;
 
@@ -66,16 +66,16 @@ async fn listen(
             continue;
         }
         match read(BytesMut::from(message.into_payload()), node)? {
-            Said::Packet { message, .. } if !allowance.takes(message.len(), house.max_rate(), Instant::now()) => {
+            RelayFrame::Packet { message, .. } if !allowance.takes(message.len(), house.max_rate(), Instant::now()) => {
                 house.exchange.counts.over.inc_by(message.len() as u64);
             }
-            Said::Packet { to, message } => {
+            RelayFrame::Packet { to, message } => {
                 if house.exchange.hand_on(&to, message) && sent_to.len() < MAX_REMEMBERED {
                     sent_to.insert(to);
                 }
             }
-            Said::Ping(answer) => drop(own.outbox().map(|outbox| outbox.put(answer))),
-            Said::Pong => {}
+            RelayFrame::Ping(answer) => drop(own.outbox().map(|outbox| outbox.put(answer))),
+            RelayFrame::Pong => {}
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rhio_core::relaying::gone;
+use rhio_core::wire::relay::gone;
 use tokio::sync::mpsc;
 
 use super::counts::Counts;

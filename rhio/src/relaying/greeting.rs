@@ -12,7 +12,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use rhio_core::relaying::{MAX_MESSAGE, admitted, refused};
+use rhio_core::wire::relay::{MAX_MESSAGE, admitted, refused};
 use rhio_net::relay_login::{CLIENT_AUTH_HEADER, ProtocolVersion};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;

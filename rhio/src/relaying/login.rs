@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{SinkExt as _, StreamExt as _};
 use rhio_core::id::PublicKey;
-use rhio_core::relaying::{CHALLENGE_LEN, Nonsense, challenge, proven};
+use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError, challenge, proven};
 use rhio_net::relay_login::{ProtocolVersion, verify_session, verify_url};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio_util::either::Either;
@@ -49,7 +49,7 @@ pub(super) async fn authenticate(opened: &mut Opened, urls: &[String]) -> Result
         return Ok(Some((proven(response.as_payload(), &random)?, Binding::Unbound)));
     }
     match verify_url(response.as_payload(), &random, urls) {
-        Err(Nonsense::Signature) => Ok(None),
+        Err(DecodeError::Signature) => Ok(None),
         verified => Ok(Some((verified?, Binding::Url))),
     }
 }

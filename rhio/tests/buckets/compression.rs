@@ -8,7 +8,7 @@ use common::blob_peer::{self, Author, Blob, CatalogLog, Manner, Then};
 use common::buckets::{Kind, bucket_pair, content, keys, put, wait_for_object};
 use common::peer::Peer;
 use rhio_blobs::chunks::{MAX_LEN, header};
-use rhio_core::catalog::CatalogEntry;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_net::protocol::Capabilities;
 use testkit::sensors::{Format, readings};
 use testkit::{Cluster, eventually};

@@ -11,7 +11,7 @@ use common::buckets::{
 };
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, counted, expect_outages, finish, start};
-use rhio_core::catalog::CatalogEntry;
+use rhio_core::log::catalog::CatalogEntry;
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
 

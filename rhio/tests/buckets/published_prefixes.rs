@@ -7,11 +7,11 @@ use common::buckets::{Kind, ask, delete, get, keys, pair_of, put, wait_for_keys,
 use common::peer::Peer;
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, delete_stream, finish, start, waits_with};
-use rhio_core::catalog::CatalogEntry;
-use rhio_core::catalog::scope::ScopeMark;
-use rhio_core::charter::SignedCharter;
 use rhio_core::id::{BlobHash, LogId, OpSeq};
+use rhio_core::log::catalog::CatalogEntry;
+use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::operation::Operation;
+use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{Frame, Interest, LogState, Pull, Want};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{self, FrameReader, FrameWriter};
@@ -191,7 +191,7 @@ async fn narrowing_hides_the_old_epoch_and_deletes_nothing() {
     assert!(!serves_content(&author, "secret/a").await);
     let (_writer, mut watch) = send(&author, Frame::Watch(Interest::Bucket("out".into()))).await;
     let Some(Frame::Charter(grant)) = next(&mut watch).await else { panic!("no grant") };
-    assert!(SignedCharter::read(grant).unwrap().said().logs.iter().all(|log| log.epoch > old.epoch));
+    assert!(SignedGrant::read(grant).unwrap().said().logs.iter().all(|log| log.epoch > old.epoch));
 
     proxy.heal();
     wait_for_sync(&a, &b, 3).await;

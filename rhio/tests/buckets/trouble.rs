@@ -11,7 +11,7 @@ use common::buckets::{
 };
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, finish, start, waits_with};
-use rhio_core::catalog::CatalogEntry;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
 use tempfile::TempDir;

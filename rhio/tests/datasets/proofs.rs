@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use common::buckets::{delete, put, wait_for_object};
 use common::{SOON, expect_departures, publish, wait_for_records};
-use rhio_proof::MAX_CHAIN_LEN;
+use rhio_core::receipts::format::MAX_CHAIN_LEN;
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually, link};
 
@@ -153,7 +153,7 @@ async fn a_proof_names_the_author_and_exactly_the_nodes_that_stored_the_item() {
 
 #[test]
 fn a_receipt_that_is_bound_by_position_is_flagged() {
-    let vectors = include_str!("../../../rhio-proof/tests/vectors/proofs.txt");
+    let vectors = include_str!("../../../rhio-core/tests/vectors/proofs.txt");
     let proof = vectors.lines().find_map(|line| line.strip_prefix("object ")).unwrap();
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("proof"), hex::decode(proof).unwrap()).unwrap();

@@ -4,14 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The crates that are looked at: those of the program, and what tests and measurements stand on.
-const CRATES: [&str; 20] = [
+const CRATES: &[&str] = &[
     "rhio-core",
     "crates/failpoint",
-    "rhio-identity",
-    "rhio-policy",
     "crates/collections",
     "crates/crdt",
-    "rhio-proof",
     "crates/nats",
     "crates/net",
     "rhio-blobs",
@@ -181,7 +178,7 @@ fn between_folders(files: &BTreeMap<Module, BTreeSet<Module>>) -> BTreeMap<Modul
 #[test]
 fn files_and_folders_import_each_other_in_one_direction() {
     let mut cycles = BTreeSet::new();
-    for name in CRATES {
+    for &name in CRATES {
         let files = imports(name);
         let folders = (!FILES_ONLY.contains(&name)).then(|| between_folders(&files));
         for edges in folders.into_iter().chain([files]) {

@@ -8,7 +8,7 @@ use common::blob_peer::{Author, Blob, CatalogLog, Manner, Then};
 use common::buckets::{Kind, cluster, content, keys, wait_for_keys, wait_for_object};
 use common::peer::{Peer, closed_with};
 use p2panda_core::SigningKey;
-use rhio_core::catalog::CatalogEntry;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::connection::Connection;

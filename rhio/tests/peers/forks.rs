@@ -9,9 +9,9 @@ use common::bad_author::{LOCAL, Scene};
 use common::blob_peer::{Author, Blob, Then};
 use common::buckets::{keys, wait_for_keys};
 use common::peer::{Log, Peer, batch, next_request};
-use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter};
-use rhio_core::fork::{Contradiction, Fork};
+use rhio_core::log::fork::{Contradiction, Fork};
 use rhio_core::log::operation::Operation;
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use testkit::{Cluster, LogEvent, Subscribe, eventually};
@@ -61,8 +61,8 @@ fn charter(log: &Log) -> Bytes {
     let (created, closed) = (log.descriptor.source().expect("messages").created, Some(log.tail.head));
     let terms = LogTerms { epoch: log.descriptor.epoch, created, closed, trimmed: Default::default() };
     let (offer, admission) = (Offer::of(&log.descriptor), Admission::Anyone);
-    let charter = Charter { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
-    Frame::Charter(SignedCharter::sign(&log.key, charter).raw().clone()).encode()
+    let charter = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
+    Frame::Charter(SignedGrant::sign(&log.key, charter).raw().clone()).encode()
 }
 
 /// Plays an author on the next connection: it has this log, and sends these operations from the number on that it is asked

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use common::peer::{Log, Peer, batch, next_request};
 use common::{SOON, records, texts, wait_for_records, waits_with};
 use p2panda_core::SigningKey;
-use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter};
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::log::operation::Operation;
-use rhio_core::policy::Readers;
-use rhio_core::record::SourceRecord;
+use rhio_core::log::record::SourceRecord;
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{Absent, CloseCode, Frame, encode_batch};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter};
@@ -52,18 +52,18 @@ impl Scene {
     }
 
     /// What the author has said about its publication.
-    fn charter(&self, change: impl FnOnce(&mut Charter)) -> Bytes {
+    fn charter(&self, change: impl FnOnce(&mut Grant)) -> Bytes {
         self.charter_by(&self.log.key, change)
     }
 
-    fn charter_by(&self, key: &SigningKey, change: impl FnOnce(&mut Charter)) -> Bytes {
+    fn charter_by(&self, key: &SigningKey, change: impl FnOnce(&mut Grant)) -> Bytes {
         let descriptor = &self.log.descriptor;
         let created = descriptor.source().expect("messages").created;
         let terms = LogTerms { epoch: descriptor.epoch, created, closed: None, trimmed: Default::default() };
         let (offer, admission) = (Offer::of(descriptor), Admission::Anyone);
-        let mut charter = Charter { offer, version: 1, until: LATER, admission, logs: vec![terms] };
+        let mut charter = Grant { offer, version: 1, until: LATER, admission, logs: vec![terms] };
         change(&mut charter);
-        Frame::Charter(SignedCharter::sign(key, charter).raw().clone()).encode()
+        Frame::Charter(SignedGrant::sign(key, charter).raw().clone()).encode()
     }
 
     fn logs(&self) -> Bytes {
@@ -118,7 +118,7 @@ impl Scene {
     }
 
     /// The reader takes nothing from the holder of such a charter, although that would serve it.
-    async fn takes_nothing(mut self, change: impl FnOnce(&mut Charter)) {
+    async fn takes_nothing(mut self, change: impl FnOnce(&mut Grant)) {
         let (told, answers) = (vec![self.charter(change), self.logs()], self.both());
         let _connection = self.serve(told, answers).await;
         waits_with(&self.reader, "peer-no-address", "add 'endpoints'").await;

@@ -5,8 +5,8 @@ use common::{SOON, finish, publish, replicating_pair, start, stream, texts, wait
 use rhio_core::id::SourceSeq;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
-use rhio_core::record::{CanonicalRecord, SourceRecord};
-use rhio_core::seal::Tail;
+use rhio_core::log::record::{CanonicalRecord, SourceRecord};
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectSettings, connect};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use rhio_core::id::PublicKey;
-use rhio_policy::lease::Record;
+use rhio_core::lease::Record;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use rhio_policy::lease::{Decision, RENEW_INTERVAL, Record, Standby, VALIDITY};
+use rhio_core::lease::{Decision, RENEW_INTERVAL, Record, Standby, VALIDITY};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;

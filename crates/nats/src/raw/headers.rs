@@ -1,9 +1,9 @@
-//! What the server itself says in a block of headers. What else is in one is read by [`rhio_core::headers`].
+//! What the server itself says in a block of headers. What else is in one is read by [`rhio_core::messages::headers`].
 
 #![expect(clippy::indexing_slicing, reason = "cut where something was found")]
 
 use rhio_core::codec::decimal;
-pub use rhio_core::headers::{CRLF, VERSION, get, lines};
+pub use rhio_core::messages::headers::{CRLF, VERSION, get, lines};
 
 /// What the server says instead of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

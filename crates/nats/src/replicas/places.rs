@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 
 /// Most records that are remembered. What an author's stream has first is needed first; a later session looks for the rest.
 const MAX: usize = 1 << 18;

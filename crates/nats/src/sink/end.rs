@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
-use rhio_core::apply::burst::{Room, StreamEnd};
-use rhio_core::headers::Lifetimes;
 use rhio_core::id::LocalSeq;
+use rhio_core::messages::headers::Lifetimes;
+use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::subject::Filter;
 use tokio::time::Instant;
 
@@ -160,14 +160,14 @@ impl Sink {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn room(&self) -> Result<Room, SinkError> {
+    pub async fn room(&self) -> Result<BurstLimit, SinkError> {
         let config = &self.stream.cached_info().config;
         let limited = config.max_messages > 0 || config.max_bytes > 0;
         if config.discard != DiscardPolicy::New || !limited && !config.discard_new_per_subject {
-            return Ok(Room::default());
+            return Ok(BurstLimit::default());
         }
         if config.discard_new_per_subject {
-            return Ok(Room { records: 1, bytes: 0 });
+            return Ok(BurstLimit { records: 1, bytes: 0 });
         }
         let state = Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))?.state;
         let left = |limit: i64, used: u64| match u64::try_from(limit) {
@@ -175,8 +175,8 @@ impl Sink {
             Ok(limit) if limit > 0 => usize::try_from(limit.saturating_sub(used) / 4).unwrap_or(usize::MAX),
             _ => usize::MAX,
         };
-        let most = Room::default();
-        Ok(Room {
+        let most = BurstLimit::default();
+        Ok(BurstLimit {
             records: most.records.min(left(config.max_messages, state.messages)),
             bytes: most.bytes.min(left(config.max_bytes, state.bytes)),
         })

@@ -1,7 +1,7 @@
 //! Reads what the destination stream holds, to compare it with checkpoints and logs.
 
-use rhio_core::headers;
 use rhio_core::id::LocalSeq;
+use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use super::{Sink, SinkError};

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use rhio_core::apply::{Last, Written};
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, PublicKey};
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::applier::{Last, Written};
 
 use super::{Sink, SinkError};
 use crate::raw::js::{Api, LastRequest, Single};

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use rhio_core::apply::Outgoing;
-use rhio_core::headers::Stamp;
+use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::subscriber::applier::Outgoing;
 
 use super::{MAX_CONDITION, Sink, SinkError};
 

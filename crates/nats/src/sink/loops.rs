@@ -8,9 +8,9 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_core::apply::Outgoing;
 use rhio_core::log::descriptor::Source;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::Outgoing;
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use rhio_core::apply::FoundRecords;
-use rhio_core::headers::{self, read_source};
 use rhio_core::id::LocalSeq;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers::{self, read_source};
+use rhio_core::messages::subscriber::applier::FoundRecords;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 

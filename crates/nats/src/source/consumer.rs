@@ -9,8 +9,8 @@ use async_nats::jetstream::context::ConsumerInfoErrorKind;
 use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionPolicy};
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
+use rhio_core::messages::queue::orphans::ConsumerCounts;
 use rhio_core::subject::Filter;
-use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 

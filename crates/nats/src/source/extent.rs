@@ -1,8 +1,8 @@
 //! Which sequences a stream holds.
 
 use async_nats::jetstream::stream::{Info, RetentionPolicy};
+use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
-use rhio_policy::receipts::coverage::Extent;
 
 use super::{SourceError, SourceStream};
 use crate::raw::js::GetRequest;

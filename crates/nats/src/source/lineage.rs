@@ -1,8 +1,8 @@
 //! What a source stream shows about where its messages came from.
 
 use async_nats::jetstream::stream::RawMessageErrorKind;
-use rhio_core::headers;
 use rhio_core::id::{PublicKey, SourceSeq};
+use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};

@@ -2,7 +2,7 @@
 //! each byte that is no text has become U+FFFD.
 
 use rhio_core::id::Digest;
-use rhio_core::record::CanonicalRecord;
+use rhio_core::log::record::CanonicalRecord;
 
 /// Bytes of one subject that are tried. Each more would take 129 times as long.
 const MOST: usize = 2;

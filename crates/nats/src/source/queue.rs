@@ -4,8 +4,8 @@ use async_nats::Subject;
 use async_nats::jetstream::consumer::SequenceInfo;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rhio_core::headers;
-use rhio_policy::queue::order::{Numbered, Sequenced, Sequencer, Step};
+use rhio_core::messages::headers;
+use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
 
 use crate::client::Ack;
 use crate::reader::puller::Puller;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_core::budget::Budget;
-use rhio_policy::publisher::sharing::MIN_PUBLICATIONS;
+use rhio_core::messages::publisher::ingest::sharing::MIN_PUBLICATIONS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 

@@ -18,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::{Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 use rhio_core::subject::{Filter, MAX_SUBJECT_LEN};
 use tracing::info;
 

@@ -1,7 +1,7 @@
 //! Reads and writes the lease record.
 
 use async_nats::HeaderMap;
-use rhio_policy::lease::Record;
+use rhio_core::lease::Record;
 
 use super::subject::StateSubject;
 use super::{StateError, StateStore};

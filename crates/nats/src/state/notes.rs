@@ -5,12 +5,12 @@ use async_nats::HeaderMap;
 use async_nats::jetstream::context::PublishErrorKind;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use rhio_core::charter::SignedCharter;
-use rhio_core::fork::Fork;
 use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
-use rhio_core::seal::SeenCheckpoint;
-use rhio_core::whereabouts::SignedWhereabouts;
-use rhio_policy::overlap::Scope;
+use rhio_core::log::fork::Fork;
+use rhio_core::messages::publisher::signer::SeenCheckpoint;
+use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::peers::grant::SignedGrant;
+use rhio_core::peers::record::SignedPeerRecord;
 
 use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore};
@@ -166,7 +166,7 @@ impl StateStore {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn put_charter(&self, charter: &SignedCharter) -> Result<(), StateError> {
+    pub async fn put_charter(&self, charter: &SignedGrant) -> Result<(), StateError> {
         self.replace(&StateSubject::Charter { author: charter.by(), offer: charter.said().offer.name() }, charter.raw())
             .await
     }
@@ -183,7 +183,7 @@ impl StateStore {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn put_whereabouts(&self, signed: &SignedWhereabouts) -> Result<(), StateError> {
+    pub async fn put_whereabouts(&self, signed: &SignedPeerRecord) -> Result<(), StateError> {
         self.replace(&StateSubject::Address(signed.by()), signed.raw()).await
     }
 

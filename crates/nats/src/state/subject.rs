@@ -29,7 +29,7 @@
 //! | `seen.<log>` | how far an own log's stream was looked at, of which not every message is in the log; only the last one counts |
 //! | `landed.<log>.<subscription>` | which entries of a bucket's log are settled; only the last message counts |
 //! | `charter.<author>.<offer>` | the newest charter about a publication; only the last message counts |
-//! | `fork.<author>.<log>` | two operations of the log that contradict each other: see [`rhio_core::fork`] |
+//! | `fork.<author>.<log>` | two operations of the log that contradict each other: see [`rhio_core::log::fork`] |
 //! | `address.<node>` | where another node was; only the last message counts |
 //! | `upload.<name>` | an upload in parts that is under way; only the last message counts |
 //! | `blob.<hash>` | a blob that a message has named, and that is not here yet |

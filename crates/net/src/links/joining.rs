@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rhio_core::id::PublicKey;
-use rhio_core::whereabouts::is_usable;
+use rhio_core::peers::record::is_usable;
 use rhio_core::wire::CloseCode;
 use thiserror::Error;
 use tokio::time::timeout;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::id::SourceSeq;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 
 /// The node accepts [`NOTICE`].
 pub const CAPABILITY: &str = "skip-notice";

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use p2panda_core::SigningKey;
-use rhio_core::apply::Outgoing;
 use rhio_core::id::PublicKey;
+use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::source::SharedReaders;

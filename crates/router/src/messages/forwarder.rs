@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::omission::SignedOmission;
-use rhio_core::record::SourceRecord;
-use rhio_core::select::{Selected, Selection};
+use rhio_core::log::record::SourceRecord;
+use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
 use rhio_nats::replicas::ReplicaReader;

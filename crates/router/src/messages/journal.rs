@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use parking_lot::{Mutex, MutexGuard};
+use rhio_core::receipts::coverage::Delta;
 use rhio_nats::sink::Look;
 use rhio_nats::state::LogSubject;
-use rhio_policy::receipts::coverage::Delta;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
-use rhio_core::charter::SignedCharter;
-use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::LogId;
-use rhio_core::policy::Readers;
-use rhio_core::signed::Signatures;
+use rhio_core::messages::signed::Signatures;
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::SignedGrant;
+use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
 use tokio::sync::watch;
@@ -44,7 +44,7 @@ pub struct Publication {
     /// The stream that they are read from.
     pub stream: String,
     logs: watch::Sender<Logs>,
-    charter: Mutex<Option<Arc<SignedCharter>>>,
+    charter: Mutex<Option<Arc<SignedGrant>>>,
     signatures: Mutex<Signatures>,
     /// Who may read it, and who does now.
     pub readership: Readership,
@@ -120,12 +120,12 @@ impl Publication {
     }
 
     /// What others are told that they may do with it; `None` until that was said.
-    pub fn charter(&self) -> Option<Arc<SignedCharter>> {
+    pub fn charter(&self) -> Option<Arc<SignedGrant>> {
         self.charter.lock().clone()
     }
 
     /// Says it anew.
-    pub fn set_charter(&self, charter: Arc<SignedCharter>) {
+    pub fn set_charter(&self, charter: Arc<SignedGrant>) {
         *self.charter.lock() = Some(charter);
         // Whoever watches hears it at once.
         self.logs.send_modify(|_| ());

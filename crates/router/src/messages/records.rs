@@ -2,11 +2,11 @@
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::queue::sent::Subjects;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{Note, StateError, StateStore};
-use rhio_policy::queue::sent::Subjects;
 use serde::{Deserialize, Serialize};
 
 /// A [`Position`] as stored.
@@ -75,7 +75,7 @@ pub(crate) fn returned(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Returned(key(&format!("{stream} {id} {filter}")))
 }
 
-/// What a subscription was [sent](rhio_policy::queue::sent::Sent) of a queue's log.
+/// What a subscription was [sent](rhio_core::messages::queue::sent::Sent) of a queue's log.
 pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) -> StateSubject {
     StateSubject::Sent { stream: log.life(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
@@ -96,12 +96,12 @@ pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject 
     StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.life())))
 }
 
-/// How far a publication's queue has been [drained](rhio_policy::queue::drained::Drained).
+/// How far a publication's queue has been [drained](rhio_core::messages::queue::drained::Drained).
 pub(crate) fn drained(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Drained(key(&format!("{stream} {id} {filter}")))
 }
 
-/// The [peaks](rhio_identity::peaks) of a log as a subscription has applied it: a list of [`Mark`]s.
+/// The [peaks](rhio_core::messages::identity::peaks) of a log as a subscription has applied it: a list of [`Mark`]s.
 pub(crate) fn peaks(log: LogId, subscription: &str) -> StateSubject {
     StateSubject::Peaks(key(&format!("{log} {subscription}")))
 }

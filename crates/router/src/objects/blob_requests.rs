@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use rhio_core::apply::Outgoing;
-use rhio_core::headers;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_nats::state::{StateError, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;

@@ -1,7 +1,7 @@
 //! Collects what a bucket's server can do into one value.
 
 use rhio_blobs::bucket::Bucket;
-use rhio_policy::bucket::BucketCapabilities;
+use rhio_core::objects::writer::bucket::BucketCapabilities;
 
 /// What the bucket's client knows. A subscription's writer detects the rest.
 pub fn of(bucket: &dyn Bucket) -> BucketCapabilities {

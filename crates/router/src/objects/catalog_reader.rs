@@ -1,8 +1,8 @@
 //! Reads a catalog from the state stream, this node's own or a copy of another's.
 
-use rhio_core::catalog::resume::Commits;
 use rhio_core::id::LogId;
 use rhio_core::log::operation::Operation;
+use rhio_core::objects::publisher::resume::Commits;
 use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
 
 use crate::replication::format1::Converter;

@@ -1,7 +1,7 @@
 //! Reads the `commit_markers` setting of a publication or subscription.
 
-use rhio_core::catalog::markers::CommitMarkers;
-use rhio_policy::keys::KeyPatterns;
+use rhio_core::objects::keys::KeyPatterns;
+use rhio_core::objects::markers::CommitMarkers;
 
 /// Patterns replace the standard markers, so an empty list turns ordering off.
 pub fn commit_markers(patterns: Option<&KeyPatterns>) -> CommitMarkers {

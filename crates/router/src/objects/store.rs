@@ -6,9 +6,9 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use rhio_blobs::bucket::Bucket;
 use rhio_blobs::outboard::OutboardStore;
-use rhio_core::catalog::depth;
-use rhio_core::catalog::landing::{MAX_LARGE, SMALL};
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::objects::subscriber::concurrency;
+use rhio_core::objects::subscriber::transfer_plan::{MAX_LARGE, SMALL};
 use rhio_nats::lease::Lease;
 use rhio_net::priority::Priority;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
@@ -38,7 +38,7 @@ pub const LARGE: u64 = 64 * 1024 * 1024;
 const MAX_IMPORTS: (usize, usize) = (16, 2);
 /// Uploads at once: small ones, and large ones, which buffer up to three parts each.
 const MAX_UPLOADS: (usize, usize) = (16, 4);
-const _: () = assert!(MAX_LARGE < depth::LEAST, "small objects pass large ones");
+const _: () = assert!(MAX_LARGE < concurrency::LEAST, "small objects pass large ones");
 /// KiB of content that may be under way into local buckets at once, and as much in reserve for when slow authors' content has
 /// taken that; and the same for small content, which would wait for all of the other otherwise. Memory is bounded by the sum,
 /// however many subscriptions there are.

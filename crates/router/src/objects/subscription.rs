@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::bucket::Bucket;
-use rhio_core::catalog::Put;
-use rhio_core::catalog::landing::{Lag, Plan, Screened, Selector};
-use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::policy::Readers;
-use rhio_policy::bucket::{BucketCapabilities, Observations, WriteStrategy};
-use rhio_policy::shard::Shard;
+use rhio_core::log::catalog::Put;
+use rhio_core::log::catalog::progress::Progress;
+use rhio_core::objects::shard::Shard;
+use rhio_core::objects::subscriber::transfer_plan::{Lag, Screened, Selector, TransferPlan};
+use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations, WriteStrategy};
+use rhio_core::peers::access::Readers;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
@@ -92,7 +92,7 @@ pub struct BucketSubscription {
 /// The worker's state, as it last published it.
 #[derive(Debug, Default)]
 struct Snapshot {
-    /// See [`rhio_policy::slots`].
+    /// See [`rhio_core::objects::subscriber::slots`].
     slot: usize,
     stored: Count,
     screened: Screened,
@@ -164,9 +164,9 @@ impl BucketSubscription {
     }
 
     /// The plan before the first catalog entry.
-    pub fn plan(&self) -> Plan {
+    pub fn plan(&self) -> TransferPlan {
         let markers = markers::commit_markers(self.commit_markers.as_ref());
-        Plan::new(self.deletes)
+        TransferPlan::new(self.deletes)
             .with_prefix(&self.keys.prefix)
             .with_markers(markers)
             .with_screening(self.requires_valid)
@@ -194,7 +194,7 @@ impl BucketSubscription {
     }
 
     /// Whether the pins have changed since this plan was made.
-    pub fn is_outdated(&self, plan: &Plan) -> bool {
+    pub fn is_outdated(&self, plan: &TransferPlan) -> bool {
         self.selection().encode() != plan.selection()
     }
 
@@ -219,7 +219,7 @@ impl BucketSubscription {
     }
 
     /// Publishes the plan's state. `catalog` is the log that it follows.
-    pub fn show_plan(&self, catalog: Option<LogId>, plan: &Plan) {
+    pub fn show_plan(&self, catalog: Option<LogId>, plan: &TransferPlan) {
         let backlog = if self.control.is_paused() { Lag::default() } else { plan.lag() };
         self.lack.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
         let mut snapshot = self.snapshot();

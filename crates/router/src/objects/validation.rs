@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rhio_core::catalog::Put;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use tokio::sync::{broadcast, watch};
 

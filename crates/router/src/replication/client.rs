@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::providers::{Gap, Providers};
+use rhio_core::sources::providers::{Gap, Providers};
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull};
 use rhio_nats::state::StateError;
 use rhio_net::connection::Connection;

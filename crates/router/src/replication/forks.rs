@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use rhio_core::fork::Fork;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::About;
+use rhio_core::log::fork::Fork;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::wire::{Frame, Pull, Want};
 use rhio_nats::state::StateStore;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter};
 use rhio_core::log::start::next_epoch;
-use rhio_core::policy::Readers;
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -71,7 +71,7 @@ impl GrantIssuer {
     }
 
     /// Signs a grant with these terms, if one is due.
-    pub fn issue(&mut self, cx: &Context, terms: Terms) -> Option<Arc<SignedCharter>> {
+    pub fn issue(&mut self, cx: &Context, terms: Terms) -> Option<Arc<SignedGrant>> {
         let until = until(now_millis(), cx.forwarding.valid_for);
         let due = self.last.as_ref().is_none_or(|last| {
             let trimmed = last.terms != terms && last.at.elapsed() >= self.poll_interval();
@@ -95,9 +95,9 @@ impl GrantIssuer {
     pub fn amend(
         &mut self,
         cx: &Context,
-        sent: Option<Arc<SignedCharter>>,
+        sent: Option<Arc<SignedGrant>>,
         readers: &Readers,
-    ) -> Option<Arc<SignedCharter>> {
+    ) -> Option<Arc<SignedGrant>> {
         let before = sent.or_else(|| cx.grants.get(cx.me, self.offer.name()))?;
         let last = before.said();
         if last.until == 0 || last.admission.is_of(readers) {
@@ -107,7 +107,7 @@ impl GrantIssuer {
         let admission = Admission::of(readers, salt(cx, version));
         // The next terms are issued and stored immediately.
         self.last = None;
-        Some(Arc::new(SignedCharter::sign(&cx.key, Charter { version, admission, ..last.clone() })))
+        Some(Arc::new(SignedGrant::sign(&cx.key, Grant { version, admission, ..last.clone() })))
     }
 
     fn next_version(&mut self, before: Option<u64>) -> u64 {
@@ -116,10 +116,10 @@ impl GrantIssuer {
         version
     }
 
-    fn sign(&mut self, cx: &Context, terms: &Terms, until: u64) -> Arc<SignedCharter> {
+    fn sign(&mut self, cx: &Context, terms: &Terms, until: u64) -> Arc<SignedGrant> {
         let before = cx.grants.get(cx.me, self.offer.name());
         let version = self.next_version(before.as_ref().map(|grant| grant.said().version));
-        let grant = Charter {
+        let grant = Grant {
             offer: self.offer.clone(),
             version,
             until,
@@ -130,7 +130,7 @@ impl GrantIssuer {
         if let Some(before) = before.filter(|before| !before.said().admission.is_kept_by(&terms.readers)) {
             cx.grants.remember(before);
         }
-        let signed = SignedCharter::sign(&cx.key, grant);
+        let signed = SignedGrant::sign(&cx.key, grant);
         cx.grants.insert(signed.clone());
         failpoint::hit("charter-signed");
         Arc::new(signed)
@@ -143,8 +143,8 @@ pub fn end_unpublished(cx: &Context, offered: &BTreeSet<String>) {
         let last = grant.said();
         if last.until > 0 && !offered.contains(&last.offer.name()) {
             let version = next_epoch(now_millis(), Some(last.version));
-            let ended = Charter { version, until: 0, ..last.clone() };
-            cx.grants.insert(SignedCharter::sign(&cx.key, ended));
+            let ended = Grant { version, until: 0, ..last.clone() };
+            cx.grants.insert(SignedGrant::sign(&cx.key, ended));
             info!(
                 code = "forwarding_grant_revoked",
                 offer = %last.offer,

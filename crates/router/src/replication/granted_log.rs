@@ -6,7 +6,7 @@ use std::time::Duration;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::About;
 use rhio_core::log::operation::Head;
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::wire::{CloseCode, Interest};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

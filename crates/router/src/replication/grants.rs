@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use rhio_core::charter::{Offer, SignedCharter, governing};
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::peers::grant::{Offer, SignedGrant, governing};
 use rhio_core::statement::StatementError;
 use rhio_core::wire::Interest;
 use rhio_nats::state::{StateError, StateStore};
@@ -25,7 +25,7 @@ const MAX_OFFERS: usize = 256;
 const MAX_FORMER: usize = 64;
 
 /// Grants by author and publication.
-pub type KnownGrants = BTreeMap<(PublicKey, String), Arc<SignedCharter>>;
+pub type KnownGrants = BTreeMap<(PublicKey, String), Arc<SignedGrant>>;
 
 #[derive(Debug)]
 pub struct Grants {
@@ -33,10 +33,10 @@ pub struct Grants {
     state: Arc<StateStore>,
     known: watch::Sender<KnownGrants>,
     /// The known grant that lists each log. A log's id is a hash, which is too slow to compute for every grant in a lookup.
-    by_log: Mutex<HashMap<LogId, Arc<SignedCharter>>>,
+    by_log: Mutex<HashMap<LogId, Arc<SignedGrant>>>,
     loaded: watch::Sender<bool>,
     /// Own grants that a narrower one has replaced, oldest first. Replicas may still apply them.
-    former: Mutex<VecDeque<Arc<SignedCharter>>>,
+    former: Mutex<VecDeque<Arc<SignedGrant>>>,
     /// Authors that refuse this node. Their grants may be outdated, so they admit no other reader.
     refusing: Mutex<BTreeSet<PublicKey>>,
 }
@@ -62,8 +62,7 @@ impl Grants {
         loop {
             let new: Vec<_> = {
                 let known = known.borrow_and_update();
-                let is_new =
-                    |(name, grant): &(&_, &Arc<SignedCharter>)| stored.get(*name) != Some(&grant.said().version);
+                let is_new = |(name, grant): &(&_, &Arc<SignedGrant>)| stored.get(*name) != Some(&grant.said().version);
                 known.iter().filter(is_new).map(|(name, grant)| (name.clone(), Arc::clone(grant))).collect()
             };
             let mut failed = false;
@@ -89,7 +88,7 @@ impl Grants {
         let mut stored = BTreeMap::new();
         for raw in self.state.charters().await? {
             // A grant in an unknown format is overwritten by the next one.
-            let Ok(grant) = SignedCharter::read(raw) else { continue };
+            let Ok(grant) = SignedGrant::read(raw) else { continue };
             stored.insert((grant.by(), grant.said().offer.name()), grant.said().version);
             self.insert(grant);
         }
@@ -104,7 +103,7 @@ impl Grants {
 
     /// Verifies and inserts a grant that a peer sent.
     pub fn learn(&self, author: PublicKey, raw: Bytes) -> Result<(), StatementError> {
-        let grant = SignedCharter::read(raw)?;
+        let grant = SignedGrant::read(raw)?;
         if grant.by() != author {
             return Err(StatementError::Signature(author));
         }
@@ -113,7 +112,7 @@ impl Grants {
     }
 
     /// Inserts a grant, unless a newer one is known.
-    pub fn insert(&self, grant: SignedCharter) {
+    pub fn insert(&self, grant: SignedGrant) {
         let name = (grant.by(), grant.said().offer.name());
         self.known.send_if_modified(|known| {
             let version = grant.said().version;
@@ -131,12 +130,12 @@ impl Grants {
         });
     }
 
-    fn by_log(&self) -> MutexGuard<'_, HashMap<LogId, Arc<SignedCharter>>> {
+    fn by_log(&self) -> MutexGuard<'_, HashMap<LogId, Arc<SignedGrant>>> {
         self.by_log.lock()
     }
 
     /// The author's grant that lists a log.
-    fn listing(&self, author: &PublicKey, log: LogId) -> Option<Arc<SignedCharter>> {
+    fn listing(&self, author: &PublicKey, log: LogId) -> Option<Arc<SignedGrant>> {
         self.by_log().get(&log).filter(|grant| grant.by() == *author).cloned()
     }
 
@@ -153,20 +152,20 @@ impl Grants {
     }
 
     /// The grants that this node may forward under.
-    fn current<'a>(&'a self, known: &'a KnownGrants) -> impl Iterator<Item = &'a Arc<SignedCharter>> {
+    fn current<'a>(&'a self, known: &'a KnownGrants) -> impl Iterator<Item = &'a Arc<SignedGrant>> {
         known.values().filter(move |grant| !self.refusing().contains(&grant.by()))
     }
 
-    pub fn get(&self, author: PublicKey, offer: String) -> Option<Arc<SignedCharter>> {
+    pub fn get(&self, author: PublicKey, offer: String) -> Option<Arc<SignedGrant>> {
         self.known.borrow().get(&(author, offer)).cloned()
     }
 
-    pub fn of(&self, author: PublicKey) -> Vec<Arc<SignedCharter>> {
+    pub fn of(&self, author: PublicKey) -> Vec<Arc<SignedGrant>> {
         self.known.borrow().values().filter(|grant| grant.by() == author).cloned().collect()
     }
 
     /// Remembers a superseded own grant until it expires.
-    pub fn remember(&self, grant: Arc<SignedCharter>) {
+    pub fn remember(&self, grant: Arc<SignedGrant>) {
         let mut former = self.former.lock();
         let now = now_millis();
         former.retain(|grant| grant.said().until > now);
@@ -177,12 +176,12 @@ impl Grants {
     }
 
     /// Own grants that revoke something from this reader: all forwarding, or its access.
-    pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedCharter>> {
+    pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let former = self.former.lock();
         let had = |offer: &Offer| {
             former.iter().any(|grant| grant.said().offer == *offer && grant.said().admission.admits(reader))
         };
-        let revokes = |grant: &&Arc<SignedCharter>| {
+        let revokes = |grant: &&Arc<SignedGrant>| {
             let body = grant.said();
             // Nearly all grants fail the first test, which is the cheapest.
             (body.until == 0 || had(&body.offer))
@@ -218,11 +217,11 @@ impl Grants {
     }
 
     /// The valid grants that admit `reader` to this interest.
-    pub fn governing(&self, author: PublicKey, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedCharter>> {
+    pub fn governing(&self, author: PublicKey, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let known = self.known.borrow();
         let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, grant)| grant);
         let found = governing(of_author().map(|grant| &**grant), interest, reader, now_millis());
-        let is_found = |grant: &&Arc<SignedCharter>| found.iter().any(|one| std::ptr::eq(*one, &***grant));
+        let is_found = |grant: &&Arc<SignedGrant>| found.iter().any(|one| std::ptr::eq(*one, &***grant));
         match *reader == self.me {
             true => of_author().filter(is_found).cloned().collect(),
             false => self.current(&known).filter(is_found).cloned().collect(),
@@ -231,7 +230,7 @@ impl Grants {
 }
 
 /// The logs that a grant lists. Their ids cover the author and the offer, so no other known grant lists them.
-fn logs_of(grant: &SignedCharter) -> impl Iterator<Item = LogId> {
+fn logs_of(grant: &SignedGrant) -> impl Iterator<Item = LogId> {
     grant.said().logs.iter().map(|terms| grant.said().descriptor(grant.by(), terms).id())
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
-use rhio_core::charter::{SignedCharter, listed};
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
+use rhio_core::peers::grant::{SignedGrant, listed};
 use rhio_core::statement::StatementError;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
 use rhio_net::connection::Connection;
@@ -165,7 +165,7 @@ impl LogWatch {
         let unavailable = StreamError::Closed(CloseCode::Unavailable);
         let Some(replica) = &self.replica else { return Err(unavailable) };
         let grants = self.grants.governing(self.author, &replica.interest, &replica.me);
-        let grants: Vec<&SignedCharter> = grants.iter().map(|grant| &**grant).collect();
+        let grants: Vec<&SignedGrant> = grants.iter().map(|grant| &**grant).collect();
         if grants.is_empty() { Err(unavailable) } else { Ok(listed(&grants, &replica.logs)) }
     }
 }

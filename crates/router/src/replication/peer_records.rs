@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
-use rhio_core::whereabouts::SignedWhereabouts;
+use rhio_core::peers::record::SignedPeerRecord;
 use rhio_nats::state::{StateError, StateStore};
 use rhio_net::discovery::Discovery;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 const REFRESH_INTERVAL_MS: u64 = 86_400_000;
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
-type Stored = BTreeMap<PublicKey, Arc<SignedWhereabouts>>;
+type Stored = BTreeMap<PublicKey, Arc<SignedPeerRecord>>;
 
 /// Loads the stored records and stores new ones, until stopped.
 pub async fn keep(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: CancellationToken) {
@@ -49,7 +49,7 @@ async fn store_all(state: &StateStore, discovery: &Discovery) {
     }
 }
 
-fn needs_write(stored: Option<&Arc<SignedWhereabouts>>, signed: &SignedWhereabouts) -> bool {
+fn needs_write(stored: Option<&Arc<SignedPeerRecord>>, signed: &SignedPeerRecord) -> bool {
     stored.is_none_or(|stored| {
         let (old, new) = (stored.said(), signed.said());
         old.addresses != new.addresses || new.version > old.version.saturating_add(REFRESH_INTERVAL_MS)
@@ -60,7 +60,7 @@ async fn load(state: &StateStore, discovery: &Discovery) -> Result<Stored, State
     let mut stored = Stored::new();
     for raw in state.whereabouts().await? {
         // A record in an unknown format is overwritten by the next one.
-        let Ok(signed) = SignedWhereabouts::read(raw) else { continue };
+        let Ok(signed) = SignedPeerRecord::read(raw) else { continue };
         if discovery.remember(signed.clone()) {
             stored.insert(signed.by(), Arc::new(signed));
         } else {
@@ -74,16 +74,16 @@ async fn load(state: &StateStore, discovery: &Discovery) -> Result<Stored, State
 #[cfg(test)]
 mod tests {
     use p2panda_core::SigningKey;
-    use rhio_core::policy::Readers;
-    use rhio_core::whereabouts::Whereabouts;
+    use rhio_core::peers::access::Readers;
+    use rhio_core::peers::record::PeerRecord;
 
     use super::*;
 
     #[test]
     fn an_unchanged_record_is_rewritten_once_a_day() {
         let at = |version, port: u16| {
-            let record = Whereabouts::new(version, &Readers::Anyone, [0; 16], &[([10, 0, 0, 1], port).into()]);
-            Arc::new(SignedWhereabouts::sign(&SigningKey::from_bytes(&[1; 32]), record))
+            let record = PeerRecord::new(version, &Readers::Anyone, [0; 16], &[([10, 0, 0, 1], port).into()]);
+            Arc::new(SignedPeerRecord::sign(&SigningKey::from_bytes(&[1; 32]), record))
         };
         let stored = at(1, 1);
         assert!(needs_write(None, &stored) && needs_write(Some(&stored), &at(2, 2)));

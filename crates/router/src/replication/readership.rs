@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::{OpSeq, PublicKey};
-use rhio_core::policy::Readers;
+use rhio_core::peers::access::Readers;
 use rhio_core::subject::Filter;
 
 /// A peer with at least one session.

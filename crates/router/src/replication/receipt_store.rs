@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::receipts::format::Receipt;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
-use rhio_proof::Receipt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;

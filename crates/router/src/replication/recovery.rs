@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::seal::{self, Given, HELD, Holder};
+use rhio_core::messages::publisher::signer::{self, HELD, RemoteReplica, ReplicaResponse};
 use rhio_core::wire::{Batch, Frame, Pull, Want};
+use rhio_nats::state::LogSubject;
 use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
 use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
@@ -16,8 +17,6 @@ use tokio::time::Instant;
 use super::context::Context;
 use super::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
-
-use rhio_nats::state::LogSubject;
 
 /// Stops the author's subscriptions, so that they store nothing that it is not sent. `None` on timeout; the author then
 /// counts this node as unresponsive.
@@ -70,10 +69,10 @@ async fn serve_replica(
     Ok(next)
 }
 
-/// Requests an operation of an own log that a reader claims to have: see [`seal::shown`].
+/// Requests an operation of an own log that a reader claims to have: see [`signer::shown`].
 pub async fn shown(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
     let mut reader = RecoverySource { connection: connection.clone(), stream: None, timeout: FRAME_TIMEOUT };
-    seal::shown(cx.me, log, seq, &mut reader).await
+    signer::shown(cx.me, log, seq, &mut reader).await
 }
 
 /// Requests the first operation of an own log. `None` when the reader does not return it.
@@ -82,7 +81,7 @@ pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -
     if !reader.ask(Pull { log, next: OpSeq(0), held: None, want: Want::Settle }).await {
         return None;
     }
-    let Some(Given::Operation(raw)) = reader.next().await else { return None };
+    let Some(ReplicaResponse::Operation(raw)) = reader.next().await else { return None };
     Operation::verify(raw).ok().filter(|first| (first.author(), first.log(), first.seq()) == (cx.me, log, OpSeq(0)))
 }
 
@@ -100,7 +99,7 @@ impl RecoverySource {
     }
 }
 
-impl Holder for RecoverySource {
+impl RemoteReplica for RecoverySource {
     async fn ask(&mut self, pull: Pull) -> bool {
         let requesting = async {
             let (mut writer, reader) = stream::open(&self.connection).await?;
@@ -111,11 +110,11 @@ impl Holder for RecoverySource {
         self.stream.is_some()
     }
 
-    async fn next(&mut self) -> Option<Given> {
+    async fn next(&mut self) -> Option<ReplicaResponse> {
         let (_, reader) = self.stream.as_mut()?;
         match tokio::time::timeout(self.timeout, reader.next()).await {
-            Ok(Ok(Some(Frame::Batch(batch)))) => Some(Given::Operation(batch.operation)),
-            Ok(Ok(Some(Frame::End))) => Some(Given::End),
+            Ok(Ok(Some(Frame::Batch(batch)))) => Some(ReplicaResponse::Operation(batch.operation)),
+            Ok(Ok(Some(Frame::End))) => Some(ReplicaResponse::End),
             _ => None,
         }
     }

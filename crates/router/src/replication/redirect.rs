@@ -1,17 +1,17 @@
-//! Supplies the author's [redirect policy](rhio_policy::sources) with facts, and introduces readers to replicas.
+//! Supplies the author's [redirect policy](rhio_core::sources::redirect) with facts, and introduces readers to replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rhio_core::charter::SignedCharter;
-use rhio_core::claims::MAX_HANDED_ON;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::total::Total;
+use rhio_core::peers::advertisement::MAX_FORWARDED;
+use rhio_core::peers::grant::SignedGrant;
+use rhio_core::sources::redirect::{Candidate, Coverage, Redirects};
 use rhio_core::wire::Frame;
 use rhio_net::links::Incoming;
-use rhio_policy::sources::{Candidate, Coverage, Redirects};
 
 use super::context::Context;
 use super::readership::{Reader, Readership};
@@ -66,7 +66,7 @@ pub fn candidates(
 }
 
 /// How long to wait before replicas can be expected to have this grant.
-pub fn grant_delay(grant: &SignedCharter) -> Duration {
+pub fn grant_delay(grant: &SignedGrant) -> Duration {
     // The version is ahead of the clock if the clock was set back.
     Duration::from_millis(GRANT_PROPAGATION_MS.saturating_sub(now_millis().abs_diff(grant.said().version)))
 }
@@ -86,7 +86,7 @@ pub async fn introduce(
     let Some(inviting) = cx.gossip.inviting().filter(|_| readership.admits(&incoming.peer)) else { return Ok(()) };
     let is_listed = !readership.is_open();
     let found = replicas.iter().filter_map(|replica| Some((*replica, inviting.to_hand_on(replica, is_listed)?)));
-    let new: Vec<_> = found.filter(|(replica, raw)| introduced.get(replica) != Some(raw)).take(MAX_HANDED_ON).collect();
+    let new: Vec<_> = found.filter(|(replica, raw)| introduced.get(replica) != Some(raw)).take(MAX_FORWARDED).collect();
     for (replica, raw) in new {
         within::<_, SessionError>(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::Invitation(raw.clone()))).await?;
         introduced.insert(replica, raw);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::{Kind, LogDescriptor};
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::subject::Filter;
 use rhio_nats::state::{LogSubject, StateError, StateStore};
 use tokio::sync::{Notify, watch};

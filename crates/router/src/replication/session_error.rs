@@ -1,15 +1,14 @@
 //! Why a session with a subscriber ended.
 
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 use rhio_core::wire::CloseCode;
+use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::ErrorCode;
-
-use rhio_nats::source::SourceError;
 
 /// Why a session ended.
 #[derive(Debug, Error)]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::total::Total;
-use rhio_core::seal::Tail;
-use rhio_net::claiming::{self, Held};
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_net::advertiser::{self, Held};
 
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::grants::Grants;
@@ -38,7 +38,7 @@ fn objects(of: &BucketSubscription) -> Vec<Held> {
     of.held.all().into_iter().filter_map(copy).collect()
 }
 
-impl claiming::Shelf for AdvertisedLogs {
+impl advertiser::AdvertisedLogs for AdvertisedLogs {
     fn holds(&self) -> Vec<Held> {
         let own = self.messages.publications();
         let own = own.iter().filter_map(|publication| publication.logs().borrow().live.clone());

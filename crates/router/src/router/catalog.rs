@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::catalog::Known;
-use rhio_core::catalog::landing::Plan;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
-use rhio_policy::keys::KeyPatterns;
-use rhio_policy::listing::{Filter, Page};
-use rhio_policy::slots::overlap;
+use rhio_core::objects::Known;
+use rhio_core::objects::keys::KeyPatterns;
+use rhio_core::objects::listing::{Filter, Page};
+use rhio_core::objects::subscriber::slots::overlap;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 
 use super::{Router, names};
 use crate::objects::publication::BucketPublication;
@@ -140,9 +140,9 @@ fn own(key: &ObjectKey, known: &Known) -> Entry {
 
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
-    read: impl FnOnce(&Plan) -> T + Send + 'static,
+    read: impl FnOnce(&TransferPlan) -> T + Send + 'static,
 ) -> Result<T, &'static str> {
-    let read = |plan: &Plan| (plan.received() > 0 || plan.live_objects().next().is_some()).then(|| read(plan));
+    let read = |plan: &TransferPlan| (plan.received() > 0 || plan.live_objects().next().is_some()).then(|| read(plan));
     let response = tokio::time::timeout(QUERY_TIMEOUT, subscription.queries.read(read)).await;
     response.ok().flatten().ok_or("is still loading")?.ok_or(NOT_ARRIVED)
 }
@@ -168,7 +168,7 @@ impl Source {
                 Ok(page)
             }
             Self::Subscribed(subscription) => {
-                let list = move |plan: &Plan| {
+                let list = move |plan: &TransferPlan| {
                     plan.live_objects().for_each(|object| page.offer(object.key.as_str(), || object.into()));
                     page
                 };
@@ -192,7 +192,7 @@ impl Source {
                 (entry, inventory.is_complete())
             }
             Self::Subscribed(subscription) => {
-                let get = move |plan: &Plan| {
+                let get = move |plan: &TransferPlan| {
                     let object = match &wanted {
                         Wanted::Key(key) => plan.live_object(key),
                         Wanted::Hash(hash) => plan.locate(hash),

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use p2panda_core::SigningKey;
 use rhio_nats::state::StateStore;
-use rhio_net::claiming::{Claiming, Shelf};
+use rhio_net::advertiser::{AdvertisedLogs, Advertiser};
 use rhio_net::discovery::Discovery;
 use rhio_net::gossip::{Gossip, Topics};
-use rhio_net::inviting::Inviting;
+use rhio_net::introducer::Introducer;
 use rhio_net::links::Links;
-use rhio_net::nearby;
+use rhio_net::mdns;
 use rhio_net::place::Place;
 
 use super::startup::Gate;
@@ -22,14 +22,14 @@ pub fn start(
     key: &SigningKey,
     links: &Links,
     state: &Arc<StateStore>,
-    logs: Arc<dyn Shelf>,
+    logs: Arc<dyn AdvertisedLogs>,
     tasks: &Tasks,
     gate: &Gate,
 ) -> Arc<Gossip> {
     let place = Arc::new(Place::new(links.clone(), settings.addresses.clone()));
     let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
-    let claiming = || Arc::new(Claiming::new(key.clone(), Arc::clone(&logs)));
-    let inviting = || Arc::new(Inviting::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
+    let claiming = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
+    let inviting = || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
     let topics = Topics {
         discovery: settings.discovery.then(discovery),
         claiming: settings.gossip.then(claiming),
@@ -56,7 +56,7 @@ pub fn start(
     }
     if settings.mdns {
         let (me, network_id, links) = (key.verifying_key().into(), settings.network_id.clone(), links.clone());
-        tasks.spawn(|stop| async move { nearby::run(me, &network_id, links, stop).await });
+        tasks.spawn(|stop| async move { mdns::run(me, &network_id, links, stop).await });
     }
     gossip
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rhio_core::apply::Outgoing;
 use rhio_core::id::PublicKey;
+use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_nats::state::StateError;
 
 use crate::messages::context::BlobQueue;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rhio_core::catalog::CatalogEntry;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
 
 use crate::objects::context::Context;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rhio_core::object::MAX_KEY_LEN;
-use rhio_policy::slots::overlap;
+use rhio_core::objects::subscriber::slots::overlap;
 
 use super::Router;
 use super::subscription_commands::not_stored;

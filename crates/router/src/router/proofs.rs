@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use rhio_core::catalog::CatalogEntry;
 use rhio_core::codec::decimal;
 use rhio_core::id::{PublicKey, SourceSeq};
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::object::ObjectKey;
-use rhio_core::record::{CanonicalRecord, SourceRecord};
+use rhio_core::receipts::format::{MAX_CHAIN_LEN, Proof, Selector};
 use rhio_nats::state::{LogSubject, StateError};
-use rhio_proof::{MAX_CHAIN_LEN, Proof, Selector};
 
 use super::{Kind, Router};
 use crate::messages::publication::Publication;

@@ -5,12 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::anyhow;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::policy::Readers;
+use rhio_core::peers::access::Readers;
+use rhio_core::receipts::format::Receipt;
+use rhio_core::receipts::missing::{Missing, Tally};
 use rhio_net::links::Incoming;
 use rhio_net::protocol::Version;
 use rhio_net::protocol::receipts::CAPABILITY;
-use rhio_policy::receipts::missing::{Missing, Tally};
-use rhio_proof::Receipt;
 use tokio::time::{Instant, timeout_at};
 
 use super::layers::Layers;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rhio_core::charter::Offer;
 use rhio_core::id::PublicKey;
-use rhio_core::policy::Readers;
+use rhio_core::messages::subscriber::overlap::{self, Scope};
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::Offer;
 use rhio_net::links::Directory;
-use rhio_policy::overlap::{self, Scope};
 
 use super::layers::Layers;
 use super::startup::Gate;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_core::charter::SignedCharter;
 use rhio_core::id::PublicKey;
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_net::links::Incoming;
 use rhio_net::stream::StreamError;
@@ -102,9 +102,9 @@ fn own(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
 }
 
 /// The logs that these charters tell of, as far as they are held here.
-fn held(cx: &Layers, author: PublicKey, charters: &[Arc<SignedCharter>]) -> Vec<LogState> {
+fn held(cx: &Layers, author: PublicKey, charters: &[Arc<SignedGrant>]) -> Vec<LogState> {
     let logs = charters.iter().flat_map(|charter| charter.said().logs.iter().map(move |terms| (charter, terms)));
-    let state = |(charter, terms): (&Arc<SignedCharter>, &_)| {
+    let state = |(charter, terms): (&Arc<SignedGrant>, &_)| {
         let descriptor = charter.said().descriptor(author, terms);
         let log = descriptor.id();
         let (held, settled) = match cx.objects.registry.replica_of(log) {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rhio_core::charter::Offer;
-use rhio_core::claims::Claim;
-use rhio_core::fork::Fork;
 use rhio_core::id::PublicKey;
+use rhio_core::log::fork::Fork;
+use rhio_core::peers::advertisement::Advertisement;
+use rhio_core::peers::grant::Offer;
 use rhio_core::wire::Interest;
 use rhio_net::records::PeerReport;
 
@@ -157,7 +157,7 @@ pub struct PeerStatus {
     /// Its connection. `addresses` holds its configured or stored endpoints, each as `host:port`.
     pub link: PeerReport,
     /// The logs that it advertises, each with its subject filter or bucket where that is known.
-    pub logs: Vec<(Claim, Option<String>)>,
+    pub logs: Vec<(Advertisement, Option<String>)>,
 }
 
 /// How much a snapshot contains.

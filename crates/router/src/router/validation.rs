@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::catalog::landing::{LiveObject, Plan};
-use rhio_core::catalog::{CatalogEntry, Put};
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::{CatalogEntry, Put};
+use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use tokio::sync::broadcast;
 
 use super::Router;
@@ -93,7 +93,7 @@ impl Router {
 }
 
 /// The selected objects of one page, and whether each is stored.
-fn page(plan: &Plan, from: usize, max: usize) -> (Vec<(Put, bool)>, Option<usize>) {
+fn page(plan: &TransferPlan, from: usize, max: usize) -> (Vec<(Put, bool)>, Option<usize>) {
     let (listed, next) = plan.page(from, max);
     (listed.iter().filter_map(|object| stored_put(plan.live_object(&object.key)?)).collect(), next)
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
-use rhio_policy::receipts::missing::{Missing, Tally};
-use rhio_policy::receipts::objects::MAX_NODES;
+use rhio_core::receipts::missing::{Missing, Tally};
+use rhio_core::receipts::objects::MAX_NODES;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 

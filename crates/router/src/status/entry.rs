@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rhio_core::apply::Lost;
+use rhio_core::messages::subscriber::applier::Lost;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rhio_core::apply::Lost;
 use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
+use rhio_core::messages::subscriber::applier::Lost;
 use tokio::time::Instant;
 
 use super::conditions::{REPEAT, Recent};

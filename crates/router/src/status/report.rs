@@ -3,9 +3,9 @@
 use std::ops::AddAssign;
 use std::time::{Duration, SystemTime};
 
-use rhio_core::apply::{Lost, Violation};
 use rhio_core::id::LogId;
 use rhio_core::log::operation::{Head, OperationError};
+use rhio_core::messages::subscriber::applier::{Lost, Violation};
 
 use super::diagnostic::{Diagnostic, ErrorCounts};
 

@@ -13,12 +13,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::trace::v1::span::{Link, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::{Span, SpanFlags};
-use rhio_core::headers;
 use rhio_core::id::{OpHash, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::{CanonicalRecord, SourceRecord};
-use rhio_core::seal::Sealed;
+use rhio_core::log::record::{CanonicalRecord, SourceRecord};
+use rhio_core::messages::headers;
+use rhio_core::messages::publisher::signer::SignedBatch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -63,7 +63,7 @@ impl Traces {
     }
 
     /// The author's state stream has acknowledged an operation that was signed at this instant.
-    pub fn sealed(&self, log: &LogDescriptor, sealed: &Sealed, signed: Instant) {
+    pub fn sealed(&self, log: &LogDescriptor, sealed: &SignedBatch, signed: Instant) {
         let Some(tracer) = self.of(&sealed.operation.hash()) else { return };
         let (operation, clock) = (&sealed.operation, Clock::now());
         let (signed, end) = (clock.at(signed), clock.nanos);
@@ -256,7 +256,7 @@ mod tests {
     use std::time::Duration;
 
     use rhio_core::id::SourceSeq;
-    use rhio_core::record::Position;
+    use rhio_core::log::record::Position;
 
     use super::*;
 

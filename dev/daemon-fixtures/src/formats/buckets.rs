@@ -103,7 +103,7 @@ pub async fn record(binary: &Path, fixture: &Path) {
 async fn settled(cluster: &Cluster) -> Option<u64> {
     let notes = format!("$RHIO.{}.landed.>", cluster.rhio.public_key());
     let note = crate::stream(cluster, "RHIO").await.get_last_raw_message_by_subject(&notes).await.ok()?;
-    Some(rhio_core::catalog::progress::Progress::decode(note.payload).expect("a progress").count())
+    Some(rhio_core::log::catalog::progress::Progress::decode(note.payload).expect("a progress").count())
 }
 
 /// The second half, with the current version: changes made while no node ran arrive, and nothing arrives twice.

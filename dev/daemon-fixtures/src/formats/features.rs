@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rhio_proof::{Receipt, Scope};
+use rhio_core::receipts::format::{Receipt, Scope};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rhio_core::codec::Decoder;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::{CanonicalRecord, RecordParts, SourceRecord};
+use rhio_core::log::record::{CanonicalRecord, RecordParts, SourceRecord};
 use rhio_core::wire::{Batch, Frame, FrameHeader, HEADER_LEN, Slot};
 
 /// A batch with every record.

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use arbitrary::{Result, Unstructured};
 use bytes::Bytes;
-use rhio_core::apply::{Applier, Cursor, FoundRecords, Violation, Write};
 use rhio_core::id::{LocalSeq, OpHash, OpSeq};
 use rhio_core::log::commit::{Commit, MAX_OPERATIONS};
 use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
-use rhio_core::record::Position;
-use rhio_core::select::{Selected, Selection};
+use rhio_core::messages::select::{Selected, Selection};
+use rhio_core::messages::subscriber::applier::{Applier, Cursor, FoundRecords, Violation, Write};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, Floor, Slot};
 
@@ -122,7 +122,11 @@ impl Game {
         self.served(u, sealed)
     }
 
-    fn served(&self, u: &mut Unstructured<'_>, sealed: &rhio_core::seal::Sealed) -> Result<Batch> {
+    fn served(
+        &self,
+        u: &mut Unstructured<'_>,
+        sealed: &rhio_core::messages::publisher::signer::SignedBatch,
+    ) -> Result<Batch> {
         let selection = Selection::new(self.filter.clone(), self.floors.clone(), &self.world.filter);
         let there = session::source(u, &sealed.records)?;
         let selected = selection.select(&sealed.operation, &there);

@@ -9,10 +9,10 @@ mod spoil;
 use arbitrary::{Result, Unstructured};
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::body::Body;
+use rhio_core::log::manifest::{Manifest, ManifestEntry};
 use rhio_core::log::operation::Operation;
+use rhio_core::log::record::{Position, SourceRecord};
 use rhio_core::log::total::Total;
-use rhio_core::manifest::{Manifest, ManifestEntry};
-use rhio_core::record::{Position, SourceRecord};
 use rhio_core::wire::{Batch, Slot};
 
 use crate::world::{self, World};

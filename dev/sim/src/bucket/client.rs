@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use rhio_core::catalog::Put;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 
 use crate::base::{MS, NodeId, SECOND, US, name};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::catalog::Put;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::log::catalog::Put;
 use rhio_core::object::{Attributes, ObjectKey};
 
 /// Content, and what travels with it.

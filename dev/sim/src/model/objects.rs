@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rhio_core::catalog::CatalogEntry;
 use rhio_core::id::PublicKey;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
 
 use crate::base::{NodeId, name};

@@ -1,7 +1,7 @@
 //! What a cluster has besides rhio.
 
 use rhio_core::id::SourceSeq;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 
 use crate::model::bucket::Bucket;
 use crate::model::consumer::Consumer;

@@ -8,13 +8,13 @@ use rhio_core::id::SourceSeq;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::SourceRecord;
-use rhio_core::seal::{Sealed, Sealer, Tail, Writable};
-use rhio_core::signed::Signatures;
+use rhio_core::log::record::SourceRecord;
+use rhio_core::messages::publisher::ingest::admission::Content;
+use rhio_core::messages::publisher::ingest::{Ingest, Source};
+use rhio_core::messages::publisher::signer::{SignedBatch, Signer, Tail, Writable};
+use rhio_core::messages::queue::Ledger;
+use rhio_core::messages::signed::Signatures;
 use rhio_core::subject::Filter;
-use rhio_policy::publisher::admission::Content;
-use rhio_policy::publisher::{Ingest, Source};
-use rhio_policy::queue::Ledger;
 
 use super::queue::QueueReader;
 use super::recover::recover;
@@ -94,7 +94,7 @@ struct OrderedReader {
 
 impl OrderedReader {
     /// The next messages, if a read has completed.
-    fn step(&mut self, cx: &Cx, nats: &Nats, sealer: &Sealer, created: u64) -> Result<Option<Vec<Message>>, End> {
+    fn step(&mut self, cx: &Cx, nats: &Nats, sealer: &Signer, created: u64) -> Result<Option<Vec<Message>>, End> {
         self.has_more |= nats.news();
         if self.fetching.is_none() && self.has_more && sealer.has_room() {
             let max = cx.between(1, cx.with(|w| w.config.fetch) as u64) as usize;
@@ -138,7 +138,7 @@ fn append(subject: &str, operation: &Operation, expected: Option<u64>) -> Reques
 fn release_early(cx: &Cx, shared: &Rc<RefCell<Shared>>, delivered: &[SourceRecord], operation: &Operation) {
     let covered = |r: &&SourceRecord| operation.records().iter().any(|e| e.position == r.position);
     let records = delivered.iter().filter(covered).cloned().collect();
-    shared.borrow_mut().release(Sealed { operation: operation.clone(), records });
+    shared.borrow_mut().release(SignedBatch { operation: operation.clone(), records });
     cx.touch();
 }
 
@@ -147,7 +147,7 @@ fn begin(cx: &Cx, start: &Writable, mind: &Mind) -> Ingest<u64> {
     if cx.with(|w| w.config.broken == Some(Broken::SealAgain)) {
         (tail.through, after) = Default::default();
     }
-    let sealer = Sealer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
+    let sealer = Signer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
     let capacity = cx.with(|w| w.config.queue.as_ref().map_or(usize::MAX, |queue| queue.max_ack_pending));
     let source = Source {
         created: mind.created,

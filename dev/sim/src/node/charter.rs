@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use rhio_core::charter::{Admission, Charter, LogTerms, Offer, SignedCharter, Trimmed};
 use rhio_core::id::SourceSeq;
-use rhio_core::policy::Readers;
-use rhio_core::seal::{TailRecord, tail_record};
+use rhio_core::messages::publisher::signer::{TailRecord, tail_record};
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant, Trimmed};
 use rhio_core::subject::Filter;
 
 use super::recover::Users;
@@ -35,8 +35,8 @@ pub async fn keep(cx: Cx, filter: Filter, shared: Rc<RefCell<Shared>>) {
                 Offer::Messages { stream: "data".to_owned(), filter: filter.clone() },
                 Admission::of(&readers, [0; 16]),
             );
-            let charter = Charter { offer, version, until: version + valid_for / MS, admission, logs };
-            shared.borrow_mut().charter = Some(SignedCharter::sign(&key, charter).raw().clone());
+            let charter = Grant { offer, version, until: version + valid_for / MS, admission, logs };
+            shared.borrow_mut().charter = Some(SignedGrant::sign(&key, charter).raw().clone());
             cx.touch();
         }
         cx.sleep(cx.between(100 * MS, 600 * MS)).await;

@@ -1,16 +1,16 @@
-//! A subscriber's copies of an author's logs, and its local stream: [`rhio_core::apply::standing`] decides where to go
+//! A subscriber's copies of an author's logs, and its local stream: [`rhio_core::messages::subscriber::resume`] decides where to go
 //! on, this looks and writes for it.
 
-use rhio_core::apply::FoundRecords;
-use rhio_core::apply::burst::OutOfPlace;
-use rhio_core::apply::standing::{Committed, Copies, LocalStream};
 use rhio_core::id::{LocalSeq, LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::providers::Gap;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::FoundRecords;
+use rhio_core::messages::subscriber::burst::OutOfOrder;
+use rhio_core::messages::subscriber::resume::{Committed, Copies, LocalStream};
+use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
+use rhio_core::sources::providers::Gap;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
-use rhio_policy::stream::StreamCapabilities;
 
 use super::store::{Stored, copy_subject, descriptors_of, position_of, source};
 use crate::base::MS;
@@ -57,8 +57,8 @@ impl From<Lost> for End {
     }
 }
 
-impl From<OutOfPlace> for End {
-    fn from(_: OutOfPlace) -> Self {
+impl From<OutOfOrder> for End {
+    fn from(_: OutOfOrder) -> Self {
         Self::Dropped
     }
 }

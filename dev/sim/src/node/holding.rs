@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::charter::SignedCharter;
 use rhio_core::codec::Decoder;
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
+use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::log::session::Step;
-use rhio_core::omission::SignedOmission;
-use rhio_core::record::{CanonicalRecord, SourceRecord};
-use rhio_core::seal::Tail;
-use rhio_core::select::{Selected, Selection};
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::messages::select::{Selected, Selection};
+use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{Frame, LogState, Pull, Want};
 
 use super::sending::{Operations, Over, head, hear, leave, open, operations, send};
@@ -28,14 +28,13 @@ use crate::network::{Connection, Wire};
 const LOOK: u64 = 200 * MS;
 
 /// What an author has said about its publication, as far as this node has heard.
-pub async fn charter(nats: &Nats, author: PublicKey) -> Result<Option<SignedCharter>, Lost> {
+pub async fn charter(nats: &Nats, author: PublicKey) -> Result<Option<SignedGrant>, Lost> {
     let kept = nats.state(Some(charter_subject(author))).await?;
-    let read =
-        |message: &Message| SignedCharter::read(message.payload.clone()).expect("a charter that was read before");
+    let read = |message: &Message| SignedGrant::read(message.payload.clone()).expect("a charter that was read before");
     Ok(kept.iter().map(read).max_by_key(|charter| charter.said().version))
 }
 
-fn admits(cx: &Cx, charter: &SignedCharter, reader: NodeId) -> bool {
+fn admits(cx: &Cx, charter: &SignedGrant, reader: NodeId) -> bool {
     let (reader, broken) = cx.with(|w| (w.public_key(reader), w.config.broken));
     let (said, now) = (charter.said(), cx.now() / MS);
     let in_time = now < said.until || broken == Some(Broken::ForwardForever);

@@ -1,11 +1,11 @@
 //! Gathers the evidence from which [`rhio_identity`] recognises a stream with another `Created` time.
 
 use bytes::Bytes;
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
-use rhio_core::record::Position;
-use rhio_identity::destination::DestinationEvidence;
-use rhio_identity::source::{Listing, SourceEvidence, precedes};
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::destination::DestinationEvidence;
+use rhio_core::messages::identity::source::{Listing, SourceEvidence, precedes};
 
 use super::store::{Stored, StoredLog, logs_of, source};
 use crate::config::Broken;

@@ -1,4 +1,4 @@
-//! What a process does: the daemon's driver logic around rhio-core and rhio-policy, as thin as it can be. The machines decide;
+//! What a process does: the daemon's driver logic around rhio-core, as thin as it can be. The machines decide;
 //! the driver moves bytes, and keeps the few rules that lie between the machines and the outside. Those rules are what
 //! the daemon must keep as well; each stands where it is kept.
 

@@ -1,18 +1,18 @@
-//! The author's side of a work queue: the IO around [`rhio_policy::queue`].
+//! The author's side of a work queue: the IO around [`rhio_core::messages::queue`].
 
 use std::collections::VecDeque;
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
-use rhio_policy::publisher::Ingest;
-use rhio_policy::publisher::gaps::GapCounter;
-use rhio_policy::publisher::recovery::{Bounds, Recovery};
-use rhio_policy::queue::drained::Drained;
-use rhio_policy::queue::lookup::Evidence;
-use rhio_policy::queue::order::{Numbered, Sequenced, Sequencer, Step};
-use rhio_policy::queue::orphans::ConsumerCounts;
-use rhio_policy::queue::{Committed, LogOffset, Outcome};
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::ingest::Ingest;
+use rhio_core::messages::publisher::ingest::gaps::GapCounter;
+use rhio_core::messages::publisher::ingest::recovery::{Bounds, Recovery};
+use rhio_core::messages::queue::drained::Drained;
+use rhio_core::messages::queue::lookup::Evidence;
+use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
+use rhio_core::messages::queue::orphans::ConsumerCounts;
+use rhio_core::messages::queue::{Committed, LogOffset, Outcome};
 
 use super::shared::End;
 use super::store::{Stored, bounds, ops_subject, position};

@@ -1,4 +1,4 @@
-//! What an author does before it seals: [`rhio_core::seal::find_log`] decides, this looks and writes for it.
+//! What an author does before it seals: [`rhio_core::messages::publisher::signer::find_log`] decides, this looks and writes for it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -6,8 +6,10 @@ use std::rc::Rc;
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
-use rhio_core::record::Position;
-use rhio_core::seal::{self, KnownLog, OwnLog, OwnLogs, SourceEnd, Tail, WantedLog, Writable, find_log};
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::signer::{
+    self, KnownLog, OwnLog, OwnLogs, SourceEnd, Tail, WantedLog, Writable, find_log,
+};
 use rhio_core::subject::Filter;
 
 use super::identity;
@@ -139,7 +141,7 @@ impl Own<'_> {
         for reader in asked {
             self.nats.check()?;
             let mut appending = Appending { own: self, log: log.descriptor.id(), last: &mut log.state_seq };
-            let answer = seal::take_back(&log.descriptor, &mut log.tail, reader, &mut appending).await?;
+            let answer = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appending).await?;
             self.cx.note(|| format!("reader {} answers: {answer:?}", reader.reader));
             all &= answer.is_settled();
         }

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rhio_core::codec::Decoder;
 use rhio_core::id::OpSeq;
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::log::session::Session;
-use rhio_core::omission::SignedOmission;
-use rhio_core::record::{CanonicalRecord, SourceRecord};
-use rhio_core::select::Selected;
+use rhio_core::messages::select::Selected;
 use rhio_core::wire::{Batch, CloseCode, Frame, Pull, Slot};
 
 use super::store::Stored;

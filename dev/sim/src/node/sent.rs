@@ -1,4 +1,4 @@
-//! The record of what one pull of a queue is sent: the IO around [`rhio_policy::queue::sent`].
+//! The record of what one pull of a queue is sent: the IO around [`rhio_core::messages::queue::sent`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
-use rhio_core::select::Selected;
-use rhio_policy::queue::sent::{Sent, Wanted};
-use rhio_policy::queue::{Acknowledged, LogOffset};
+use rhio_core::log::record::Position;
+use rhio_core::messages::queue::sent::{Sent, Wanted};
+use rhio_core::messages::queue::{Acknowledged, LogOffset};
+use rhio_core::messages::select::Selected;
 
 use crate::base::NodeId;
 use crate::config::Broken;

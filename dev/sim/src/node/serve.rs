@@ -5,14 +5,14 @@ use std::rc::Rc;
 
 use rhio_core::id::OpSeq;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
+use rhio_core::log::record::SourceRecord;
 use rhio_core::log::session::{Mismatch, Session, Step, Unsent};
-use rhio_core::omission::SignedOmission;
-use rhio_core::record::SourceRecord;
-use rhio_core::seal::shown;
-use rhio_core::select::Selection;
+use rhio_core::messages::publisher::signer::shown;
+use rhio_core::messages::queue::sent::Wanted;
+use rhio_core::messages::select::Selection;
 use rhio_core::wire::{CloseCode, Frame, LogState, Pull, Want};
-use rhio_policy::queue::sent::Wanted;
 
 use super::holding;
 use super::sending::send;

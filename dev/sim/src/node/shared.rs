@@ -8,10 +8,10 @@ use rhio_core::id::{LogId, OpHash};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::session::Mismatch;
-use rhio_core::seal::{Sealed, Tail};
-use rhio_policy::publisher::losses::LossHistory;
-use rhio_policy::publisher::recovery::Recovery;
-use rhio_policy::queue::Committed;
+use rhio_core::messages::publisher::ingest::losses::LossHistory;
+use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
+use rhio_core::messages::queue::Committed;
 
 use crate::nats::{Lost, Nats};
 use crate::network::Connection;
@@ -56,7 +56,7 @@ pub struct Shared {
     /// NATS, while the logs are in order and may be read.
     pub nats: Option<Nats>,
     pub logs: BTreeMap<LogId, OwnLog>,
-    pub ring: VecDeque<Rc<Sealed>>,
+    pub ring: VecDeque<Rc<SignedBatch>>,
     /// Readers' connections, the latest last.
     pub conns: Vec<Connection>,
     /// What others may do with the logs.
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// Lets sessions have an operation and its records.
-    pub fn release(&mut self, sealed: Sealed) {
+    pub fn release(&mut self, sealed: SignedBatch) {
         if let Some(log) = self.logs.get_mut(&sealed.operation.log()) {
             log.tail = Tail::after(&sealed.operation);
         }

@@ -13,16 +13,16 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::apply::standing::Committed;
-use rhio_core::apply::{Cursor, Outgoing};
 use rhio_core::codec::Decoder;
-use rhio_core::headers;
 use rhio_core::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::operation::Operation;
-use rhio_core::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_policy::publisher::recovery::Bounds;
+use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
+use rhio_core::messages::headers;
+use rhio_core::messages::publisher::ingest::recovery::Bounds;
+use rhio_core::messages::subscriber::applier::{Cursor, Outgoing};
+use rhio_core::messages::subscriber::resume::Committed;
 
 use crate::model::clients::Info;
 use crate::model::history::operations_of;

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rhio_core::apply::standing::{Copies, Standing, end, is_done, load};
-use rhio_core::apply::{Applier, Conceded, Pieces, Violation, Write};
-use rhio_core::charter::{SignedCharter, Trimmed, listed};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::start::startable;
-use rhio_core::providers::{Gap, Providers};
+use rhio_core::messages::subscriber::applier::{Applier, Conceded, PartialOperations, Violation, Write};
+use rhio_core::messages::subscriber::resume::{Copies, ResumePoint, end, is_done, load};
+use rhio_core::peers::grant::{SignedGrant, Trimmed, listed};
+use rhio_core::sources::providers::{Gap, Providers};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, Frame, Interest, LogState, Slot};
 
@@ -38,7 +38,7 @@ struct Provider {
 }
 
 /// What holders have given of operations that none of them has whole.
-type AllPieces = BTreeMap<LogId, Pieces>;
+type AllPieces = BTreeMap<LogId, PartialOperations>;
 
 pub async fn run(cx: Cx, author: NodeId, filter: Filter) {
     let mut providers = Providers::new(cx.with(|w| w.public_key(author)), cx.with(|w| w.public_key(cx.node)));
@@ -222,7 +222,7 @@ struct Hearing<'a> {
     provider: &'a Provider,
     /// Its word is not taken for the author's.
     is_doubted: bool,
-    charter: Option<SignedCharter>,
+    charter: Option<SignedGrant>,
     told: Vec<LogState>,
 }
 
@@ -238,7 +238,7 @@ impl<'a> Hearing<'a> {
         match frame {
             Frame::Logs(logs) => self.told = logs,
             Frame::Charter(raw) => {
-                let charter = SignedCharter::read(raw).ok().filter(|charter| charter.by() == of.author);
+                let charter = SignedGrant::read(raw).ok().filter(|charter| charter.by() == of.author);
                 let charter = charter.ok_or(End::Lied)?;
                 if self.charter.as_ref().is_none_or(|known| known.said().version < charter.said().version) {
                     let subject = charter_subject(of.author);
@@ -310,7 +310,7 @@ impl Active {
         of: &Of<'_>,
         conn: &Connection,
         state: &LogState,
-        (hearing, kept): (&Hearing<'_>, Pieces),
+        (hearing, kept): (&Hearing<'_>, PartialOperations),
         retry: &RetryState,
     ) -> Result<Option<Self>, End> {
         let Of { cx, nats, broken, .. } = *of;
@@ -319,7 +319,7 @@ impl Active {
         if state.closed && is_done(state, &end(of, &[], of, descriptor).await?) {
             return Ok(None);
         }
-        let Standing { mut cursor, state_seq: expected, found, mut floors, bygone } =
+        let ResumePoint { mut cursor, state_seq: expected, found, mut floors, bygone } =
             load(of, &[], of, descriptor, false).await?;
         if bygone > 0 {
             cx.note(|| format!("has lost up to {bygone} records of earlier lives of the author's stream"));

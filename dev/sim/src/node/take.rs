@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use rhio_core::id::PublicKey;
-use rhio_core::seal::{Given, Holder};
+use rhio_core::messages::publisher::signer::{RemoteReplica, ReplicaResponse};
 use rhio_core::wire::{Batch, Frame, Pull, Want};
 
 use super::shared::Shared;
@@ -60,17 +60,17 @@ impl<'a> AskedReader<'a> {
     }
 }
 
-impl Holder for AskedReader<'_> {
+impl RemoteReplica for AskedReader<'_> {
     async fn ask(&mut self, pull: Pull) -> bool {
         (self.pull, self.end) = (Some(pull), self.cx.now() + PATIENCE);
         self.open().await
     }
 
-    async fn next(&mut self) -> Option<Given> {
+    async fn next(&mut self) -> Option<ReplicaResponse> {
         while let Some(wire) = &self.wire {
             match wire.next(self.end).await {
-                Ok(Frame::Batch(batch)) => return Some(Given::Operation(batch.operation)),
-                Ok(Frame::End) => return Some(Given::End),
+                Ok(Frame::Batch(batch)) => return Some(ReplicaResponse::Operation(batch.operation)),
+                Ok(Frame::End) => return Some(ReplicaResponse::End),
                 _ => {
                     // What comes again is known by its number.
                     self.wire = None;

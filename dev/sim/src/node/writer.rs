@@ -1,16 +1,18 @@
-//! Writes records to the local stream: the IO around [`rhio_policy::stream`].
+//! Writes records to the local stream: the IO around [`rhio_core::messages::subscriber::write_strategy`].
 
 use std::collections::VecDeque;
 
-use rhio_core::apply::burst::{self, Fate, Room, StreamEnd, Target};
-use rhio_core::apply::standing::LocalStream;
-use rhio_core::apply::{Applier, Outgoing, PendingLosses, Write};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::{Applier, Outgoing, PendingLosses, Write};
+use rhio_core::messages::subscriber::burst::{self, BurstLimit, StreamEnd, Target, WriteOutcome};
+use rhio_core::messages::subscriber::resume::LocalStream;
+use rhio_core::messages::subscriber::write_strategy::{
+    Contention, OversizePolicy, Oversized, SessionEnd, Throttle, WriteStrategy,
+};
 use rhio_core::wire::LogState;
-use rhio_policy::stream::{Contention, OversizePolicy, Oversized, SessionEnd, Throttle, WriteStrategy};
 
 use super::copies::{End, Of};
 use super::store::headers_of;
@@ -238,8 +240,8 @@ struct Bursts<'a> {
 impl Target for Bursts<'_> {
     type Error = End;
 
-    async fn room(&mut self) -> Result<Room, End> {
-        Ok(Room { records: self.max as usize, ..Room::default() })
+    async fn room(&mut self) -> Result<BurstLimit, End> {
+        Ok(BurstLimit { records: self.max as usize, ..BurstLimit::default() })
     }
 
     async fn send(&mut self, burst: &[Outgoing]) -> Result<(), End> {
@@ -248,11 +250,11 @@ impl Target for Bursts<'_> {
         Ok(())
     }
 
-    async fn answer(&mut self) -> Result<Option<(usize, Fate)>, End> {
+    async fn answer(&mut self) -> Result<Option<(usize, WriteOutcome)>, End> {
         let Of { cx, nats, .. } = *self.of;
         let Some((index, ticket)) = self.tickets.pop_front() else { return Ok(None) };
         match cx.until(|| nats.poll(ticket)).await {
-            Ok(response) => Ok(Some((index, Fate::Stored(stored(self.of, &response, self.before)?)))),
+            Ok(response) => Ok(Some((index, WriteOutcome::Stored(stored(self.of, &response, self.before)?)))),
             Err(Lost) => Ok(None),
         }
     }

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use p2panda_core::SigningKey;
-use rhio_core::address_book::AddressBook;
-use rhio_core::claims::{Claim, Claims, SignedClaim};
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
-use rhio_core::invitation::Invitations;
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
-use rhio_core::policy::Readers;
-use rhio_core::providers::Providers;
-use rhio_core::whereabouts::{SignedWhereabouts, Whereabouts};
-use rhio_policy::sources::Redirects;
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::address_book::AddressBook;
+use rhio_core::peers::advertisement::{Advertisement, Advertisements, SignedAdvertisement};
+use rhio_core::peers::introduction::Introductions;
+use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
+use rhio_core::sources::providers::Providers;
+use rhio_core::sources::redirect::Redirects;
 
 use super::connections::Connections;
-use super::limits::{ADVERTISE_INTERVAL, MAX_COMPANY, STEP};
+use super::limits::{ADVERTISE_INTERVAL, MAX_DISCOVERY_PEERS, STEP};
 use super::topology::{Detail, Topology};
 use crate::rng::Rng;
 
@@ -40,8 +40,8 @@ pub(super) struct Site {
     pub(super) starts_at: u64,
     pub(super) known: BTreeSet<PublicKey>,
     pub(super) book: AddressBook,
-    pub(super) claims: Claims,
-    pub(super) invitations: Invitations,
+    pub(super) claims: Advertisements,
+    pub(super) invitations: Introductions,
     /// Count the changes of the book and of the claims, which wake the gossip streams.
     pub(super) book_changes: u64,
     pub(super) claim_changes: u64,
@@ -99,8 +99,8 @@ impl Fleet {
                 starts_at: if me == 0 { 0 } else { rng.below(START_WINDOW / STEP) * STEP },
                 known: others.clone().filter(|other| topology.lists(me, *other)).map(|other| keys[other]).collect(),
                 book: AddressBook::new(key),
-                claims: Claims::default(),
-                invitations: Invitations::new(key),
+                claims: Advertisements::default(),
+                invitations: Introductions::new(key),
                 book_changes: 0,
                 claim_changes: 0,
                 advertised: BTreeMap::new(),
@@ -140,7 +140,7 @@ impl Fleet {
                 self.connections.dial(me, author, false);
             }
         }
-        for peer in others.into_iter().take(if topology.has_discovery() { MAX_COMPANY } else { 0 }) {
+        for peer in others.into_iter().take(if topology.has_discovery() { MAX_DISCOVERY_PEERS } else { 0 }) {
             if self.is_up(peer) {
                 self.connections.reach(me, peer, false);
             }
@@ -154,8 +154,8 @@ impl Fleet {
             site.book.set_known(&site.known);
             let (version, known) = (site.book.next_version(now), Readers::Listed(site.known.clone()));
             let salt = std::array::from_fn(|_| self.rng.bits() as u8);
-            let record = Whereabouts::new(version, &known, salt, &[address(me)]);
-            site.book.say(SignedWhereabouts::sign(&site.signing, record), now);
+            let record = PeerRecord::new(version, &known, salt, &[address(me)]);
+            site.book.say(SignedPeerRecord::sign(&site.signing, record), now);
             site.book_changes += 1;
         }
         if !(now - site.starts_at).is_multiple_of(1_000) {
@@ -170,9 +170,10 @@ impl Fleet {
             }
             let total = total_at(fed_at);
             let head = Head { seq: OpSeq(total.items), hash: OpHash::from_bytes([0; 32]) };
-            let claim = Claim { author: author_key, log: log_of(&author_key), version: now, head, total };
+            let claim = Advertisement { author: author_key, log: log_of(&author_key), version: now, head, total };
             site.advertised.insert(author, now);
-            site.claim_changes += u64::from(site.claims.hear(site.key, SignedClaim::sign(&site.signing, claim), now));
+            site.claim_changes +=
+                u64::from(site.claims.hear(site.key, SignedAdvertisement::sign(&site.signing, claim), now));
         }
     }
 

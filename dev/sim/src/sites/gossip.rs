@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use rhio_core::address_book::{Heard, Listener};
-use rhio_core::claims::{Claim, Discretion, MAX_TOLD, SignedClaim, Told};
-use rhio_core::invitation::{Invitation, SignedInvitation};
-use rhio_core::whereabouts::SignedWhereabouts;
+use rhio_core::peers::address_book::{GossipState, RecordOutcome};
+use rhio_core::peers::advertisement::{Advertisement, MAX_TOLD, PeerVersions, SignedAdvertisement, Visibility};
+use rhio_core::peers::introduction::{Introduction, SignedIntroduction};
+use rhio_core::peers::record::SignedPeerRecord;
 use rhio_core::wire::HEADER_LEN;
 
 use super::fleet::{Fleet, address};
@@ -30,9 +30,9 @@ impl Traffic {
 }
 
 enum Frame {
-    Record(Arc<SignedWhereabouts>),
-    Advertisement(Arc<SignedClaim>),
-    Introduction(Box<SignedInvitation>),
+    Record(Arc<SignedPeerRecord>),
+    Advertisement(Arc<SignedAdvertisement>),
+    Introduction(Box<SignedIntroduction>),
 }
 
 impl Frame {
@@ -50,8 +50,8 @@ impl Frame {
 struct End {
     me: usize,
     peer: usize,
-    records: Listener,
-    claims: Told,
+    records: GossipState,
+    claims: PeerVersions,
     /// The site's change counts when it last sent.
     book_seen: Option<u64>,
     claims_seen: Option<u64>,
@@ -66,13 +66,13 @@ struct Audience<'a> {
     peer: usize,
 }
 
-impl Discretion for Audience<'_> {
-    fn may_know(&self, claim: &Claim) -> bool {
+impl Visibility for Audience<'_> {
+    fn may_know(&self, claim: &Advertisement) -> bool {
         let author = self.fleet.index[&claim.author];
         author == self.peer || self.fleet.topology.subscribes(self.peer, author)
     }
 
-    fn is_fed(&self, claim: &Claim) -> bool {
+    fn is_fed(&self, claim: &Advertisement) -> bool {
         let author = self.fleet.index[&claim.author];
         self.fleet.sites[self.peer].subscriptions.get(&author).is_some_and(|of| of.provider == Some(self.me))
     }
@@ -125,7 +125,7 @@ impl End {
             match frame {
                 Frame::Record(signed) => {
                     self.records.has(&signed);
-                    site.book_changes += u64::from(site.book.hear(from, (*signed).clone(), now) == Heard::News);
+                    site.book_changes += u64::from(site.book.hear(from, (*signed).clone(), now) == RecordOutcome::News);
                 }
                 Frame::Advertisement(signed) => {
                     self.claims.has(&signed);
@@ -160,8 +160,8 @@ impl End {
             }
         }
         if !std::mem::replace(&mut self.is_open, true) && site.subscriptions.contains_key(&self.peer) {
-            let invitation = Invitation::new(peer, now, false, &[address(self.me)]);
-            frames.push(Frame::Introduction(Box::new(SignedInvitation::sign(&site.signing, invitation))));
+            let invitation = Introduction::new(peer, now, false, &[address(self.me)]);
+            frames.push(Frame::Introduction(Box::new(SignedIntroduction::sign(&site.signing, invitation))));
         }
         frames
     }

@@ -6,7 +6,7 @@ pub const MAX_LINKS: usize = 1024;
 /// Inbound connections from peers that only an author's grant admits.
 pub const MAX_GUESTS: usize = 256;
 /// Peers that a node dials only for discovery.
-pub const MAX_COMPANY: usize = 64;
+pub const MAX_DISCOVERY_PEERS: usize = 64;
 /// How often a gossip stream sends what is new. It is also the simulation's step, and the time of every hop.
 pub const STEP: u64 = 200;
 /// Inbound gossip per stream, in bytes per second.
@@ -29,12 +29,12 @@ mod tests {
         let seconds = |ms: u64| format!("Duration::from_secs({})", ms / 1000);
         let all = [
             ("crates/net/src/links.rs", "MAX_LINKS", MAX_LINKS.to_string()),
-            ("crates/net/src/links.rs", "MAX_COMPANY", MAX_COMPANY.to_string()),
+            ("crates/net/src/links.rs", "MAX_DISCOVERY_PEERS", MAX_DISCOVERY_PEERS.to_string()),
             ("crates/net/src/links/guests.rs", "MAX_GUESTS", MAX_GUESTS.to_string()),
             ("crates/net/src/gossip.rs", "PACE", format!("Duration::from_millis({STEP})")),
             ("crates/net/src/gossip.rs", "RATE", format!("{} * 1024", GOSSIP_RATE / 1024)),
             ("crates/net/src/gossip.rs", "PER_FRAME", FRAME_COST.to_string()),
-            ("crates/net/src/claiming.rs", "APART", seconds(ADVERTISE_INTERVAL)),
+            ("crates/net/src/advertiser.rs", "APART", seconds(ADVERTISE_INTERVAL)),
             ("crates/router/src/messages/publisher/redirect.rs", "CHECK_INTERVAL", seconds(REDIRECT_INTERVAL)),
             ("crates/router/src/replication/source_selection.rs", "IDLE_TIMEOUT", seconds(IDLE_TIMEOUT)),
         ];

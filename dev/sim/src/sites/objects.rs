@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rhio_core::catalog::progress::Progress;
-use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_core::spread::{self, Spread, Stock, WantedContent};
+use rhio_core::log::catalog::progress::Progress;
+use rhio_core::sources::balancer::{self, Availability, Balancer, WantedContent};
+use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::sources::redirect::{Candidate, Content, Coverage, Redirects, Referral, Request};
 use rhio_core::wire::frame::MAX_REFERRED;
-use rhio_policy::sources::{Candidate, Content, Coverage, Redirects, Referral, Request};
 
 use super::connections::Connections;
 use super::fleet::{log_of, signing_key};
@@ -37,13 +37,13 @@ pub struct ObjectOutcome {
 
 struct Part {
     source: usize,
-    request: spread::Request,
+    request: balancer::Request,
     left: u64,
 }
 
 #[derive(Default)]
 struct Reader {
-    spread: Spread,
+    spread: Balancer,
     /// The author and the connected replicas.
     sources: Vec<usize>,
     is_redirected: bool,
@@ -93,13 +93,13 @@ fn request(reader: PublicKey) -> Request<'static> {
 }
 
 impl Spreading {
-    fn stocks(&self, sources: &[usize]) -> BTreeMap<PublicKey, Stock> {
+    fn stocks(&self, sources: &[usize]) -> BTreeMap<PublicKey, Availability> {
         let stock = |source: usize| {
             let mut entries = Progress::default();
             if self.readers[source].is_complete() {
                 entries.insert(0);
             }
-            if source == 0 { Stock::All } else { Stock::Of(log_of(&self.keys[0]), entries) }
+            if source == 0 { Availability::All } else { Availability::Of(log_of(&self.keys[0]), entries) }
         };
         sources.iter().map(|source| (self.keys[*source], stock(*source))).collect()
     }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use rhio_core::claims::MAX_HANDED_ON;
-use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::id::PublicKey;
-use rhio_core::invitation::SignedInvitation;
-use rhio_policy::sources::{Candidate, Coverage, Request, redirect_targets};
+use rhio_core::peers::advertisement::MAX_FORWARDED;
+use rhio_core::peers::introduction::SignedIntroduction;
+use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::sources::redirect::{Candidate, Coverage, Request, redirect_targets};
 
 use super::fleet::{Fleet, Subscription, log_of, total_at};
 use super::gossip::Traffic;
@@ -81,13 +81,13 @@ impl Fleet {
         }
         site.redirects.fall_back(key, SCOPE, now);
         let introductions = replicas.iter().filter_map(|replica| site.invitations.to_hand_on(replica, true, now));
-        let introductions: Vec<_> = introductions.take(MAX_HANDED_ON).collect();
+        let introductions: Vec<_> = introductions.take(MAX_FORWARDED).collect();
         let claims = site.claims.of(log).filter(|signed| replicas.contains(&signed.by()));
-        let claims: Vec<_> = claims.take(MAX_HANDED_ON).cloned().collect();
+        let claims: Vec<_> = claims.take(MAX_FORWARDED).cloned().collect();
         let site = &mut self.sites[reader];
         for raw in introductions {
             sent.count(raw.len());
-            let signed = SignedInvitation::read_again(raw, |_, _| true).expect("an introduction that a site signed");
+            let signed = SignedIntroduction::read_again(raw, |_, _| true).expect("an introduction that a site signed");
             site.invitations.hear(author_key, signed, now);
         }
         for signed in claims {

@@ -1,5 +1,5 @@
-use rhio_core::claims::MAX_HANDED_ON;
-use rhio_core::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::peers::advertisement::MAX_FORWARDED;
+use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
 
 use super::limits::{MAX_LINKS, STEP};
 use super::*;
@@ -28,7 +28,7 @@ fn the_gossip_that_an_author_sends_each_reader_is_bounded() {
     assert_eq!(outcome, run(Topology::Broadcast, 101, Detail::Full, 2), "the seed decides everything");
     // In ten seconds: two advertisements of its own, and those of its replicas.
     let per_reader = outcome.replication.unwrap().steady.frames as usize * 10 / 100;
-    assert!((2..=2 + 2 * MAX_HANDED_ON).contains(&per_reader), "{per_reader}");
+    assert!((2..=2 + 2 * MAX_FORWARDED).contains(&per_reader), "{per_reader}");
 }
 
 #[test]

@@ -1,8 +1,7 @@
-use crate::id::{Digest, SourceSeq};
-use crate::manifest::{Manifest, ManifestEntry};
-use crate::record::Position;
-
 use super::*;
+use crate::id::{Digest, SourceSeq};
+use crate::log::manifest::{Manifest, ManifestEntry};
+use crate::log::record::Position;
 
 const LOG: LogId = LogId::from_bytes([5; 32]);
 

@@ -2,11 +2,11 @@ use p2panda_core::SigningKey;
 use proptest::prelude::*;
 
 use super::*;
-use crate::catalog::progress::Progress;
 use crate::id::{OpHash, PublicKey, SourceSeq};
+use crate::log::catalog::progress::Progress;
 use crate::log::descriptor::{LogDescriptor, Source};
+use crate::log::record::{CanonicalRecord, Position};
 use crate::log::total::Total;
-use crate::record::{CanonicalRecord, Position};
 use crate::subject::Filter;
 use crate::wire::batch::Slot;
 use crate::wire::pull::{Floor, Want};

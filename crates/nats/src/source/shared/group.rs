@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{OptionFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use rhio_core::budget::{Allotment, Budget};
-use rhio_policy::publisher::sharing::{Waste, join_range, linger, pending_share};
+use rhio_core::messages::publisher::ingest::sharing::{Waste, join_range, linger, pending_share};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;

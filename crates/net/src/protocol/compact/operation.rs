@@ -4,10 +4,10 @@ use bytes::{BufMut, Bytes};
 use rhio_core::codec::{DecodeError, Decoder, put_varint};
 use rhio_core::id::{Digest, SourceSeq};
 use rhio_core::log::body::Body;
+use rhio_core::log::manifest::{Losses, MAX_RECORDS, Manifest, ManifestEntry};
 use rhio_core::log::operation::{Operation, VERSION};
+use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::log::total::Total;
-use rhio_core::manifest::{Losses, MAX_RECORDS, Manifest, ManifestEntry};
-use rhio_core::record::{CanonicalRecord, Position};
 use rhio_core::wire::Slot;
 
 /// The operation does not follow the previous one, so its [`Link`] is sent.

@@ -2,10 +2,10 @@ use fastrand::Rng;
 use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, OpHash, OpSeq, SourceSeq};
 use rhio_core::log::body::Body;
+use rhio_core::log::manifest::{Losses, Manifest, ManifestEntry};
 use rhio_core::log::operation::Head;
-use rhio_core::manifest::{Losses, Manifest, ManifestEntry};
-use rhio_core::record::{CanonicalRecord, Position};
-use rhio_core::seal::Tail;
+use rhio_core::log::record::{CanonicalRecord, Position};
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::wire::{Absent, encode_batch, encode_batch_with};
 
 use super::*;

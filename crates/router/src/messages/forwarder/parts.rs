@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::id::{LocalSeq, OpSeq};
+use rhio_core::log::manifest::ManifestEntry;
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
-use rhio_core::manifest::ManifestEntry;
-use rhio_core::omission::SignedOmission;
-use rhio_core::record::SourceRecord;
-use rhio_core::seal::Tail;
-use rhio_core::select::Selected;
+use rhio_core::log::record::SourceRecord;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::messages::select::Selected;
 use rhio_core::subject::Filter;
 use rhio_nats::replicas::{ReplicaReader, Replicas};
 use rhio_nats::source::SourceError;
@@ -139,10 +139,10 @@ mod tests {
     use p2panda_core::SigningKey;
     use rhio_core::id::{LogId, SourceSeq};
     use rhio_core::log::body::Body;
+    use rhio_core::log::manifest::Manifest;
+    use rhio_core::log::omission::Omission;
+    use rhio_core::log::record::{CanonicalRecord, Position};
     use rhio_core::log::total::Total;
-    use rhio_core::manifest::Manifest;
-    use rhio_core::omission::Omission;
-    use rhio_core::record::{CanonicalRecord, Position};
 
     use super::*;
 

@@ -10,12 +10,12 @@ use rhio_core::budget::Allotment;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::SourceRecord;
-use rhio_core::seal::{Sealed, Tail};
+use rhio_core::log::record::SourceRecord;
+use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
+use rhio_core::messages::queue::{Acknowledged, Committed};
 use rhio_core::wire::batch::TARGET_BATCH_LEN;
 use rhio_core::wire::encode_batch;
 use rhio_nats::source::SourceStream;
-use rhio_policy::queue::{Acknowledged, Committed};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ pub struct Recent {
 }
 
 impl Recent {
-    fn new(sealed: Sealed) -> Self {
+    fn new(sealed: SignedBatch) -> Self {
         let records: usize = sealed.records.iter().map(|r| RECORD_COST + r.record.as_bytes().len()).sum();
         let bytes = BATCH_COST + sealed.operation.raw().len() + records;
         Self {
@@ -199,7 +199,7 @@ impl LiveLog {
     }
 
     /// Adds a batch that the state stream has acknowledged, and wakes the sessions.
-    pub fn release(&self, sealed: Sealed, is_signing: bool) {
+    pub fn release(&self, sealed: SignedBatch, is_signing: bool) {
         let recent = Arc::new(Recent::new(sealed));
         let tail = Tail::after(&recent.operation);
         let mut pace = self.pace.lock();

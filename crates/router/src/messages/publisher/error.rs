@@ -1,8 +1,8 @@
 //! Why a publisher stopped signing.
 
+use rhio_core::messages::publisher::ingest::recovery::Recovery;
 use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
-use rhio_policy::publisher::recovery::Recovery;
 use thiserror::Error;
 
 use crate::status::diagnostic::ErrorCode;

@@ -4,14 +4,14 @@
 //! that subscribers who have it skip it. Those positions do not continue the present stream's, so returned messages are in
 //! closed logs ahead of the live one.
 
-use rhio_core::headers;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
+use rhio_core::log::record::Position;
 use rhio_core::log::start::next_epoch;
-use rhio_core::record::Position;
-use rhio_core::seal::{Sealer, Tail};
-use rhio_identity::source::precedes;
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::publisher::signer::{Signer, Tail};
 use rhio_nats::reader::Scanned;
 use rhio_nats::replicas::restore;
 use rhio_nats::source::{SourceError, SourceStream};
@@ -108,7 +108,7 @@ struct Backfill<'a> {
 
 /// A log that is being signed.
 struct Signing {
-    sealer: Sealer,
+    sealer: Signer,
     state_seq: u64,
     last: Position,
 }
@@ -215,7 +215,7 @@ impl Backfill<'_> {
         let descriptor = LogDescriptor::messages(cx.me, next_epoch(now_millis(), latest), about);
         cx.state.put_descriptor(&descriptor).await?;
         let last = Position { seq: SourceSeq(0), time: 0 };
-        Ok(Signing { sealer: Sealer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
+        Ok(Signing { sealer: Signer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
     }
 
     async fn flush(&self, log: &mut Signing) -> Result<(), PublishError> {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::charter::{LogTerms, Offer, Trimmed};
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::record::Position;
-use rhio_core::seal::{Tail, TailRecord, tail_record};
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::signer::{Tail, TailRecord, tail_record};
+use rhio_core::peers::grant::{LogTerms, Offer, Trimmed};
 use rhio_core::wire::LogState;
 use tracing::debug;
 

@@ -2,13 +2,13 @@
 
 use std::cmp::Reverse;
 
-use rhio_core::headers;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::source::{Listing, SourceEvidence, fits_before, precedes};
 use rhio_core::subject::Filter;
-use rhio_identity::source::{Listing, SourceEvidence, fits_before, precedes};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::Note;
 use rhio_nats::state::subject::StateSubject;

@@ -1,18 +1,18 @@
-//! The reads and writes behind [`rhio_policy::queue`], for a work-queue or interest stream.
+//! The reads and writes behind [`rhio_core::messages::queue`], for a work-queue or interest stream.
 
 use std::sync::Arc;
 
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::queue::drained::Drained;
+use rhio_core::messages::queue::lookup::Evidence;
+use rhio_core::messages::queue::{Ledger, Stall};
+use rhio_core::receipts::format::{Receipt, Scope};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
-use rhio_policy::publisher::recovery::Recovery;
-use rhio_policy::queue::drained::Drained;
-use rhio_policy::queue::lookup::Evidence;
-use rhio_policy::queue::{Ledger, Stall};
-use rhio_proof::{Receipt, Scope};
 use tracing::debug;
 
 use super::error::PublishError;

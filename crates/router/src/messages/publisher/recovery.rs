@@ -1,15 +1,18 @@
-//! Lets [`rhio_core::seal::find_log`] look at the state stream, the source's stream and the readers.
+//! Lets [`rhio_core::messages::publisher::signer::find_log`] look at the state stream, the source's stream and the readers.
 
 use std::time::Duration;
 
-use rhio_core::charter::Offer;
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
-use rhio_core::record::Position;
-use rhio_core::seal::{self, Answer, KnownLog, Origin, OwnLog, OwnLogs, SourceEnd, Tail, TailRecord, Unsettled};
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::signer::{
+    self, KnownLog, Origin, OwnLog, OwnLogs, ReclaimOutcome, RolloverReason, SourceEnd, Tail, TailRecord,
+};
+use rhio_core::peers::grant::Offer;
+use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::{LogSubject, StateError};
-use rhio_policy::publisher::recovery::Recovery;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -19,9 +22,7 @@ use crate::messages::publication::Publication;
 use crate::replication::recovery::RecoverySource;
 use crate::runtime::clock::now_micros;
 
-use rhio_nats::source::{SourceError, SourceStream};
-
-pub use rhio_core::seal::Writable as Recovered;
+pub use rhio_core::messages::publisher::signer::Writable as Recovered;
 
 /// How long readers have to answer before the log is closed rather than continued.
 const GRACE: Duration = Duration::from_secs(5);
@@ -39,15 +40,15 @@ pub async fn find_log(
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
     let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
     let (doubt, max_closed) = (cause.mismatch(), if is_rolled_back { 0 } else { cause.max_closed() });
-    let wanted = seal::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
+    let wanted = signer::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
     let logs = Logs { cx, publication, server: cx.keeper() };
-    let found = seal::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
+    let found = signer::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
     let (status, log) = (&publication.status, found.descriptor.id());
-    let origin = if is_rolled_back { Origin::Begun(Unsettled::SourceForgot) } else { found.origin };
+    let origin = if is_rolled_back { Origin::Begun(RolloverReason::SourceForgot) } else { found.origin };
     match origin {
         Origin::Continued => {}
         Origin::Spare => debug!(parent: status.span(), log = %log.short(), "resuming log"),
-        Origin::Begun(Unsettled::First) => {
+        Origin::Begun(RolloverReason::First) => {
             info!(
                 parent: status.span(),
                 code = "log_started",
@@ -55,7 +56,7 @@ pub async fn find_log(
                 "started a new signed log of the source stream"
             )
         }
-        Origin::Begun(Unsettled::SourceForgot) => {
+        Origin::Begun(RolloverReason::SourceForgot) => {
             warn!(
                 parent: status.span(),
                 code = "source_lost_messages",
@@ -64,7 +65,7 @@ pub async fn find_log(
                  crashed or was restored from a backup"
             )
         }
-        Origin::Begun(Unsettled::ReaderSilent) => {
+        Origin::Begun(RolloverReason::ReaderSilent) => {
             warn!(
                 parent: status.span(),
                 code = "log_restarted_unconfirmed",
@@ -72,7 +73,7 @@ pub async fn find_log(
                  needed"
             )
         }
-        Origin::Begun(Unsettled::Outgrown) => {
+        Origin::Begun(RolloverReason::Outgrown) => {
             info!(
                 parent: status.span(),
                 code = "log_compacted",
@@ -96,7 +97,7 @@ async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &
         if log.source() == Some(about)
             && let Some((tail, _)) = own_end(cx, &log).await?
         {
-            return Ok(matches!(seal::tail_record(&SourceStreamEnd(source), tail).await?, TailRecord::Forgotten(_)));
+            return Ok(matches!(signer::tail_record(&SourceStreamEnd(source), tail).await?, TailRecord::Forgotten(_)));
         }
     }
     Ok(false)
@@ -207,7 +208,7 @@ pub(super) async fn take_back(
         }
         all &= answered;
     }
-    Ok(all && begun.elapsed() < seal::HELD)
+    Ok(all && begun.elapsed() < signer::HELD)
 }
 
 /// Asks one reader. `false` when it did not answer to the end.
@@ -219,10 +220,10 @@ async fn ask(
 ) -> Result<bool, PublishError> {
     let subject = cx.state.own(log.descriptor.id());
     let mut own = Own { cx, subject: &subject, last: &mut log.state_seq, taken: 0 };
-    let answer = seal::take_back(&log.descriptor, &mut log.tail, reader, &mut own).await?;
+    let answer = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut own).await?;
     let taken = own.taken;
     match answer {
-        Answer::Foreign => {
+        ReclaimOutcome::Foreign => {
             warn!(
                 code = "recovery_data_rejected",
                 peer = %peer,
@@ -230,7 +231,7 @@ async fn ask(
                  log"
             )
         }
-        Answer::Astray => {
+        ReclaimOutcome::Astray => {
             warn!(
                 code = "recovery_log_diverged",
                 peer = %peer,
@@ -238,7 +239,7 @@ async fn ask(
                  private key"
             )
         }
-        Answer::Whole | Answer::Silent => {}
+        ReclaimOutcome::Whole | ReclaimOutcome::Silent => {}
     }
     if taken > 0 {
         warn!(

@@ -1,13 +1,13 @@
-//! Redirects stream readers to replicas, as [`rhio_policy::sources`] decides.
+//! Redirects stream readers to replicas, as [`rhio_core::sources::redirect`] decides.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::sources::redirect::{Coverage, Request};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::links::Incoming;
-use rhio_policy::sources::{Coverage, Request};
 use tokio::time::Instant;
 use tracing::info;
 

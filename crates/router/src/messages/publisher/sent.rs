@@ -1,17 +1,17 @@
-//! Stores what one pull of a queue is [sent](rhio_policy::queue::sent), so that it survives reconnects and restarts.
+//! Stores what one pull of a queue is [sent](rhio_core::messages::queue::sent), so that it survives reconnects and restarts.
 
 use std::sync::Arc;
 
 use rhio_core::id::{OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::queue::sent::{Payload, Sent, Wanted};
+use rhio_core::messages::queue::{Acknowledged, LogOffset};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::{StatePattern, StateSubject};
 use rhio_nats::state::{Note, StateError, StateStore};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::{receipts, skipped};
-use rhio_policy::queue::sent::{Payload, Sent, Wanted};
-use rhio_policy::queue::{Acknowledged, LogOffset};
 use tokio::sync::{Mutex, watch};
 use tracing::debug;
 

@@ -6,14 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use p2panda_core::SigningKey;
 use parking_lot::Mutex;
-use rhio_core::apply::Lost;
 use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::record::{Position, SourceRecord};
 use rhio_core::log::session::Mismatch;
-use rhio_core::omission::SignedOmission;
-use rhio_core::record::{Position, SourceRecord};
-use rhio_core::seal::Tail;
-use rhio_core::select::{Selected, Selection};
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::messages::queue::LogOffset;
+use rhio_core::messages::queue::sent::Wanted;
+use rhio_core::messages::select::{Selected, Selection};
+use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
 use rhio_nats::lease::Lease;
@@ -21,8 +23,6 @@ use rhio_nats::replicas::{ReplicaReader, Replicas};
 use rhio_nats::source::{History, SourceError, SourceStream};
 use rhio_nats::state::LogSubject;
 use rhio_net::connection::Connection;
-use rhio_policy::queue::LogOffset;
-use rhio_policy::queue::sent::Wanted;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -410,9 +410,9 @@ fn count(selected: &[Selected], records: &[SourceRecord]) -> Count {
 mod tests {
     use p2panda_core::SigningKey;
     use rhio_core::log::body::Body;
+    use rhio_core::log::manifest::{Manifest, ManifestEntry};
+    use rhio_core::log::record::CanonicalRecord;
     use rhio_core::log::total::Total;
-    use rhio_core::manifest::{Manifest, ManifestEntry};
-    use rhio_core::record::CanonicalRecord;
 
     use super::*;
 

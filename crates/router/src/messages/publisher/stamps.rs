@@ -5,13 +5,13 @@
 
 use std::collections::HashMap;
 
-use rhio_core::headers;
 use rhio_core::id::SourceSeq;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
 use rhio_nats::reader::Scanned;
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_policy::original;
 
 use super::error::PublishError;
 use crate::messages::context::Context;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rhio_core::charter::SignedCharter;
 use rhio_core::id::PublicKey;
+use rhio_core::peers::grant::SignedGrant;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
+use rhio_net::links::Incoming;
 use rhio_net::stream::StreamError;
 use tokio::sync::watch;
 use tracing::warn;
@@ -21,8 +22,6 @@ use crate::messages::publication::live_log::LogProgress;
 use crate::replication::coalescing::may_delay_list;
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
-
-use rhio_net::links::Incoming;
 
 /// Changes are told at most this often.
 const PACE: Duration = Duration::from_millis(100);
@@ -72,7 +71,7 @@ async fn messages(
         ended.retain(|charter| !charters.contains(charter));
         charters.append(&mut ended);
         // While NATS is away, the charter that is kept still admits whoever was taken off.
-        let was_reader = |charter: &Arc<SignedCharter>| {
+        let was_reader = |charter: &Arc<SignedGrant>| {
             let kept = cx.replication.grants.get(cx.me, charter.said().offer.name());
             kept.is_some_and(|kept| kept.said().admission.admits(&peer))
         };

@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use rhio_core::messages::publisher::ingest::losses::LossHistory;
+use rhio_core::messages::publisher::ingest::recovery::Recovery;
 use rhio_nats::source::{Follower, SourceError};
-use rhio_policy::publisher::losses::LossHistory;
-use rhio_policy::publisher::recovery::Recovery;
 
 use super::error::PublishError;
 use super::session::Session;

@@ -1,16 +1,16 @@
 //! Finds which records of a log replica the destination stream holds.
 
 use anyhow::Result;
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, OpSeq};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::ranges::Ranges;
+use rhio_core::receipts::coverage::{Audit, MAX_RANGES, Spans, has_losses};
 use rhio_core::subject::Filter;
-use rhio_identity::index::{Entry, Index, Lookup};
 use rhio_nats::reader::Scanned;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
-use rhio_policy::receipts::coverage::{Audit, MAX_RANGES, Spans, has_losses};
-use rhio_policy::receipts::ranges::Ranges;
 
 use crate::messages::subscriber::resync::source_position;
 use crate::replication::replica::LogReplica;

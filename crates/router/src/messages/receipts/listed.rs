@@ -3,10 +3,10 @@
 use anyhow::Result;
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::operation::Operation;
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::ranges::Ranges;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
-use rhio_policy::receipts::ranges::Ranges;
 
 /// One log, as far as it has been read.
 pub struct Listed {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::Result;
 use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
+use rhio_core::receipts::coverage::{Coverage, Delta};
+use rhio_core::receipts::format::Scope;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
-use rhio_policy::receipts::coverage::{Coverage, Delta};
-use rhio_proof::Scope;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use rhio_core::headers;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::seal::Tail;
+use rhio_core::messages::headers;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::ranges::Ranges;
+use rhio_core::receipts::format::Receipt;
+use rhio_core::receipts::messages::{MessageBarrier, Unlisted};
+use rhio_core::receipts::missing::{Reason, Tally};
 use rhio_core::subject::Filter;
 use rhio_nats::source::SourceStream;
-use rhio_policy::receipts::messages::{MessageBarrier, Unlisted};
-use rhio_policy::receipts::missing::{Reason, Tally};
-use rhio_policy::receipts::ranges::Ranges;
-use rhio_proof::Receipt;
 
 use super::listed::Listed;
 use crate::messages::context::Context;

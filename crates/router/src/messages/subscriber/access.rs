@@ -6,7 +6,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use rhio_core::apply::Cursor;
+use rhio_core::messages::subscriber::applier::Cursor;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 

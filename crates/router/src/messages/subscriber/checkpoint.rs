@@ -1,18 +1,19 @@
-//! Recovers a log's checkpoint with [`rhio_core::apply::standing`], and prunes commits that recovery can no longer need.
+//! Recovers a log's checkpoint with [`rhio_core::messages::subscriber::resume`], and prunes commits that recovery can no longer need.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use rhio_core::apply::standing::{self, Committed, Copies, Earlier, LocalStream, Standing};
-use rhio_core::apply::{Cursor, FoundRecords, Lost};
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::{Cursor, FoundRecords, Lost};
+use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::resume::{self, Committed, Copies, Earlier, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
+use rhio_nats::sink::{Look, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, Stored};
-use rhio_policy::overlap::Scope;
 use tracing::{info, warn};
 
 use super::error::ApplyError;
@@ -23,8 +24,6 @@ use crate::messages::records::{self, Mark};
 use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 use crate::runtime::clock::now_millis;
-
-use rhio_nats::sink::{Look, Presence, Sink, SinkError};
 
 /// How long the servers of a cluster may take to forward messages that they have received.
 const SETTLE_DELAY: Duration = Duration::from_millis(150);
@@ -264,18 +263,18 @@ pub async fn completed(recovery: &Recovery<'_>, state: &LogState) -> Result<Opti
     if !state.closed {
         return Ok(None);
     }
-    let end = standing::end(recovery, &recovery.before(), recovery, recovery.descriptor).await?;
-    Ok(standing::is_done(state, &end).then_some(end))
+    let end = resume::end(recovery, &recovery.before(), recovery, recovery.descriptor).await?;
+    Ok(resume::is_done(state, &end).then_some(end))
 }
 
-/// The checkpoint to resume from: see [`standing::load`].
+/// The checkpoint to resume from: see [`resume::load`].
 ///
 /// # Errors
 /// When NATS does not respond.
-pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<Standing, ApplyError> {
+pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<ResumePoint, ApplyError> {
     // A growing stream may still be storing messages from an earlier connection.
     let disturbed = disturbed || recovery.sink.last().await? > recovery.sink.end_when_opened();
-    let standing = standing::load(recovery, &recovery.before(), recovery, recovery.descriptor, disturbed).await?;
+    let standing = resume::load(recovery, &recovery.before(), recovery, recovery.descriptor, disturbed).await?;
     format1::drop_passed(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
     if !standing.found.is_empty() {
         info!(

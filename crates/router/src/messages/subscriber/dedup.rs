@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::apply::Cursor;
 use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::identity::prefix::Prefix;
+use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::subscriber::applier::Cursor;
 use rhio_core::wire::{Batch, Floor, LogState, Slot};
-use rhio_identity::prefix::Prefix;
-use rhio_identity::source::precedes;
 use rhio_net::connection::Connection;
 use tokio::sync::watch;
 use tracing::info;

@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use rhio_core::apply::Violation;
-use rhio_core::apply::burst::OutOfPlace;
 use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
-use rhio_core::providers::Gap;
+use rhio_core::messages::subscriber::applier::Violation;
+use rhio_core::messages::subscriber::burst::OutOfOrder;
+use rhio_core::messages::subscriber::write_strategy::SessionEnd;
+use rhio_core::sources::providers::Gap;
 use rhio_core::subject::Filter;
 use rhio_nats::fault::ServerFault;
+use rhio_nats::sink::SinkError;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
-use rhio_policy::stream::SessionEnd;
 use thiserror::Error;
 
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::ErrorCode;
-
-use rhio_nats::sink::SinkError;
 
 /// After this long without progress, while the author has more, the subscriber reconnects.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -83,7 +82,7 @@ pub enum ApplyError {
     Leaderless,
     /// The destination stored a record and not its predecessor.
     #[error(transparent)]
-    OutOfPlace(#[from] OutOfPlace),
+    OutOfPlace(#[from] OutOfOrder),
     /// Other writers make the sequences useless for confirming that every record was stored.
     #[error("another client also writes to the destination stream; switching to per-message acknowledgements")]
     Shared,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::headers;
 use rhio_core::id::PublicKey;
-use rhio_core::record::Position;
-use rhio_identity::destination::DestinationEvidence;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::destination::DestinationEvidence;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;
 use tracing::info;

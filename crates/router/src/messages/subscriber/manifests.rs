@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rhio_core::apply::Violation;
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::Violation;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Floor, Frame, Pull, Slot, Want};
 use rhio_net::connection::Connection;

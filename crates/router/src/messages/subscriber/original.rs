@@ -5,17 +5,17 @@
 
 use std::collections::VecDeque;
 
-use rhio_core::apply::{Outgoing, Write};
 use rhio_core::id::{LocalSeq, LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::manifest::ManifestEntry;
+use rhio_core::messages::subscriber::applier::{Outgoing, Write};
+use rhio_core::messages::subscriber::original::{self, Counts, Horizon, Matcher, Record, Streams};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, Slot};
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
-use rhio_policy::original::{self, Counts, Horizon, Matcher, Record, Streams};
 use tracing::{info, warn};
 
 use super::error::ApplyError;
@@ -30,7 +30,7 @@ const MIN_WINDOW: usize = 1 << 15;
 /// Copies that the node's subscriptions divide among themselves.
 const SHARED_WINDOW: usize = 1 << 22;
 /// Operations whose outcome is kept for the next session, which repeats those that were not committed.
-const REMEMBERED: usize = 2 * rhio_core::apply::MAX_STAGED;
+const REMEMBERED: usize = 2 * rhio_core::messages::subscriber::applier::MAX_STAGED;
 /// Up to this `max_msgs_per_subject`, which is the longest history of a KV bucket, subjects count as keys.
 const MAX_KEY_HISTORY: u64 = 64;
 

@@ -1,10 +1,10 @@
-//! Stores and loads the [watermarks for a source whose clock went back](rhio_identity::peaks).
+//! Stores and loads the [watermarks for a source whose clock went back](rhio_core::messages::identity::peaks).
 
-use rhio_core::apply::standing::Copies;
 use rhio_core::id::LogId;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::identity::peaks;
+use rhio_core::messages::subscriber::resume::Copies;
 use rhio_core::wire::Floor;
-use rhio_identity::peaks;
 use rhio_nats::state::{StateError, StateStore};
 
 use super::checkpoint::Recovery;

@@ -4,8 +4,8 @@
 //! record tells the rejected job from the consumed ones.
 
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::record::Position;
-use rhio_identity::source::precedes;
+use rhio_core::log::record::Position;
+use rhio_core::messages::identity::source::precedes;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use tracing::debug;

@@ -3,19 +3,19 @@
 //! A resync deletes nothing and moves no checkpoint. It compares the log's manifests with the destination each time it starts,
 //! so it can be interrupted anywhere and writes no message twice.
 
-use rhio_core::apply::{Applier, Cursor, FoundRecords, Write};
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
+use rhio_core::messages::subscriber::backfill::{Backfill, Retained, Usage};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
-use rhio_identity::index::{Entry, Index, Lookup};
-use rhio_identity::source::precedes;
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
-use rhio_policy::backfill::{Backfill, Retained, Usage};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 

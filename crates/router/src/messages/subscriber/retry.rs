@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use rhio_core::apply::{Applier, PendingLosses, Pieces};
 use rhio_core::id::{LocalSeq, LogId};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::{Applier, PartialOperations, PendingLosses};
+use rhio_core::messages::subscriber::write_strategy::{OversizePolicy, Throttle};
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
-use rhio_policy::stream::{OversizePolicy, Throttle};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -63,7 +63,7 @@ pub struct RetryState {
     /// A committed message that a restore has replaced, until recovery has rewound to before it.
     pub overwritten: Option<(LogId, LocalSeq)>,
     /// Parts of operations that no replica has whole.
-    pub pieces: Option<(LogId, Pieces)>,
+    pub pieces: Option<(LogId, PartialOperations)>,
     /// What the original rhio has delivered.
     pub delivered: Delivered,
 }

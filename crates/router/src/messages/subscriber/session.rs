@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use rhio_core::apply::{Applier, Cursor, Violation};
 use rhio_core::id::{LocalSeq, LogId, OpSeq, PublicKey};
+use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
-use rhio_core::providers::Gap;
-use rhio_core::record::Position;
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::messages::subscriber::applier::{Applier, Cursor, Violation};
+use rhio_core::messages::subscriber::write_strategy::SessionEnd;
+use rhio_core::sources::providers::Gap;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Slot};
 use rhio_nats::sink::{Renamed, SinkError};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
-use rhio_policy::stream::SessionEnd;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -416,7 +416,10 @@ impl Session<'_> {
         let expected = self.timed.back().map_or(self.applier.durable().next(), |pending| pending.seq.next());
         let mut write = self.applier.accept(batch)?;
         let previous = std::mem::replace(&mut self.accepted, write.operation.through());
-        let found = rhio_identity::peaks::find(previous, write.operation.records().iter().map(|entry| entry.position));
+        let found = rhio_core::messages::identity::peaks::find(
+            previous,
+            write.operation.records().iter().map(|entry| entry.position),
+        );
         if !found.is_empty() {
             Box::pin(peaks::store(&self.cx.state, self.log, self.id, found)).await?;
         }

@@ -5,7 +5,7 @@
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
 use rhio_nats::state::{StateError, StateStore};
 use rhio_net::connection::Connection;

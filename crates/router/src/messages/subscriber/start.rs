@@ -1,11 +1,11 @@
 //! Resolves a subscription's `start` once, and keeps it in the state stream. [`StartPosition`] decides what it skips.
 
-use rhio_core::headers;
 use rhio_core::id::LocalSeq;
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::start::StartPosition;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
-use rhio_policy::start::StartPosition;
 
 use super::error::ApplyError;
 use crate::messages::context::Context;

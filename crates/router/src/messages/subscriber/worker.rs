@@ -5,17 +5,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::apply::{Cursor, Violation, standing};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::{Kind, LogDescriptor};
+use rhio_core::log::record::Position;
 use rhio_core::log::start::startable;
-use rhio_core::record::Position;
+use rhio_core::messages::subscriber::applier::{Cursor, Violation};
+use rhio_core::messages::subscriber::resume;
+use rhio_core::messages::subscriber::start::{Start, StartPosition, is_retention_unknown};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Interest, LogState};
 use rhio_nats::sink::Sink;
 use rhio_net::connection::Connection;
 use rhio_net::stream::StreamError;
-use rhio_policy::start::{Start, StartPosition, is_retention_unknown};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
@@ -340,7 +341,7 @@ impl MessageSubscriber<'_> {
             }
             // An author that recovers from its subscribers can reopen a closed log, or extend it.
             let has_more =
-                |log: &LogState| done.get(&log.descriptor.id()).is_some_and(|end| !standing::is_done(log, end));
+                |log: &LogState| done.get(&log.descriptor.id()).is_some_and(|end| !resume::is_done(log, end));
             if list.iter().any(has_more) {
                 return Err(StreamError::Closed(CloseCode::Done).into());
             }

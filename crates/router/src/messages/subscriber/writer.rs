@@ -4,15 +4,16 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use rhio_core::apply::{Outgoing, Write, burst};
-use rhio_core::headers::Stamp;
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::subscriber::applier::{Outgoing, Write};
+use rhio_core::messages::subscriber::burst;
+use rhio_core::messages::subscriber::write_strategy::{Contention, WriteStrategy};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::{Intake, StateStore};
-use rhio_policy::stream::{Contention, WriteStrategy};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 

@@ -13,8 +13,8 @@ use rhio_blobs::bucket::{
     Part, ServerBehavior, Upload, Written,
 };
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::writer::bucket::{KeyId, Mutation};
 use rhio_nats::lease::Lease;
-use rhio_policy::bucket::{KeyId, Mutation};
 
 use super::journal::{Journal, key_id};
 

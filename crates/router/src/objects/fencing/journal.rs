@@ -9,17 +9,17 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rhio_core::catalog::depth;
+use rhio_core::objects::subscriber::concurrency;
+use rhio_core::objects::writer::bucket::{KeyId, Mutation, RECHECK_WINDOW_MS};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::{Note, StateError, StateStore};
-use rhio_policy::bucket::{KeyId, Mutation, RECHECK_WINDOW_MS};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// How long finished mutations stay in the record if no new one replaces it.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
-const MAX_ABANDONED: usize = depth::MOST;
+const MAX_ABANDONED: usize = concurrency::MOST;
 
 /// The id of a local key, given in parts.
 pub fn key_id(parts: &[&str]) -> KeyId {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rhio_core::log::operation::Operation;
+use rhio_core::objects::writer::bucket::{Mutation, Rechecks, Suspects};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{Note, StateError, StateStore};
-use rhio_policy::bucket::{Mutation, Rechecks, Suspects};
 
 use super::journal::{Journal, Record, key_id};
 use crate::runtime::clock::now_millis;

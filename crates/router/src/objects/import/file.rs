@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::stream;
 use rhio_blobs::bucket::folder::mtime;
 use rhio_blobs::bucket::{Condition, Labels};
-use rhio_core::catalog::Put;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

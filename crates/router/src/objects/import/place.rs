@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rhio_blobs::bucket::{Bucket, Condition, Labels};
 use rhio_blobs::hashing::Hashed;
-use rhio_core::catalog::Put;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey, is_side_file};
 
 use super::source::{Source, cache_error};

@@ -9,14 +9,14 @@ use std::future::pending;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rhio_core::catalog::census::Census;
-use rhio_core::catalog::inventory::Inventory;
-use rhio_core::catalog::resume::{Resumed, WantedCatalog};
-use rhio_core::catalog::scope::ScopeMark;
-use rhio_core::catalog::{Catalog, CatalogEntry, Put};
+use rhio_core::log::catalog::scope::ScopeMark;
+use rhio_core::log::catalog::{Catalog, CatalogEntry, Put};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::writer::Writer;
+use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::objects::publisher::resume::{Resumed, WantedCatalog};
+use rhio_core::objects::publisher::scan::ScanScheduler;
 use rhio_nats::state::StateError;
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -98,7 +98,7 @@ impl<'a> CatalogWriter<'a> {
         cx: &'a Context,
         publication: &'a BucketPublication,
         recovery: Recovery,
-    ) -> Result<(Self, Census), PublishError> {
+    ) -> Result<(Self, ScanScheduler), PublishError> {
         cx.state.ensure().await?;
         let (server, bucket, span) = (cx.keeper(), publication.bucket.name(), publication.status.span());
         let doubted = recovery == Recovery::NewEpoch;
@@ -135,7 +135,7 @@ impl<'a> CatalogWriter<'a> {
         };
         writer.check_server()?;
         let min_age = u64::try_from(cx.settle.as_millis()).unwrap_or(u64::MAX);
-        Ok((writer, Census::new(remembered, end.complete, min_age)))
+        Ok((writer, ScanScheduler::new(remembered, end.complete, min_age)))
     }
 
     /// Fails if the server has restarted, and may have lost acknowledged writes.
@@ -144,14 +144,14 @@ impl<'a> CatalogWriter<'a> {
     }
 
     /// Adds an imported object. `done` is signalled once its entry is durable.
-    pub fn announce(&mut self, census: &mut Census, put: Put, done: oneshot::Sender<()>) {
+    pub fn announce(&mut self, census: &mut ScanScheduler, put: Put, done: oneshot::Sender<()>) {
         if self.publication.filter.admits(put.key.as_str()) {
             self.waiters.push_back((self.taken + census.announce(put) as u64, done));
         }
     }
 
     /// The entries of the next operation. All earlier ones must be committed.
-    fn next_entries(&mut self, census: &mut Census) -> Option<(Source, Catalog)> {
+    fn next_entries(&mut self, census: &mut ScanScheduler) -> Option<(Source, Catalog)> {
         loop {
             if let Some(marks) = &mut self.marks
                 && let Some(entries) = marks.take(&self.publication.inventory(), census.remembered())
@@ -171,7 +171,7 @@ impl<'a> CatalogWriter<'a> {
     }
 
     /// Signs and appends the collected changes, unless an append is in flight.
-    pub fn flush(&mut self, census: &mut Census) {
+    pub fn flush(&mut self, census: &mut ScanScheduler) {
         if matches!(self.state, State::Idle)
             && let Some((source, changes)) = self.next_entries(census)
             && let Some(operation) = self.log.stage(changes, now_micros())
@@ -192,7 +192,11 @@ impl<'a> CatalogWriter<'a> {
     }
 
     /// Applies the appended operation, now that it is durable.
-    pub async fn commit(&mut self, appended: Result<u64, StateError>, census: &mut Census) -> Result<(), PublishError> {
+    pub async fn commit(
+        &mut self,
+        appended: Result<u64, StateError>,
+        census: &mut ScanScheduler,
+    ) -> Result<(), PublishError> {
         if matches!(appended, Err(StateError::Refused { .. })) {
             // A server that has lost the end of the log rejects the append too.
             self.check_server()?;

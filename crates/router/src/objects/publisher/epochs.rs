@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use rhio_core::catalog::CatalogEntry;
-use rhio_core::catalog::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
-use rhio_core::catalog::scope::ScopeMark;
 use rhio_core::id::LogId;
+use rhio_core::log::catalog::CatalogEntry;
+use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::objects::keys::KeyFilter;
+use rhio_core::objects::publisher::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
 use rhio_nats::state::StateError;
-use rhio_policy::keys::KeyFilter;
 
 use super::filter;
 use super::scope_marks::{ScopeMarks, Tombstones};

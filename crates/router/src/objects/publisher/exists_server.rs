@@ -1,9 +1,9 @@
 //! Tells a subscriber whether an object that the catalog omits is in the bucket.
 
 use rhio_blobs::bucket::BucketError;
-use rhio_core::catalog::inventory::Observed;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::inventory::Observed;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
 use rhio_net::protocol::exists;

@@ -2,7 +2,7 @@
 
 use rhio_blobs::bucket::{Listed, Page};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
-use rhio_policy::keys::KeyFilter;
+use rhio_core::objects::keys::KeyFilter;
 
 /// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
 /// and whose names the prefix gives away anyway.
@@ -38,7 +38,7 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     page
 }
 
-/// The id of a filter in [scope marks](rhio_core::catalog::scope); `None` for one that admits every key. It is keyed,
+/// The id of a filter in [scope marks](rhio_core::log::catalog::scope); `None` for one that admits every key. It is keyed,
 /// so that readers cannot guess the patterns.
 pub(super) fn scope(filter: &KeyFilter, secret: &[u8; 32]) -> Option<String> {
     if *filter == KeyFilter::default() {

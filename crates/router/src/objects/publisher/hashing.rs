@@ -9,10 +9,10 @@ use rhio_blobs::hashing::named::Named;
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::memory::InMemory;
 use rhio_blobs::outboard::{Outboard, OutboardDraft};
-use rhio_core::catalog::Put;
-use rhio_core::catalog::census::Seen;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::scan::ScannedObject;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -84,7 +84,7 @@ pub async fn import(
     bucket: &dyn Bucket,
     key: &ObjectKey,
     size: u64,
-    wanted: Option<&Seen>,
+    wanted: Option<&ScannedObject>,
     owner: Option<PublicKey>,
 ) -> Result<Imported, ImportError> {
     // A large one is read in several pieces at once, so nothing is begun before it is known which it is.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use rhio_core::catalog::census::Look;
+use rhio_core::objects::publisher::scan::ScanRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::objects::store::LARGE;
@@ -13,7 +13,7 @@ use crate::objects::store::LARGE;
 #[derive(Debug)]
 struct Lane {
     slots: Arc<Semaphore>,
-    waiting: VecDeque<Look>,
+    waiting: VecDeque<ScanRequest>,
     /// The listing is suspended while this many wait.
     max_waiting: usize,
 }
@@ -23,7 +23,7 @@ impl Lane {
         Self { slots: Arc::new(Semaphore::new(concurrency)), waiting: VecDeque::new(), max_waiting }
     }
 
-    fn next(&mut self) -> Option<(Look, OwnedSemaphorePermit)> {
+    fn next(&mut self) -> Option<(ScanRequest, OwnedSemaphorePermit)> {
         if self.waiting.is_empty() {
             return None;
         }
@@ -50,17 +50,17 @@ impl Default for Lanes {
 }
 
 impl Lanes {
-    pub fn add(&mut self, request: Look) {
+    pub fn add(&mut self, request: ScanRequest) {
         let lane = match &request {
-            Look::Read { seen, .. } if seen.size >= LARGE => &mut self.large,
-            Look::Read { .. } => &mut self.small,
-            Look::Find(_) | Look::Glance(_) | Look::Witness(_) => &mut self.heads,
+            ScanRequest::Read { seen, .. } if seen.size >= LARGE => &mut self.large,
+            ScanRequest::Read { .. } => &mut self.small,
+            ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => &mut self.heads,
         };
         lane.waiting.push_back(request);
     }
 
     /// A request that may start, with the permit to hold while it runs.
-    pub fn next(&mut self) -> Option<(Look, OwnedSemaphorePermit)> {
+    pub fn next(&mut self) -> Option<(ScanRequest, OwnedSemaphorePermit)> {
         [&mut self.heads, &mut self.small, &mut self.large].into_iter().find_map(Lane::next)
     }
 
@@ -72,16 +72,20 @@ impl Lanes {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use rhio_core::catalog::census::Seen;
     use rhio_core::object::ObjectKey;
+    use rhio_core::objects::publisher::scan::ScannedObject;
+
+    use super::*;
 
     fn key(name: &str) -> ObjectKey {
         ObjectKey::new(name).unwrap()
     }
 
-    fn read(name: &str, size: u64) -> Look {
-        Look::Read { seen: Seen { key: key(name), size, modified: 0, etag: String::new() }, exact: false }
+    fn read(name: &str, size: u64) -> ScanRequest {
+        ScanRequest::Read {
+            seen: ScannedObject { key: key(name), size, modified: 0, etag: String::new() },
+            exact: false,
+        }
     }
 
     #[test]
@@ -91,7 +95,7 @@ mod tests {
             lanes.add(read(&format!("large-{number}"), LARGE));
         }
         lanes.add(read("small", LARGE - 1));
-        lanes.add(Look::Find(key("gone")));
+        lanes.add(ScanRequest::Find(key("gone")));
         assert!(lanes.has_capacity(), "the listing goes on");
         let mut taken: VecDeque<_> = std::iter::from_fn(|| lanes.next()).collect();
         let keys: Vec<_> = taken.iter().map(|(request, _)| request.key().as_str()).collect();

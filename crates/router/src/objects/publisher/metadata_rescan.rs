@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use rhio_blobs::bucket::Bucket;
-use rhio_core::catalog::CatalogEntry;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
-use rhio_policy::polling::RESCAN_BATCH;
+use rhio_core::objects::publisher::polling::RESCAN_BATCH;
 use tokio::task::JoinSet;
 use tracing::debug;
 

@@ -6,9 +6,9 @@
 //! a side file in place of the mark.
 
 use rhio_blobs::bucket::Object;
-use rhio_core::catalog::Put;
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_policy::bucket::SideFile;
+use rhio_core::log::catalog::Put;
+use rhio_core::objects::writer::bucket::SideFile;
 
 /// Whose an object is, by its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]

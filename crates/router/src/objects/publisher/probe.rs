@@ -1,10 +1,10 @@
-//! Runs the object requests that [`Census`](rhio_core::catalog::census::Census) asks for.
+//! Runs the object requests that [`Census`](rhio_core::objects::publisher::scan::ScanScheduler) asks for.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
-use rhio_core::catalog::census::{Look, LookResult, Seen};
-use rhio_core::catalog::inventory::Inventory;
 use rhio_core::id::PublicKey;
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
+use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 
 use super::hashing::{self, ImportError, Imported};
 use super::ownership::{Ownership, is_inherited};
@@ -12,12 +12,12 @@ use crate::objects::side_files::SideFiles;
 use crate::objects::store::ObjectStore;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-pub(super) fn listed(listed: Listed) -> Seen {
-    Seen { key: listed.key, size: listed.size, modified: listed.modified, etag: listed.etag.0 }
+pub(super) fn listed(listed: Listed) -> ScannedObject {
+    ScannedObject { key: listed.key, size: listed.size, modified: listed.modified, etag: listed.etag.0 }
 }
 
-fn seen(key: &ObjectKey, object: Object) -> Seen {
-    Seen { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
+fn seen(key: &ObjectKey, object: Object) -> ScannedObject {
+    ScannedObject { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
 }
 
 /// Whether the catalog says that an object has tags.
@@ -29,53 +29,53 @@ pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
 pub(super) async fn run(
     (store, me): (&ObjectStore, PublicKey),
     (bucket, side_files): (&dyn Bucket, &SideFiles),
-    request: &Look,
+    request: &ScanRequest,
     tagged: bool,
-) -> Result<LookResult, ImportError> {
+) -> Result<ScanResult, ImportError> {
     let key = request.key();
-    if let Look::Glance(_) = request {
+    if let ScanRequest::Glance(_) = request {
         return describe(me, bucket, key, tagged).await;
     }
-    let read = matches!(request, Look::Read { .. });
+    let read = matches!(request, ScanRequest::Read { .. });
     // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
     if store.is_destination(bucket.name()) || !read {
         let found = match bucket.head(key).await {
             // The error may concern only this object. Any listed object shows that the bucket is not empty.
-            Err(_) if matches!(request, Look::Witness(_)) => {
+            Err(_) if matches!(request, ScanRequest::Witness(_)) => {
                 let first = bucket.list(None).await?.objects.into_iter().next();
-                return Ok(first.map_or(LookResult::Gone, |first| LookResult::There(listed(first))));
+                return Ok(first.map_or(ScanResult::Gone, |first| ScanResult::There(listed(first))));
             }
             found => found?,
         };
         let Some(object) = found else {
             let link = if read { None } else { bucket.obstructs(key).await };
-            return Ok(link.map_or(LookResult::Gone, LookResult::Hidden));
+            return Ok(link.map_or(ScanResult::Gone, ScanResult::Hidden));
         };
         if Ownership::of(&object, me) == Ownership::Foreign {
-            return Ok(LookResult::Foreign(object.etag.0));
+            return Ok(ScanResult::Foreign(object.etag.0));
         }
         if !read {
-            return Ok(LookResult::There(seen(key, object)));
+            return Ok(ScanResult::There(seen(key, object)));
         }
     }
     let (size, wanted) = match request {
-        Look::Read { seen, exact } => (seen.size, exact.then_some(seen)),
-        Look::Find(_) | Look::Glance(_) | Look::Witness(_) => (0, None),
+        ScanRequest::Read { seen, exact } => (seen.size, exact.then_some(seen)),
+        ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => (0, None),
     };
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;
     match hashing::import(store, bucket, key, size, wanted, Some(me)).await {
-        Ok(Imported::Foreign(etag)) => Ok(LookResult::Foreign(etag.0)),
+        Ok(Imported::Foreign(etag)) => Ok(ScanResult::Foreign(etag.0)),
         Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, me)) => {
-            Ok(LookResult::Foreign(put.etag))
+            Ok(ScanResult::Foreign(put.etag))
         }
         Ok(Imported::Put(put)) => {
             failpoint::hit("object-hashed");
-            Ok(LookResult::Put(put))
+            Ok(ScanResult::Put(put))
         }
-        Ok(Imported::Other(object)) => Ok(LookResult::Changed(Some(seen(key, object)))),
-        Ok(Imported::Gone) => Ok(LookResult::Gone),
-        Err(ImportError::Bucket(BucketError::Changed)) => Ok(LookResult::Changed(None)),
+        Ok(Imported::Other(object)) => Ok(ScanResult::Changed(Some(seen(key, object)))),
+        Ok(Imported::Gone) => Ok(ScanResult::Gone),
+        Err(ImportError::Bucket(BucketError::Changed)) => Ok(ScanResult::Changed(None)),
         Err(error) => Err(error),
     }
 }
@@ -86,12 +86,12 @@ async fn describe(
     bucket: &dyn Bucket,
     key: &ObjectKey,
     tagged: bool,
-) -> Result<LookResult, ImportError> {
+) -> Result<ScanResult, ImportError> {
     let (object, mut all) = hashing::describe(bucket, key).await?;
-    let Some(object) = object else { return Ok(LookResult::Gone) };
+    let Some(object) = object else { return Ok(ScanResult::Gone) };
     let ownership = Ownership::of(&object, me);
     if ownership == Ownership::Foreign {
-        return Ok(LookResult::Foreign(object.etag.0));
+        return Ok(ScanResult::Foreign(object.etag.0));
     }
     let mut attributes = object.attributes.clone();
     // Not every server reports tags in a HEAD, and S3 does not without the permission to read them.
@@ -103,9 +103,9 @@ async fn describe(
     }
     let seen = seen(key, object);
     Ok(if all && ownership == Ownership::Own {
-        LookResult::Described(seen, attributes)
+        ScanResult::Described(seen, attributes)
     } else {
-        LookResult::There(seen)
+        ScanResult::There(seen)
     })
 }
 

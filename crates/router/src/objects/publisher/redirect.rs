@@ -1,9 +1,9 @@
-//! Redirects bucket readers to replicas, as [`rhio_policy::sources`] decides.
+//! Redirects bucket readers to replicas, as [`rhio_core::sources::redirect`] decides.
 
-use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::sources::fan_out::LARGE_CONTENT;
+use rhio_core::sources::redirect::{Candidate, Content, Coverage, Request};
 use rhio_net::links::Incoming;
-use rhio_policy::sources::{Candidate, Content, Coverage, Request};
 use tracing::info;
 
 use crate::objects::context::Context;

@@ -1,4 +1,4 @@
-//! Detects the changes of a source bucket. [`Census`] decides which objects to request; this runs the listings and requests.
+//! Detects the changes of a source bucket. [`ScanScheduler`] decides which objects to request; this runs the listings and requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use rhio_blobs::bucket::{BucketError, Page};
-use rhio_core::catalog::census::{Census, Look, LookResult};
-use rhio_core::catalog::inventory::Ended;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::inventory::Ended;
+use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -45,13 +45,13 @@ struct Skipped {
 pub struct Scanner<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
-    pub census: Census,
+    pub census: ScanScheduler,
     listings: Listings,
     table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
     /// Requests in flight, each with its start time.
-    requests: JoinSet<(Look, Result<LookResult, ImportError>, u64)>,
+    requests: JoinSet<(ScanRequest, Result<ScanResult, ImportError>, u64)>,
     rescan: MetadataRescan,
     side_files: Arc<SideFiles>,
     /// Of the running listing.
@@ -62,7 +62,7 @@ pub struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    pub fn new(cx: &'a Context, publication: &'a BucketPublication, mut census: Census) -> Self {
+    pub fn new(cx: &'a Context, publication: &'a BucketPublication, mut census: ScanScheduler) -> Self {
         census.set_markers(commit_markers(publication.commit_markers.as_ref()));
         let listings = Listings::new(cx.poll_interval).with_notifications(cx.has_notifications);
         let (lanes, requests, rescan, skipped) = Default::default();
@@ -118,8 +118,8 @@ impl<'a> Scanner<'a> {
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
-                    Look::Read { seen, .. } => Some(store.may_import(seen.size).await),
-                    Look::Find(_) | Look::Glance(_) | Look::Witness(_) => None,
+                    ScanRequest::Read { seen, .. } => Some(store.may_import(seen.size).await),
+                    ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
                 let result = probe::run((&store, me), (&*bucket, &side_files), &request, is_tagged).await;
@@ -282,23 +282,23 @@ impl<'a> Scanner<'a> {
         status.active();
     }
 
-    fn on_result(&mut self, request: Look, result: Result<LookResult, ImportError>, started: u64) {
+    fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, ImportError>, started: u64) {
         let key = request.key();
-        if matches!((&request, &result), (Look::Glance(_), Ok(LookResult::Gone))) {
+        if matches!((&request, &result), (ScanRequest::Glance(_), Ok(ScanResult::Gone))) {
             self.listings.on_deleted();
         }
         let is_resolved = result.as_ref().is_ok_and(|result| match result {
-            LookResult::Changed(_) | LookResult::There(_) | LookResult::Hidden(_) => false,
+            ScanResult::Changed(_) | ScanResult::There(_) | ScanResult::Hidden(_) => false,
             // That a listed object cannot be read may be the failure itself.
-            LookResult::Gone => !matches!(request, Look::Read { .. }),
-            LookResult::Put(_) | LookResult::Foreign(_) | LookResult::Described(..) | LookResult::Failed(_) => true,
+            ScanResult::Gone => !matches!(request, ScanRequest::Read { .. }),
+            ScanResult::Put(_) | ScanResult::Foreign(_) | ScanResult::Described(..) | ScanResult::Failed(_) => true,
         });
         if is_resolved {
             self.publication.failures.clear(key.as_str());
         }
         let result = result.unwrap_or_else(|error| {
             debug!(parent: self.publication.status.span(), %key, %error, "failed to read an object");
-            LookResult::Failed(error.to_string())
+            ScanResult::Failed(error.to_string())
         });
         self.census.found(&mut self.publication.inventory_mut(), request, result, (started, now_millis()));
     }

@@ -1,11 +1,11 @@
-//! Turns the census's output into a filtered catalog: see [`rhio_core::catalog::scope`].
+//! Turns the census's output into a filtered catalog: see [`rhio_core::log::catalog::scope`].
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rhio_core::catalog::inventory::Inventory;
-use rhio_core::catalog::scope::ScopeMark;
-use rhio_core::catalog::{Catalog, CatalogEntry};
+use rhio_core::log::catalog::scope::ScopeMark;
+use rhio_core::log::catalog::{Catalog, CatalogEntry};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::inventory::Inventory;
 
 /// The most deletes of older epochs that a new one repeats, for subscribers that missed them.
 const MAX_TOMBSTONES: usize = 100_000;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::charter::{Offer, SignedCharter};
 use rhio_core::id::PublicKey;
+use rhio_core::peers::grant::{Offer, SignedGrant};
 use rhio_core::wire::frame::MAX_REFERRED;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
+use rhio_net::links::Incoming;
 use rhio_net::stream::{FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -17,8 +18,6 @@ use crate::objects::publication::View;
 use crate::replication::redirect::{Introduced, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
-
-use rhio_net::links::Incoming;
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
@@ -46,7 +45,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
     };
     let mut views = publication.view();
     let (mut grants, offer) = (cx.replication.grants.watch(), Offer::Bucket(bucket.to_owned()).name());
-    let mut sent_grant: Option<Arc<SignedCharter>> = None;
+    let mut sent_grant: Option<Arc<SignedGrant>> = None;
     let mut sent_logs: Option<Vec<LogState>> = None;
     let mut introduced = Introduced::new();
     let mut referred: Vec<PublicKey> = Vec::new();

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::PublicKey;
-use rhio_core::providers::distance;
+use rhio_core::sources::providers::distance;
 use rhio_net::connection::Connection;
 use rhio_net::records::traffic;
 use tokio::sync::{Notify, OnceCell};

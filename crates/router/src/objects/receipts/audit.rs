@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rhio_core::catalog::Known;
-use rhio_core::catalog::landing::{LiveObject, Plan};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::Known;
+use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use tokio::time::timeout;
 
 use crate::objects::context::Context;
@@ -42,7 +42,7 @@ fn fingerprint(key: &ObjectKey, known: &Known) -> [u8; 16] {
 
 async fn query<T: Send + 'static>(
     of: &BucketSubscription,
-    read: impl FnOnce(&Plan) -> T + Send + 'static,
+    read: impl FnOnce(&TransferPlan) -> T + Send + 'static,
 ) -> Result<T> {
     timeout(QUERY_TIMEOUT, of.queries.read(read)).await.ok().flatten().context("the catalog is not loaded")
 }
@@ -58,7 +58,7 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
     loop {
         let (page, keys) = (bucket.list(token.as_deref()).await?, subscription.keys.clone());
         token = page.next;
-        let compare = move |plan: &Plan| {
+        let compare = move |plan: &TransferPlan| {
             let matching = page.objects.iter().filter_map(|listed| {
                 let key = keys.remote(listed.key.as_str())?;
                 let known = stored(&plan.live_object(&key)?)?;
@@ -73,7 +73,7 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
     }
     // A listing may be outdated, so it neither proves a loss nor clears one.
     let (losses, wanted) = (Arc::clone(&subscription.losses), prefix.to_owned());
-    let unmatched = move |plan: &Plan| {
+    let unmatched = move |plan: &TransferPlan| {
         let keys = losses.keys();
         let candidates = plan.live_objects().filter(|object| object.key.as_str().starts_with(&wanted));
         let candidates = candidates.filter_map(|object| {
@@ -89,7 +89,7 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
 
 /// Checks the copies that reads have failed on.
 pub async fn suspects(cx: &Context, subscription: &BucketSubscription, keys: BTreeSet<ObjectKey>) -> Result<u64> {
-    let find = move |plan: &Plan| {
+    let find = move |plan: &TransferPlan| {
         let candidate = |key: ObjectKey| {
             let known = stored(&plan.live_object(&key)?)?.clone();
             Some(Candidate { key, known, is_suspect: true })

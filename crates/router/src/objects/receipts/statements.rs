@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
+use rhio_core::receipts::format::Scope;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
-use rhio_proof::Scope;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use rhio_blobs::bucket::{Listed, Page, Unfit};
-use rhio_core::catalog::inventory::Observed;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::is_side_file;
-use rhio_policy::receipts::missing::{Reason, Tally};
-use rhio_policy::receipts::objects::{ObjectBarrier, Signed};
-use rhio_proof::Receipt;
+use rhio_core::objects::publisher::inventory::Observed;
+use rhio_core::receipts::format::Receipt;
+use rhio_core::receipts::missing::{Reason, Tally};
+use rhio_core::receipts::objects::{ObjectBarrier, Signed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -230,7 +230,7 @@ pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[Pub
     for (index, node) in nodes.iter().enumerate() {
         let of_node: Vec<_> = receipts.iter().filter(|receipt| receipt.signer() == *node).collect();
         let ranges = of_node.iter().flat_map(|receipt| receipt.numbers().ranges());
-        let mut count = objects.saturating_sub(ranges.collect::<rhio_proof::NumberSet>().count());
+        let mut count = objects.saturating_sub(ranges.collect::<rhio_core::receipts::format::NumberSet>().count());
         if let Some(oldest) = of_node.iter().filter_map(|receipt| receipt.claim().head).min_by_key(|head| head.seq)
             && Some(oldest) != view.head
         {

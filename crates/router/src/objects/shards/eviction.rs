@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_blobs::bucket::{BucketError, Denied, Object};
-use rhio_core::catalog::landing::Plan;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
-use rhio_policy::shard::handover::Round;
+use rhio_core::objects::shard::handover::Round;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -131,7 +131,7 @@ async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHa
 
 /// Corrects the plan where it lists a copy that is gone, as after a crash between a delete and the next checkpoint.
 pub async fn forget_absent(subscription: &BucketSubscription) {
-    let listed = |plan: &Plan| -> Vec<_> {
+    let listed = |plan: &TransferPlan| -> Vec<_> {
         plan.unselected_copies().take(MAX_CHECKED).map(|(key, known)| (key.clone(), known.hash())).collect()
     };
     let copies = timeout(RESPONSE_TIMEOUT, subscription.queries.read(listed)).await;

@@ -1,4 +1,4 @@
-//! Hands over the copies that a shard member stores but does not own. [`rhio_policy::shard::handover`] decides.
+//! Hands over the copies that a shard member stores but does not own. [`rhio_core::objects::shard::handover`] decides.
 //!
 //! The [`worker`] finds them, asks their [`owners`], and has each confirmed one [evicted](eviction). The [`server`] is the
 //! owner's side.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::shard::handover::{Round, Verdict};
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::shard::{CAPABILITY, MAX_RESPONSE_LEN, REQUEST, RESPONSE};
 use rhio_net::stream::{self, StreamError};
-use rhio_policy::shard::handover::{Round, Verdict};
 
 use super::wire::{Request, Response, Version, may_read};
 use crate::objects::writer::destination::Destination;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use rhio_core::catalog::landing::LiveObject;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::shard::handover::{Holding, Verdict};
+use rhio_core::objects::subscriber::transfer_plan::LiveObject;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
 use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN, REQUEST, RESPONSE};
 use rhio_net::stream::StreamError;
-use rhio_policy::shard::handover::{Holding, Verdict};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 

@@ -1,8 +1,8 @@
 //! The payloads of [`rhio_net::protocol::shard`]. Unknown fields are skipped.
 
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::objects::shard::handover::Verdict;
 use rhio_core::wire::Interest;
-use rhio_policy::shard::handover::Verdict;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::context::Context;

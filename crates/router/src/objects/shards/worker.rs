@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use rhio_blobs::bucket::BucketError;
-use rhio_core::catalog::landing::Plan;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::shard::Shard;
+use rhio_core::objects::shard::handover::Round;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_net::protocol::shard::MAX_OBJECTS;
-use rhio_policy::shard::Shard;
-use rhio_policy::shard::handover::Round;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::info;
 
@@ -322,7 +322,7 @@ impl<'a> Handover<'a> {
     async fn begin(&mut self, keys: Vec<ObjectKey>) -> Vec<Attempt> {
         let Destination { cx, subscription, .. } = &**self.destination;
         let asked = keys.clone();
-        let current = move |plan: &Plan| {
+        let current = move |plan: &TransferPlan| {
             let hashes: Vec<_> = asked.iter().map(|key| Some(plan.live_object(key)?.known?.hash())).collect();
             (hashes, plan.is_complete())
         };

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use rhio_core::catalog::Put;
-use rhio_core::spread::WantedContent;
+use rhio_core::log::catalog::Put;
+use rhio_core::sources::balancer::WantedContent;
 use serde::Serialize;
 
 use crate::objects::events;

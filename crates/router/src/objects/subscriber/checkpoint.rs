@@ -1,17 +1,19 @@
-//! Stores a subscription's catalog copies and checkpoints in the state stream, for [`rhio_core::catalog::followed`].
+//! Stores a subscription's catalog copies and checkpoints in the state stream, for [`rhio_core::objects::subscriber::replica`].
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use rhio_core::catalog::followed::{CatalogCopies, CatalogCopy, Followed};
-use rhio_core::catalog::resume::Commits;
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Operation, OperationError};
-use rhio_core::record::Position;
-use rhio_core::seal::Tail;
-use rhio_policy::slots;
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::objects::publisher::resume::Commits;
+use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, CatalogReplica};
+use rhio_core::objects::subscriber::slots;
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{LogSubject, Note, StateError};
 use tracing::warn;
 
 use super::error::SubscribeError;
@@ -24,11 +26,8 @@ use crate::runtime::clock::now_millis;
 use crate::settings::Deletes;
 use crate::status::{Count, LogEnd};
 
-use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{LogSubject, Note, StateError};
-
 /// The local copy of the catalog, and the plan that follows from it.
-pub(crate) type FollowedBucket = Followed<Note>;
+pub(crate) type FollowedBucket = CatalogReplica<Note>;
 
 /// A subscription's copies of the author's catalogs.
 pub(crate) struct StoredCatalogs<'a> {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rhio_core::catalog::CatalogEntry;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
 use tokio::time::Instant;

@@ -7,8 +7,8 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use rhio_core::catalog::landing::Plan;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::{sleep, timeout};
 
 use crate::objects::subscription::BucketSubscription;
@@ -38,7 +38,7 @@ async fn check_with_retries(destination: &Destination) -> Infallible {
     // Until then the subscription's status shows what it waits for.
     let _ = subscription.handover.caught_up.subscribe().wait_for(Option::is_some).await;
     let mut changes = subscription.queries.changes();
-    while subscription.queries.read(Plan::is_complete).await != Some(true) {
+    while subscription.queries.read(TransferPlan::is_complete).await != Some(true) {
         let _ = changes.changed().await;
     }
     while let Err(error) = check(destination).await {
@@ -52,7 +52,7 @@ async fn check_with_retries(destination: &Destination) -> Infallible {
 async fn check(destination: &Destination) -> Result<(), WriteError> {
     let Destination { cx, subscription, .. } = destination;
     // A checkpoint with stored objects shows that the state is intact, as after a change from `fetch: all`.
-    if read(subscription, Plan::landed).await? == 0
+    if read(subscription, TransferPlan::landed).await? == 0
         && let Some(key) = find_replica(subscription).await?
     {
         let message = format!("the pins are lost: replicated objects such as '{key}' no longer follow the author");
@@ -71,7 +71,7 @@ async fn find_replica(subscription: &BucketSubscription) -> Result<Option<Object
     loop {
         let page = bucket.list(token.as_deref()).await?;
         let mut stored: Vec<_> = page.objects.iter().filter_map(|object| keys.remote(object.key.as_str())).collect();
-        let in_catalog = move |plan: &Plan| {
+        let in_catalog = move |plan: &TransferPlan| {
             stored.retain(|key| plan.live_object(key).is_some());
             stored
         };
@@ -92,7 +92,7 @@ async fn find_replica(subscription: &BucketSubscription) -> Result<Option<Object
 
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
-    query: impl FnOnce(&Plan) -> T + Send + 'static,
+    query: impl FnOnce(&TransferPlan) -> T + Send + 'static,
 ) -> Result<T, WriteError> {
     let response = timeout(RESPONSE_TIMEOUT, subscription.queries.read(query)).await;
     response.ok().flatten().ok_or(WriteError::Retry("the subscription is loading its catalog"))

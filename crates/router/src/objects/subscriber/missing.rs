@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rhio_core::catalog::CatalogEntry;
-use rhio_core::catalog::landing::{Outcome, Plan, Task};
-use rhio_core::catalog::scope::ScopeMark;
+use rhio_core::log::catalog::CatalogEntry;
+use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task, TransferPlan};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -37,7 +37,7 @@ pub struct Notices {
 }
 
 impl Notices {
-    pub fn update(&mut self, subscription: &BucketSubscription, plan: &mut Plan) {
+    pub fn update(&mut self, subscription: &BucketSubscription, plan: &mut TransferPlan) {
         let BucketSubscription { failures, status, .. } = subscription;
         if self.updated.is_none_or(|updated| updated.elapsed() >= NOTICE_INTERVAL) {
             self.updated = Some(Instant::now());
@@ -99,7 +99,7 @@ impl AuthorBacklog {
 }
 
 /// Keeps a notice while the prefix selects nothing. The plan must have the provider's whole catalog.
-pub fn check_prefix(subscription: &BucketSubscription, plan: &Plan) {
+pub fn check_prefix(subscription: &BucketSubscription, plan: &TransferPlan) {
     const NAME: &str = "prefix";
     let BucketSubscription { keys, remote, notices, .. } = subscription;
     if keys.prefix.is_empty() || !plan.is_complete() || plan.live_objects().next().is_some() {
@@ -172,7 +172,7 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Wr
 }
 
 /// Applies a new catalog entry, which the plan has received, to the list of failures.
-pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan: &Plan) {
+pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan: &TransferPlan) {
     let failures = &subscription.failures;
     match entry {
         CatalogEntry::Unread(unread) if unread.place().is_none() && subscription.selects(unread.key.as_str()) => {

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rhio_core::catalog::landing::Lag;
-use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::id::PublicKey;
-use rhio_core::providers::distance;
+use rhio_core::objects::subscriber::transfer_plan::Lag;
+use rhio_core::sources::fan_out::LARGE_CONTENT;
+use rhio_core::sources::providers::distance;
 use rhio_core::wire::Interest;
 use tokio::time::Instant;
 use tracing::debug;

@@ -6,15 +6,15 @@ use std::future::pending;
 use std::sync::Arc;
 
 use rhio_blobs::bucket::BucketError;
-use rhio_core::catalog::depth::Depth;
-use rhio_core::catalog::followed::CatalogCopy;
-use rhio_core::catalog::landing::{Backlog, Outcome, Plan, Refusal, SMALL, Task};
-use rhio_core::fan_out::LARGE_CONTENT;
 use rhio_core::object::ObjectKey;
-use rhio_core::spread::WantedContent;
+use rhio_core::objects::subscriber::churn::{Attempt, Churn};
+use rhio_core::objects::subscriber::concurrency::ConcurrencyLimit;
+use rhio_core::objects::subscriber::replica::CatalogCopy;
+use rhio_core::objects::subscriber::transfer_plan::{Backlog, Outcome, Refusal, SMALL, Task, TransferPlan};
+use rhio_core::sources::balancer::WantedContent;
+use rhio_core::sources::fan_out::LARGE_CONTENT;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
-use rhio_policy::churn::{Attempt, Churn};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ pub struct Scheduler<'a> {
     transfers: JoinSet<Completed>,
     repairs: Repairs<'a>,
     /// The concurrency limit.
-    depth: Depth,
+    depth: ConcurrencyLimit,
     started: Instant,
 }
 
@@ -189,7 +189,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// The plan's next task within the limit, or else a live object that would wait behind history.
-    fn next_task(&mut self, plan: &mut Plan) -> Option<(Task, Priority)> {
+    fn next_task(&mut self, plan: &mut TransferPlan) -> Option<(Task, Priority)> {
         if self.in_flight.len() < self.depth.most() + self.gated.len() + self.expedited.len()
             && let Some(task) = plan.next(now_millis())
         {
@@ -225,7 +225,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Lets the gated markers write whose data has arrived. A dropped sender ends the transfer.
-    fn release_markers(&mut self, plan: &mut Plan) {
+    fn release_markers(&mut self, plan: &mut TransferPlan) {
         for (key, sender) in std::mem::take(&mut self.gated) {
             match plan.is_released(&key) {
                 Some(true) => drop(sender.send(())),
@@ -237,7 +237,7 @@ impl<'a> Scheduler<'a> {
 
     /// Why a download would be wasted: the bucket rejected this object in an earlier session, or had no space for a smaller
     /// one. The plan retries one such object at a time.
-    fn expected_rejection(&self, plan: &Plan, key: &ObjectKey, size: u64) -> Option<Diagnostic> {
+    fn expected_rejection(&self, plan: &TransferPlan, key: &ObjectKey, size: u64) -> Option<Diagnostic> {
         if plan.failures(key) == 0
             && let Some(diagnostic) = self.destination.subscription.failures.get(key.as_str())
             && matches!(refusal(diagnostic.cause()), Some(Refusal::Forbidden | Refusal::Retained))
@@ -249,7 +249,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Stops the transfers that newer entries have replaced, except those that [continue](Attempt::continues).
-    pub fn cancel_superseded(&self, plan: &Plan) {
+    pub fn cancel_superseded(&self, plan: &TransferPlan) {
         for (key, transfer) in self.in_flight.iter().filter(|(key, transfer)| !plan.is_current(key, transfer.entry)) {
             transfer.superseded.cancel();
             if !transfer.attempt.zip(plan.wanted(key)).is_some_and(|(attempt, new)| attempt.continues(new.size)) {
@@ -309,7 +309,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Follows a pause or resume command. Returns whether it is running.
-    async fn obey(&mut self, plan: &Plan) -> Result<bool, SubscribeError> {
+    async fn obey(&mut self, plan: &TransferPlan) -> Result<bool, SubscribeError> {
         let permit = self.destination.subscription.control.permit();
         self.state = match (std::mem::replace(&mut self.state, State::Paused), permit) {
             (State::Paused, Some(permit)) => {
@@ -387,7 +387,11 @@ impl<'a> Scheduler<'a> {
 }
 
 /// Aborts the bucket's multipart uploads of versions that the plan no longer wants.
-pub async fn abort_obsolete_uploads(destination: &Destination, plan: &Plan, _: &Permit) -> Result<(), SubscribeError> {
+pub async fn abort_obsolete_uploads(
+    destination: &Destination,
+    plan: &TransferPlan,
+    _: &Permit,
+) -> Result<(), SubscribeError> {
     let keys = &destination.subscription.keys;
     let is_wanted = |upload: &MultipartCheckpoint| {
         upload.bucket != destination.bucket().name()

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rhio_core::catalog::landing::{Admission, Plan};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::{Admission, TransferPlan};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ pub struct Screening<'a> {
 }
 
 impl<'a> Screening<'a> {
-    pub fn new(subscription: &'a BucketSubscription, validation: &'a Validation, plan: &mut Plan) -> Self {
+    pub fn new(subscription: &'a BucketSubscription, validation: &'a Validation, plan: &mut TransferPlan) -> Self {
         // No session has followed the verdicts since the last one ended.
         plan.recheck_admission(None);
         let mut source = validation.verdicts.subscribe();
@@ -54,7 +54,7 @@ impl<'a> Screening<'a> {
     }
 
     /// Starts the next lookup, unless one is in flight.
-    pub fn start(&mut self, plan: &mut Plan) {
+    pub fn start(&mut self, plan: &mut TransferPlan) {
         let Some((verdicts, _)) = self.verdicts.as_ref().filter(|_| self.lookup.is_none()) else { return };
         let puts = plan.take_unchecked(BATCH);
         if !puts.is_empty() {
@@ -94,7 +94,7 @@ impl<'a> Screening<'a> {
         }
     }
 
-    pub fn handle(&mut self, event: Event, plan: &mut Plan) {
+    pub fn handle(&mut self, event: Event, plan: &mut TransferPlan) {
         let checked = match event {
             Event::Changed(hash) => return plan.recheck_admission(hash.as_ref()),
             Event::Checked(checked) => checked,
@@ -112,7 +112,7 @@ impl<'a> Screening<'a> {
     }
 
     /// Lists the held objects among the subscription's failures, at most once a second.
-    pub fn list_held(&mut self, plan: &Plan) {
+    pub fn list_held(&mut self, plan: &TransferPlan) {
         if !self.subscription.requires_valid || self.listed.is_some_and(|listed| listed.elapsed() < RETRY_INTERVAL) {
             return;
         }

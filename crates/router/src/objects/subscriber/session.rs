@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use rhio_core::catalog::CatalogEntry;
-use rhio_core::catalog::followed::{Append, CatalogCopies, Outlook};
-use rhio_core::charter::Offer;
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogCopies};
+use rhio_core::peers::grant::Offer;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
 use rhio_nats::state::{Note, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
@@ -217,16 +217,16 @@ impl<'a> Session<'a> {
         let stored = StoredCatalogs::new(self.cx, subscription);
         let outlook = self.catalog.hear(&stored, state, provider.is_replica()).await?;
         match outlook {
-            Outlook::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
-            Outlook::Older => return Err(violation("an outdated catalog epoch")),
-            Outlook::Nothing | Outlook::More => {}
+            CatalogAction::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
+            CatalogAction::Older => return Err(violation("an outdated catalog epoch")),
+            CatalogAction::Nothing | CatalogAction::More => {}
         }
         if let Some(copy) = self.catalog.copy().filter(|copy| subscription.held.find(copy.log()).is_none()) {
             debug!(parent: subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
             stored.advertise(copy);
         }
         self.show_lag();
-        Ok(outlook == Outlook::More)
+        Ok(outlook == CatalogAction::More)
     }
 
     async fn open_feed(&mut self) -> Result<(), SubscribeError> {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use rhio_blobs::bucket::Content;
-use rhio_core::catalog::Put;
-use rhio_core::catalog::landing::{Outcome, Task};
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::spread::WantedContent;
+use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task};
+use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::id::PublicKey;
+use rhio_core::objects::publisher::polling;
 use rhio_core::wire::{CloseCode, Interest};
-use rhio_policy::polling;
 
 use super::checkpoint::{FollowedBucket, load, reset, show};
 use super::error::SubscribeError;

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use rhio_core::catalog::Known;
-use rhio_core::catalog::followed::Followed;
-use rhio_core::catalog::landing::{Listed, LiveObject, Plan};
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::Known;
+use rhio_core::objects::subscriber::replica::CatalogReplica;
+use rhio_core::objects::subscriber::transfer_plan::{Listed, LiveObject, TransferPlan};
 use rhio_nats::state::Note;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
@@ -20,7 +20,7 @@ const QUEUE_LEN: usize = 4;
 /// Objects, and where the next page begins.
 pub type Page = (Vec<Listed>, Option<usize>);
 
-pub type Query = Box<dyn FnOnce(&mut Followed<Note>) + Send>;
+pub type Query = Box<dyn FnOnce(&mut CatalogReplica<Note>) + Send>;
 
 /// An object that the author has.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ pub struct QueryHandle {
     sender: mpsc::Sender<Query>,
     /// Locked by the worker while it can respond.
     pub receiver: Mutex<mpsc::Receiver<Query>>,
-    parked: parking_lot::Mutex<Option<Followed<Note>>>,
+    parked: parking_lot::Mutex<Option<CatalogReplica<Note>>>,
     changes: watch::Sender<()>,
 }
 
@@ -67,7 +67,7 @@ impl Default for QueryHandle {
 
 impl QueryHandle {
     /// Responds from this catalog until the next call. The worker must not hold the receiver.
-    pub fn park(&self, catalog: Option<Followed<Note>>) {
+    pub fn park(&self, catalog: Option<CatalogReplica<Note>>) {
         *self.parked.lock() = catalog;
         self.respond_if_parked();
     }
@@ -82,10 +82,13 @@ impl QueryHandle {
         }
     }
 
-    async fn ask<T: Send + 'static>(&self, query: impl FnOnce(&mut Followed<Note>) -> T + Send + 'static) -> Option<T> {
+    async fn ask<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&mut CatalogReplica<Note>) -> T + Send + 'static,
+    ) -> Option<T> {
         let (respond, response) = oneshot::channel();
         // The requester may have timed out.
-        let query = |catalog: &mut Followed<Note>| {
+        let query = |catalog: &mut CatalogReplica<Note>| {
             if !respond.is_closed() {
                 let _ = respond.send(query(catalog));
             }
@@ -96,11 +99,11 @@ impl QueryHandle {
     }
 
     /// Reads the plan. Replication waits meanwhile.
-    pub async fn read<T: Send + 'static>(&self, read: impl FnOnce(&Plan) -> T + Send + 'static) -> Option<T> {
+    pub async fn read<T: Send + 'static>(&self, read: impl FnOnce(&TransferPlan) -> T + Send + 'static) -> Option<T> {
         self.ask(|catalog| read(&catalog.plan)).await
     }
 
-    /// One [`Plan::page`].
+    /// One [`TransferPlan::page`].
     pub async fn page(&self, from: usize, max: usize) -> Option<Page> {
         self.read(move |plan| plan.page(from, max)).await
     }
@@ -113,7 +116,7 @@ impl QueryHandle {
     /// `None` before the catalog's first operation. It scans every key, and drops the losses that the author has replaced
     /// or deleted.
     pub async fn held(&self, losses: Arc<Losses>) -> Option<Held> {
-        let held = move |catalog: &mut Followed<Note>| {
+        let held = move |catalog: &mut CatalogReplica<Note>| {
             let (plan, lost) = (&catalog.plan, &mut losses.keys().lost);
             let hash = |object: &LiveObject| object.known.map(Known::hash);
             if plan.is_complete() {
@@ -130,7 +133,7 @@ impl QueryHandle {
 
     /// The object with this content leaves the bucket. If its key is selected, it is fetched again.
     pub async fn evicted(&self, key: ObjectKey, hash: BlobHash) {
-        let evict = move |catalog: &mut Followed<Note>| {
+        let evict = move |catalog: &mut CatalogReplica<Note>| {
             catalog.plan.evict(&key, &hash);
             catalog.has_changed();
         };

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rhio_core::catalog::landing::Selector;
 use rhio_core::id::PublicKey;
-use rhio_policy::shard::Shard;
+use rhio_core::objects::shard::Shard;
+use rhio_core::objects::subscriber::transfer_plan::Selector;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Fetch;

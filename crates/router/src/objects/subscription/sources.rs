@@ -1,4 +1,4 @@
-//! The peers that a bucket's content can be requested from. [`Spread`] ranks them, and [`Referral`] decides how long to
+//! The peers that a bucket's content can be requested from. [`Balancer`] ranks them, and [`Referral`] decides how long to
 //! wait for replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rhio_core::catalog::progress::Progress;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use rhio_core::spread::{Request, Spread, Stock, WantedContent};
+use rhio_core::log::catalog::progress::Progress;
+use rhio_core::sources::balancer::{Availability, Balancer, Request, WantedContent};
+use rhio_core::sources::redirect::Referral;
 use rhio_core::wire::LogState;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Place;
-use rhio_policy::sources::Referral;
 use tokio::sync::Notify;
 
 use crate::runtime::clock::monotonic_millis;
@@ -29,9 +29,9 @@ pub struct Sources {
 
 #[derive(Debug, Default)]
 struct State {
-    spread: Spread,
+    spread: Balancer,
     referral: Referral,
-    stocks: BTreeMap<PublicKey, Stock>,
+    stocks: BTreeMap<PublicKey, Availability>,
     connections: BTreeMap<PublicKey, Connection>,
     /// Each replica's catalog head.
     heads: BTreeMap<PublicKey, (LogId, OpSeq)>,
@@ -40,8 +40,8 @@ struct State {
 }
 
 /// The entries that a replica reports as complete.
-fn stock(state: &LogState) -> Stock {
-    Stock::Of(state.descriptor.id(), state.settled.clone().unwrap_or_default())
+fn stock(state: &LogState) -> Availability {
+    Availability::Of(state.descriptor.id(), state.settled.clone().unwrap_or_default())
 }
 
 impl Sources {
@@ -53,7 +53,11 @@ impl Sources {
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
         let mut open = self.open();
         // A replica has nothing until it reports.
-        let stock = if is_author { Stock::All } else { Stock::Of(LogId::from_bytes([0; 32]), Progress::default()) };
+        let stock = if is_author {
+            Availability::All
+        } else {
+            Availability::Of(LogId::from_bytes([0; 32]), Progress::default())
+        };
         (open.stocks, open.connections) = (BTreeMap::from([(peer, stock)]), BTreeMap::from([(peer, connection)]));
         (open.heads, open.provider) = (BTreeMap::new(), Some(peer));
     }

@@ -1,7 +1,7 @@
 //! Server-side copies, which save a download. Each function returns `None` if the copy is not possible.
 
 use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
-use rhio_core::catalog::Put;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;

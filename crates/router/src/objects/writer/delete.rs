@@ -2,9 +2,9 @@
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::writer::bucket::Check;
 use rhio_net::protocol::exists;
 use rhio_net::stream::{self, StreamError};
-use rhio_policy::bucket::Check;
 use tokio_util::sync::CancellationToken;
 
 use super::adoption;

@@ -1,12 +1,12 @@
-//! Runs the checks that [`rhio_policy::bucket`] needs to decide about an existing object.
+//! Runs the checks that [`rhio_core::objects::writer::bucket`] needs to decide about an existing object.
 
 use futures_util::StreamExt;
 use rhio_blobs::bucket::{Bucket, BucketError, Object};
 use rhio_blobs::hashing::Hasher;
-use rhio_core::catalog::Put;
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_policy::bucket::{Check, Evidence, Existing, Origin};
+use rhio_core::objects::writer::bucket::{Check, Evidence, Existing, Origin};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 

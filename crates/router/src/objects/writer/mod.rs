@@ -1,6 +1,6 @@
 //! Writes or deletes one object in the destination bucket.
 //!
-//! [`rhio_policy::bucket`] chooses the requests and decides what happens to an existing object. These modules do the IO.
+//! [`rhio_core::objects::writer::bucket`] chooses the requests and decides what happens to an existing object. These modules do the IO.
 
 pub mod adoption;
 pub mod content_stream;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Part, Upload, Written};
-use rhio_policy::bucket::{BucketCapabilities, WriteAttempts};
+use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteAttempts};
 use tokio::sync::Mutex;
 use tracing::{debug, info};
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{Bucket, BucketError, Denied, Etag, Labels, Part, Upload};
-use rhio_core::catalog::Put;
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
+use rhio_nats::state::Note;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
@@ -21,8 +22,6 @@ use crate::objects::capabilities;
 use crate::objects::context::Context;
 use crate::runtime::clock::now_micros;
 use crate::runtime::supervisor::retry;
-
-use rhio_nats::state::Note;
 
 /// A bucket may deny aborts for a long time.
 const MAX_ABORT_BACKOFF: Duration = Duration::from_secs(300);

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
-use rhio_core::catalog::Put;
-use rhio_core::catalog::landing::Before;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
-use rhio_policy::bucket::{Check, Enforcement, Precondition, PutAction, WriteAttempts, is_folder_marker};
+use rhio_core::objects::subscriber::transfer_plan::Before;
+use rhio_core::objects::writer::bucket::{
+    Check, Enforcement, Precondition, PutAction, WriteAttempts, is_folder_marker,
+};
 use tracing::{debug, info};
 
 use super::error::WriteError;

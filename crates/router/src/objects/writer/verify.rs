@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, Bucket, BucketError, Condition, Content, Etag, Object, Written};
-use rhio_core::catalog::Put;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_policy::bucket::Verification;
+use rhio_core::objects::writer::bucket::Verification;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 

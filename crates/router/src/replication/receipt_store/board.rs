@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_proof::{NumberSet, Scope};
+use rhio_core::receipts::format::{NumberSet, Scope};
 use tokio::sync::watch;
 
 /// How long a starting subscription may take to recover before its earlier receipts are withdrawn.

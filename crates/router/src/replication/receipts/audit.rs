@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
+use rhio_core::receipts::format::Receipt;
 use rhio_net::connection::Connection;
 use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, CAPABILITY, MAX_AUDIT_LEN};
 use rhio_net::stream::{self, StreamError};
-use rhio_proof::Receipt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use rhio_core::id::LogId;
 use rhio_core::log::operation::Head;
+use rhio_core::receipts::format::Receipt;
 use rhio_nats::state::StateError;
-use rhio_proof::Receipt;
 
 use crate::replication::context::Context;
 use crate::replication::receipt_store::Key;

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
+use rhio_core::receipts::format::{MAX_RECEIPT_LEN, Receipt};
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::receipts::RECEIPT;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
-use rhio_proof::{MAX_RECEIPT_LEN, Receipt};
 use tokio::time::timeout;
 
 use crate::replication::receipt_store::{Key, Rank, Ranked, Receipts};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
+use rhio_core::receipts::format::{Claim, NumberSet, Receipt};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::receipts::{CAPABILITY, REQUEST};
 use rhio_net::stream::{self, StreamError};
-use rhio_proof::{Claim, NumberSet, Receipt};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;

@@ -118,6 +118,6 @@ fn what_is_wanted_stays_or_begins_and_the_rest_is_stopped() {
         |wanted| (*wanted != "impossible").then(|| Work::new(wanted)),
     );
     let names: Vec<_> = after.iter().map(|work| work.status.name()).collect();
-    assert_eq!((names, kept.into_inner().unwrap()), (vec!["c", "b"], vec!["b"]));
+    assert_eq!((names, kept.into_inner()), (vec!["c", "b"], vec!["b"]));
     assert!(Arc::ptr_eq(&after[1], &b) && !b.stop.is_cancelled() && a.stop.is_cancelled());
 }

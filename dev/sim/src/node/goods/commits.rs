@@ -2,11 +2,11 @@
 
 use std::vec::IntoIter;
 
-use rhio_core::catalog::resume::Commits;
 use rhio_core::log::append::PendingCommit;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
+use rhio_core::objects::publisher::resume::Commits;
 
 use crate::config::Broken;
 use crate::nats::{Lost, Nats};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use rhio_core::catalog::followed::{Append, Followed, Outlook};
-use rhio_core::catalog::landing::{Before, Outcome, Plan, Task};
 use rhio_core::id::PublicKey;
 use rhio_core::log::append::to_copy;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogReplica};
+use rhio_core::objects::subscriber::transfer_plan::{Before, Outcome, Task, TransferPlan};
 use rhio_core::wire::{Frame, Interest, LogState};
 
 use super::BUCKET;
@@ -125,7 +125,7 @@ struct FollowRun {
     broken: Option<Broken>,
     parallel: usize,
     landing: Fetcher,
-    held: Followed<u64>,
+    held: CatalogReplica<u64>,
     pulled: Option<Wire>,
     storing: Option<Job<Result<u64, Unappended>>>,
     noting: Option<Ticket>,
@@ -192,10 +192,10 @@ impl FollowRun {
         let before = self.held.copy().map(|copy| copy.log());
         let copies = copied(&self.nats, self.author, self.broken);
         match self.held.hear(&copies, logs.into_iter().next(), self.landing.is_held()).await? {
-            Outlook::Nothing => return Ok(()),
-            Outlook::More => {}
+            CatalogAction::Nothing => return Ok(()),
+            CatalogAction::More => {}
             // Of two processes with the author's key this may be the one that lags behind.
-            Outlook::Anew | Outlook::Older => return Err(End::Unavailable),
+            CatalogAction::Anew | CatalogAction::Older => return Err(End::Unavailable),
         }
         let Some(copy) = self.held.copy() else { return Ok(()) };
         if self.pulled.is_none() {
@@ -209,7 +209,7 @@ impl FollowRun {
         if before != Some(copy.log()) {
             self.cx.note(|| format!("a new epoch of the catalog: {:?}", copy.log()));
             if self.broken == Some(Broken::SkipSucceed) {
-                self.held.plan = Plan::new(rule(&self.cx));
+                self.held.plan = TransferPlan::new(rule(&self.cx));
             }
         }
         Ok(())

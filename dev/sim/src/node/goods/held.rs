@@ -1,11 +1,11 @@
-//! What a subscription to a bucket holds: [`rhio_core::catalog::followed`] decides, this looks and writes for it.
+//! What a subscription to a bucket holds: [`rhio_core::objects::subscriber::replica`] decides, this looks and writes for it.
 
 use bytes::Bytes;
-use rhio_core::catalog::followed::{CatalogCopies, Followed};
-use rhio_core::catalog::landing::Deletes;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::OperationError;
+use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica};
+use rhio_core::objects::subscriber::transfer_plan::Deletes;
 
 use super::commits::CommitReader;
 use crate::base::MS;
@@ -80,8 +80,8 @@ impl CatalogCopies for Copied<'_> {
 }
 
 /// Reads what is stored. An honest copy is a chain; one that is not is noted as a failure.
-pub async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<Followed<u64>, Unread> {
-    let held = Followed::load(copies, rule(cx), cx.now() / MS).await;
+pub async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<CatalogReplica<u64>, Unread> {
+    let held = CatalogReplica::load(copies, rule(cx), cx.now() / MS).await;
     if let Err(Unread::Broken(error)) = &held {
         let node = cx.node;
         cx.with(|w| w.history.fail(Invariant::NoFork, format!("node {node} has a copy that is no chain: {error}")));

@@ -4,8 +4,8 @@
 
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::record::Position;
 use rhio_core::log::session::Step;
-use rhio_core::record::Position;
 use rhio_core::wire::{Batch, Frame, LogState, Pull};
 
 use crate::base::MS;

@@ -3,13 +3,13 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use rhio_core::catalog::Put;
-use rhio_core::catalog::landing::{Before, Outcome, Task};
 use rhio_core::id::{BlobHash, LogId, PublicKey};
+use rhio_core::log::catalog::Put;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
-use rhio_policy::bucket::{
+use rhio_core::objects::subscriber::transfer_plan::{Before, Outcome, Task};
+use rhio_core::objects::writer::bucket::{
     BucketCapabilities, Check, Evidence, Existing, Observations, Origin, PutAction, WriteAttempts,
 };
 
@@ -31,7 +31,7 @@ pub struct Fetcher {
     pub received: Rc<Cell<Option<(LogId, u64)>>>,
 }
 
-/// Runs a decision of [`rhio_policy::bucket`], and answers its checks from the object.
+/// Runs a decision of [`rhio_core::objects::writer::bucket`], and answers its checks from the object.
 fn decide<T>(object: &Object, source: Option<BlobHash>, decision: impl Fn(&Evidence) -> Result<T, Check>) -> T {
     let (mut evidence, hash) = (Evidence::default(), object.version.hash());
     loop {

@@ -1,13 +1,13 @@
-//! What the author of a catalog has to say: listings in, entries out. [`Census`] decides, this looks for it.
+//! What the author of a catalog has to say: listings in, entries out. [`ScanScheduler`] decides, this looks for it.
 
-use rhio_core::catalog::census::{Census, Look, LookResult, Seen};
-use rhio_core::catalog::inventory::{Ended, Inventory};
-use rhio_core::catalog::resume::Resumed;
-use rhio_core::catalog::{CatalogEntry, Put};
+use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::inventory::{Ended, Inventory};
+use rhio_core::objects::publisher::resume::Resumed;
+use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 
 use crate::base::MS;
 use crate::bucket::client;
@@ -25,11 +25,11 @@ pub struct Publishing {
     pub descriptor: LogDescriptor,
     pub state_seq: u64,
     pub inventory: Inventory,
-    pub census: Census,
+    pub census: ScanScheduler,
     pub writer: Writer,
     older: Vec<LogDescriptor>,
     /// Looks that are being taken, each with when it was begun.
-    pub running: Vec<Job<(Look, LookResult, u64)>>,
+    pub running: Vec<Job<(ScanRequest, ScanResult, u64)>>,
     /// When it looks again whether an object is still.
     alarm: u64,
 }
@@ -40,28 +40,28 @@ fn put_of(key: &ObjectKey, object: &Object) -> Put {
     Put { key: key.clone(), hash, size: version.size(), modified: *modified, etag, attributes }
 }
 
-fn seen_of(key: &ObjectKey, object: &Object) -> Seen {
+fn seen_of(key: &ObjectKey, object: &Object) -> ScannedObject {
     let (size, modified, etag) = (object.version.size(), object.modified, object.etag.to_string());
-    Seen { key: key.clone(), size, modified, etag }
+    ScannedObject { key: key.clone(), size, modified, etag }
 }
 
 /// Takes a look.
-async fn take(cx: &Cx, look: &Look, broken: Option<Broken>) -> LookResult {
+async fn take(cx: &Cx, look: &ScanRequest, broken: Option<Broken>) -> ScanResult {
     let key = look.key();
     let echo = broken == Some(Broken::Echo);
     let object = match client::head(cx, key).await {
-        Ok(Some(object)) if object.frozen && broken == Some(Broken::UnreadIsGone) => return LookResult::Gone,
+        Ok(Some(object)) if object.frozen && broken == Some(Broken::UnreadIsGone) => return ScanResult::Gone,
         Ok(Some(object)) => object,
-        Ok(None) => return LookResult::Gone,
-        Err(_) => return LookResult::Failed("no answer".to_owned()),
+        Ok(None) => return ScanResult::Gone,
+        Err(_) => return ScanResult::Failed("no answer".to_owned()),
     };
     let seen = seen_of(key, &object);
     match look {
-        _ if object.origin.is_some() && !echo => LookResult::Foreign(seen.etag),
-        Look::Find(_) | Look::Glance(_) | Look::Witness(_) => LookResult::There(seen),
-        Look::Read { seen: wanted, exact: true } if *wanted != seen => LookResult::Changed(Some(seen)),
-        Look::Read { .. } if object.frozen => LookResult::Failed("frozen".to_owned()),
-        Look::Read { .. } => LookResult::Put(put_of(key, &object)),
+        _ if object.origin.is_some() && !echo => ScanResult::Foreign(seen.etag),
+        ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => ScanResult::There(seen),
+        ScanRequest::Read { seen: wanted, exact: true } if *wanted != seen => ScanResult::Changed(Some(seen)),
+        ScanRequest::Read { .. } if object.frozen => ScanResult::Failed("frozen".to_owned()),
+        ScanRequest::Read { .. } => ScanResult::Put(put_of(key, &object)),
     }
 }
 
@@ -77,7 +77,7 @@ impl Publishing {
             descriptor,
             state_seq: end.state_seq,
             inventory,
-            census: Census::new(remembered, end.complete, settle),
+            census: ScanScheduler::new(remembered, end.complete, settle),
             writer,
             older,
             running: Vec::new(),
@@ -102,7 +102,7 @@ impl Publishing {
         let ended = self.census.end_listing(&mut self.inventory, complete, now);
         if matches!(ended, Ended::Empty { .. }) && self.broken == Some(Broken::TrustEmpty) {
             for key in self.inventory.keys().cloned().collect::<Vec<_>>() {
-                self.census.found(&mut self.inventory, Look::Find(key), LookResult::Gone, (now, now));
+                self.census.found(&mut self.inventory, ScanRequest::Find(key), ScanResult::Gone, (now, now));
             }
         }
     }
@@ -113,9 +113,9 @@ impl Publishing {
         while self.running.len() < MAX_RUNNING {
             let Some(look) = self.census.next(&self.inventory, now) else { break };
             let trusted = match (self.broken, &look) {
-                (Some(Broken::TrustListing), Look::Find(_)) => Some(LookResult::Gone),
-                (Some(Broken::SkipWitness | Broken::TrustEmpty), Look::Witness(key)) => {
-                    Some(LookResult::Foreign(key.to_string()))
+                (Some(Broken::TrustListing), ScanRequest::Find(_)) => Some(ScanResult::Gone),
+                (Some(Broken::SkipWitness | Broken::TrustEmpty), ScanRequest::Witness(key)) => {
+                    Some(ScanResult::Foreign(key.to_string()))
                 }
                 _ => None,
             };
@@ -135,9 +135,9 @@ impl Publishing {
         }
     }
 
-    pub fn found(&mut self, look: Look, found: LookResult, begun: u64) {
+    pub fn found(&mut self, look: ScanRequest, found: ScanResult, begun: u64) {
         let found = match (found, self.broken) {
-            (LookResult::Failed(_), Some(Broken::WaitForUnread)) => return,
+            (ScanResult::Failed(_), Some(Broken::WaitForUnread)) => return,
             (found, _) => found,
         };
         let now = self.now_ms();

@@ -1,8 +1,8 @@
-//! How a catalog is found or begun: [`rhio_core::catalog::resume`] decides, this looks and writes for it.
+//! How a catalog is found or begun: [`rhio_core::objects::publisher::resume`] decides, this looks and writes for it.
 
-use rhio_core::catalog::resume::{Catalogs, Resumed, WantedCatalog, resume};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume};
 
 use super::BUCKET;
 use super::commits::CommitReader;

@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::record::Position;
 use rhio_core::log::session::{Session, Step, Unsent};
 use rhio_core::log::total::Total;
-use rhio_core::record::Position;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Pull, Want};
 
 use crate::exec::Cx;

@@ -1,14 +1,14 @@
-//! Passes deliveries to [`Ingest`](rhio_policy::publisher::Ingest), with the reads that its decisions need.
+//! Passes deliveries to [`Ingest`](rhio_core::messages::publisher::ingest::Ingest), with the reads that its decisions need.
 //!
 //! Those reads are rare and their futures large, so they are boxed: the future of [`Session::take`] is made for each message.
 
 use futures_util::FutureExt;
-use rhio_core::apply::Lost;
-use rhio_core::record::Position;
-use rhio_core::signed::Signatures;
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::ingest::Gap;
+use rhio_core::messages::publisher::ingest::admission::Content;
+use rhio_core::messages::signed::Signatures;
+use rhio_core::messages::subscriber::applier::Lost;
 use rhio_nats::source::{Delivered, Follower};
-use rhio_policy::publisher::Gap;
-use rhio_policy::publisher::admission::Content;
 
 use super::Session;
 use crate::messages::publisher::error::PublishError;

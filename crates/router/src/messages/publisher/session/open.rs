@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rhio_core::apply::Lost;
 use rhio_core::id::SourceSeq;
-use rhio_core::seal::Sealer;
+use rhio_core::messages::publisher::ingest::losses::LossHistory;
+use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::{Ingest, Source};
+use rhio_core::messages::publisher::signer::Signer;
+use rhio_core::messages::queue::Ledger;
+use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
-use rhio_policy::publisher::losses::LossHistory;
-use rhio_policy::publisher::recovery::Recovery;
-use rhio_policy::publisher::{Ingest, Source};
-use rhio_policy::queue::Ledger;
 use tokio::time::Instant;
 
 use super::Session;
@@ -76,7 +76,7 @@ impl Session {
             checkpoint,
             process_started: cx.started,
         };
-        let sealer = Sealer::new(cx.key.clone(), descriptor.clone(), tail, after);
+        let sealer = Signer::new(cx.key.clone(), descriptor.clone(), tail, after);
         let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
         let mut ingest = Ingest::new(sealer, ledger, &closed, source, losses);
         if after.seq == SourceSeq(0) {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rhio_core::apply::Lost;
 use rhio_core::id::SourceSeq;
-use rhio_core::record::Position;
-use rhio_core::seal::Tail;
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::ingest::recovery::{Bounds, Recovery};
+use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::messages::queue::drained::Drained;
+use rhio_core::messages::queue::orphans::ConsumerCounts;
+use rhio_core::messages::subscriber::applier::Lost;
 use rhio_nats::source::{Follower, QueueConsumer};
 use rhio_nats::state::StateStore;
-use rhio_policy::publisher::recovery::{Bounds, Recovery};
-use rhio_policy::queue::drained::Drained;
-use rhio_policy::queue::orphans::ConsumerCounts;
 use tokio::time::Instant;
 use tracing::debug;
 

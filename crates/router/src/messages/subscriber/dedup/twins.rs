@@ -4,17 +4,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rhio_core::headers;
 use rhio_core::id::{Digest, LocalSeq, PublicKey};
-use rhio_core::manifest::ManifestEntry;
-use rhio_core::record::{CanonicalRecord, Position};
+use rhio_core::log::manifest::ManifestEntry;
+use rhio_core::log::record::{CanonicalRecord, Position};
+use rhio_core::messages::headers;
+use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::prefix::{Prefix, Writer};
+use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
-use rhio_identity::index::{Entry, Index, Lookup};
-use rhio_identity::prefix::{Prefix, Writer};
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::{Presence, SinkError};
-use rhio_policy::original;
 
 use crate::messages::subscriber::checkpoint::Recovery;
 use crate::messages::subscriber::error::ApplyError;

@@ -3,18 +3,18 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rhio_core::apply::standing::Standing;
-use rhio_core::apply::{Applier, Conceded, Cursor, Violation};
-use rhio_core::charter::{Admission, Offer, Trimmed};
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::{Applier, Conceded, Cursor, Violation};
+use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::resume::ResumePoint;
+use rhio_core::peers::grant::{Admission, Offer, Trimmed};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, LogState};
 use rhio_nats::sink::{Renamed, Sink};
 use rhio_nats::state::LogSubject;
 use rhio_net::stream::StreamError;
-use rhio_policy::overlap::Scope;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -102,7 +102,7 @@ async fn fence(
 }
 
 /// The checkpoint and the watermarks to resume from, and the messages that a subject transform has moved.
-async fn recover(recovery: &Recovery<'_>, filter: &Filter, fenced: bool) -> Result<(Standing, Renamed), ApplyError> {
+async fn recover(recovery: &Recovery<'_>, filter: &Filter, fenced: bool) -> Result<(ResumePoint, Renamed), ApplyError> {
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
     let mut standing = checkpoint::load(recovery, fenced).await?;
     let renamed = match writers(cx, subscription) {
@@ -153,7 +153,8 @@ pub async fn run(
     if let Some(end) = checkpoint::completed(&recovery, &state).await? {
         return Ok(end);
     }
-    let (Standing { cursor, state_seq, found, mut floors, .. }, renamed) = recover(&recovery, &filter, fenced).await?;
+    let (ResumePoint { cursor, state_seq, found, mut floors, .. }, renamed) =
+        recover(&recovery, &filter, fenced).await?;
     // No session notices a power cut between two logs. What it took from the earlier one has to come first.
     if cursor.through.time < assignment.follows && floors.iter().all(|floor| floor.through.time < assignment.follows) {
         return Err(ApplyError::Changed);

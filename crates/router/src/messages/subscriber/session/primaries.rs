@@ -1,11 +1,11 @@
-//! Holds a batch back until the subscriptions that write a part of it have committed it. See [`rhio_policy::overlap`].
+//! Holds a batch back until the subscriptions that write a part of it have committed it. See [`rhio_core::messages::subscriber::overlap`].
 
 use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::seal::Tail;
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Batch;
 use tokio::sync::watch;

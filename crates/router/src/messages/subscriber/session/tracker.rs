@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
-use rhio_core::apply::{Cursor, Write};
 use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Head;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::subscriber::applier::{Cursor, Write};
+use rhio_core::ranges::Ranges;
+use rhio_core::receipts::coverage::{Delta, Spans, has_losses};
 use rhio_core::wire::Floor;
-use rhio_identity::source::precedes;
-use rhio_policy::receipts::coverage::{Delta, Spans, has_losses};
-use rhio_policy::receipts::ranges::Ranges;
 
 pub(super) struct Tracker {
     /// The destination's `Created` time.

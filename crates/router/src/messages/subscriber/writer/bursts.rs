@@ -1,12 +1,12 @@
-//! Writes records to a local stream that may drop one and take the next: the [`Target`] of [`rhio_core::apply::burst`].
+//! Writes records to a local stream that may drop one and take the next: the [`Target`] of [`rhio_core::messages::subscriber::burst`].
 
 use std::time::Duration;
 
-use rhio_core::apply::Outgoing;
-use rhio_core::apply::burst::{self, Fate, Room, StreamEnd, Target};
-use rhio_core::headers::Stamp;
 use rhio_core::id::LocalSeq;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::messages::subscriber::burst::{self, BurstLimit, StreamEnd, Target, WriteOutcome};
 use rhio_core::subject::Filter;
 use rhio_nats::fault::ServerFault;
 use rhio_nats::sink::{Sink, SinkError};
@@ -134,10 +134,10 @@ impl<'a> Bursts<'a> {
 impl Target for Bursts<'_> {
     type Error = ApplyError;
 
-    async fn room(&mut self) -> Result<Room, ApplyError> {
+    async fn room(&mut self) -> Result<BurstLimit, ApplyError> {
         let room = self.sink.room().await?;
         let most = if self.sink.is_proven() && self.has_stored { self.most } else { 1 };
-        Ok(Room { records: room.records.min(most), ..room })
+        Ok(BurstLimit { records: room.records.min(most), ..room })
     }
 
     async fn send(&mut self, burst: &[Outgoing]) -> Result<(), ApplyError> {
@@ -153,7 +153,7 @@ impl Target for Bursts<'_> {
         Ok(())
     }
 
-    async fn answer(&mut self) -> Result<Option<(usize, Fate)>, ApplyError> {
+    async fn answer(&mut self) -> Result<Option<(usize, WriteOutcome)>, ApplyError> {
         if !self.sink.capabilities().acks {
             return Ok(None);
         }
@@ -167,11 +167,11 @@ impl Target for Bursts<'_> {
             let fate = match told {
                 Ok(local) => {
                     self.acknowledged(index, local)?;
-                    Fate::Stored(local)
+                    WriteOutcome::Stored(local)
                 }
                 Err(SinkError::Refused { fault: ServerFault::Missing, .. }) => {
                     self.burst.dropped = true;
-                    Fate::Dropped
+                    WriteOutcome::Dropped
                 }
                 Err(error) => return Err(error.into()),
             };

@@ -7,10 +7,10 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use rhio_core::apply::burst::MAX_BYTES;
-use rhio_core::apply::{Last, Outgoing, Verdict, Write};
-use rhio_core::headers::{Stamp, ends_by_age};
 use rhio_core::id::{LocalSeq, PublicKey};
+use rhio_core::messages::headers::{Stamp, ends_by_age};
+use rhio_core::messages::subscriber::applier::{Last, LastWriteDecision, Outgoing, Write};
+use rhio_core::messages::subscriber::burst::MAX_BYTES;
 use rhio_nats::fault::ServerFault;
 use rhio_nats::reader::ReadError;
 use rhio_nats::sink::{SinkError, can_be_asked_for};
@@ -55,9 +55,9 @@ impl KeyPolicy {
 
     /// What becomes of a record, given the last message of its subject. With a single writer, object metadata is written on a
     /// condition only for the sake of recovery, and replaces what an app has put there.
-    fn judge(self, last: Last, author: PublicKey, record: &Outgoing) -> Verdict {
+    fn judge(self, last: Last, author: PublicKey, record: &Outgoing) -> LastWriteDecision {
         match last {
-            Last::Others(_) if !self.decide(record) && is_metadata(&record.parts.subject) => Verdict::Write,
+            Last::Others(_) if !self.decide(record) && is_metadata(&record.parts.subject) => LastWriteDecision::Write,
             _ => last.judge(author, record.position, self.ends(record)),
         }
     }
@@ -113,7 +113,7 @@ impl StreamWriter<'_> {
             self.sink.last_under(subjects.iter().map(|subject| &**subject).collect::<Vec<_>>(), self.here).await?;
         records.retain(|record| {
             let last = stored.get(&*record.parts.subject);
-            last.is_none_or(|(_, last)| keys.judge(*last, self.subscription.author, record) == Verdict::Write)
+            last.is_none_or(|(_, last)| keys.judge(*last, self.subscription.author, record) == LastWriteDecision::Write)
         });
         Ok(())
     }
@@ -191,12 +191,12 @@ impl StreamWriter<'_> {
             for record in next {
                 let (seq, value) = there.get(&*record.parts.subject).copied().unwrap_or((LocalSeq(0), Last::Nothing));
                 match keys.judge(value, self.subscription.author, record) {
-                    Verdict::Write => sent.push((record, seq)),
-                    Verdict::There => {
+                    LastWriteDecision::Write => sent.push((record, seq)),
+                    LastWriteDecision::There => {
                         last = last.max(Some(seq));
                         decided.insert(record.index);
                     }
-                    Verdict::Passed => {
+                    LastWriteDecision::Passed => {
                         passed += 1;
                         self.passed.push(record.position.seq);
                         decided.insert(record.index);
@@ -300,7 +300,7 @@ async fn wait_for_clock(records: &[&Outgoing]) {
 
 #[cfg(test)]
 mod tests {
-    use rhio_core::record::{Position, RecordParts};
+    use rhio_core::log::record::{Position, RecordParts};
 
     use super::*;
 

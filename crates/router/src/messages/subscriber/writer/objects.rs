@@ -9,9 +9,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::apply::Outgoing;
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::SinkError;
 use tokio::sync::{Mutex, OwnedMutexGuard};

@@ -1,11 +1,11 @@
-//! Skips the messages that exceed a limit of the destination. [`OversizePolicy`](rhio_policy::stream::OversizePolicy) says when.
+//! Skips the messages that exceed a limit of the destination. [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) says when.
 
 use std::time::Duration;
 
-use rhio_core::apply::{Outgoing, Write};
-use rhio_core::headers::Stamp;
-use rhio_core::record::Position;
-use rhio_policy::stream::Oversized;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::subscriber::applier::{Outgoing, Write};
+use rhio_core::messages::subscriber::write_strategy::Oversized;
 
 use super::metadata::is_metadata;
 use super::{KeyPolicy, StreamWriter};

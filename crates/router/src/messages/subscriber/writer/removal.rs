@@ -8,10 +8,10 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::apply::{Last, Lost, Outgoing, Verdict, Write};
-use rhio_core::headers;
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::operation::Operation;
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::applier::{Last, LastWriteDecision, Lost, Outgoing, Write};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
 use rhio_nats::fault::{Limit, ServerFault};
@@ -277,7 +277,7 @@ impl StreamWriter<'_> {
         if self.sink.keeps_history() && !is_rollup(marker) {
             let (seq, last) = self.last_of(marker).await?;
             // Before the write: on a replay, the stored marker could not be told from one that the source still has.
-            if last.judge(self.subscription.author, marker.position, false) == Verdict::Write {
+            if last.judge(self.subscription.author, marker.position, false) == LastWriteDecision::Write {
                 self.purge_history(marker, seq, purger).await;
             }
         }

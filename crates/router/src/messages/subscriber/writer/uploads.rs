@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
-use rhio_core::record::Position;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::subject::Filter;
-use rhio_core::subject_map::SubjectMap;
 use rhio_core::wire::{Floor, Frame, Pull, Slot, Want};
 use rhio_nats::state::{LogSubject, StateStore};
 use rhio_net::links::Links;

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::blocks::BLOCK;
 use rhio_blobs::bucket::{BucketError, Etag, Object};
-use rhio_policy::delta::Planner;
+use rhio_core::objects::writer::delta::Planner;
 use tracing::debug;
 
 use super::hashes::{self, Window};

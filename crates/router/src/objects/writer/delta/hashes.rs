@@ -14,7 +14,7 @@ use tracing::debug;
 use crate::objects::writer::download::{Remote, patiently, reject_content};
 use crate::objects::writer::error::WriteError;
 
-const _: () = assert!(rhio_policy::delta::WINDOW <= delta::MAX_BLOCKS);
+const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
 /// The verified hashes of a window of blocks.
 pub(super) struct Window {

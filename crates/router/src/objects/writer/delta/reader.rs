@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rhio_blobs::blocks::BLOCK;
 use rhio_blobs::hashing::GROUP;
+use rhio_core::objects::writer::delta::{Step, first_segment, requests};
 use rhio_net::savings::Method;
-use rhio_policy::delta::{Step, first_segment, requests};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 

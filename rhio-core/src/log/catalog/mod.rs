@@ -1,0 +1,289 @@
+//! Catalogs: the logs of buckets. A catalog begins with every object that the bucket holds, a mark behind the last of
+//! them, and goes on with what changes. A new epoch begins with everything again, so that an older one can be forgotten.
+//!
+//! What a [body](crate::log::body) says of a bucket:
+//!
+//! | field | bytes |
+//! | --- | --- |
+//! | entry count, 1..=[`MAX_ENTRIES`] | varint |
+//! | per entry: tag u8, then as below | |
+//!
+//! | tag | entry | fields |
+//! | --- | --- | --- |
+//! | 1 | Put | key string16, hash 32, size varint, modified varint (ms since the Unix epoch), etag string16, attribute count u8, per attribute in the order of names: name string16, value string16 |
+//! | 2 | Delete | key string16 |
+//! | 3 | Complete | |
+//! | 4 | Unread | key string16, size varint, reason string16 |
+
+pub mod progress;
+pub mod scope;
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, BytesMut};
+
+use crate::codec::{DecodeError, Decoder, put_string16, put_varint};
+use crate::id::BlobHash;
+use crate::log::total::Total;
+use crate::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, ObjectKey};
+
+/// Most entries of one operation.
+pub const MAX_ENTRIES: usize = 1024;
+/// A body takes no further entry once it has this many bytes, so that an operation stays within its bound.
+pub const TARGET_LEN: usize = 32 * 1024;
+/// Longest object that S3 stores: 5 TiB, with room for servers that allow more.
+pub const MAX_OBJECT_SIZE: u64 = 1 << 50;
+
+/// Longest reason why an object can't be read.
+pub const MAX_REASON_LEN: usize = 200;
+
+/// An object as its author has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Put {
+    /// Its key.
+    pub key: ObjectKey,
+    /// The hash of its content.
+    pub hash: BlobHash,
+    /// Bytes of content.
+    pub size: u64,
+    /// When the author's bucket had it written, in milliseconds since the Unix epoch.
+    pub modified: u64,
+    /// The author's bucket's name for this version; means nothing elsewhere.
+    pub etag: String,
+    /// What travels with it.
+    pub attributes: Attributes,
+}
+
+/// An object that its author's bucket has, and its author can't read: it is frozen, forbidden, or written to all the time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unread {
+    /// Its key.
+    pub key: ObjectKey,
+    /// Bytes of content, as the bucket lists it.
+    pub size: u64,
+    /// Why, in words for people: at most [`MAX_REASON_LEN`] bytes without control characters.
+    pub reason: String,
+}
+
+impl Unread {
+    /// Takes what may be said of the reason.
+    pub fn new(key: ObjectKey, size: u64, reason: &str) -> Self {
+        let mut kept = String::new();
+        for c in reason.chars().filter(|c| !c.is_control()) {
+            if kept.len() + c.len_utf8() > MAX_REASON_LEN {
+                break;
+            }
+            kept.push(c);
+        }
+        Self { key, size: size.min(MAX_OBJECT_SIZE), reason: kept }
+    }
+
+    /// Says that the author can't see what is at a name, and below it. Its key is that of the folder's mark. `None` when no
+    /// key has the name.
+    pub fn hidden(name: &str, reason: &str) -> Option<Self> {
+        Some(Self::new(ObjectKey::new(format!("{name}/")).ok()?, 0, reason))
+    }
+
+    /// The name that is meant, if that is what it says.
+    pub fn place(&self) -> Option<&str> {
+        self.key.as_str().strip_suffix('/').filter(|_| self.size == 0)
+    }
+}
+
+/// One thing that a catalog says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CatalogEntry {
+    /// The object is there, instead of whatever had the key before.
+    Put(Put),
+    /// No object has the key any more.
+    Delete(ObjectKey),
+    /// An object has the key, instead of whatever had it before, and nobody knows its content. What readers have of an
+    /// earlier version stays. One without content whose key ends with a slash stands for all that may be [below
+    /// it](Unread::place).
+    Unread(Unread),
+    /// Everything that the bucket held when this log began has been said. What an older epoch had and this one has not
+    /// said by now is gone, but for what may be where the author can't look.
+    Complete,
+}
+
+impl CatalogEntry {
+    /// How much it adds to the log: itself, and the content of an object that it puts.
+    pub fn amount(&self) -> Total {
+        Total { items: 1, bytes: if let Self::Put(put) = self { put.size } else { 0 } }
+    }
+
+    /// The key that it is about.
+    pub fn key(&self) -> Option<&ObjectKey> {
+        match self {
+            Self::Put(put) => Some(&put.key),
+            Self::Delete(key) => Some(key),
+            Self::Unread(unread) => Some(&unread.key),
+            Self::Complete => None,
+        }
+    }
+}
+
+/// Consecutive entries of a catalog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Catalog {
+    entries: Vec<CatalogEntry>,
+}
+
+impl Catalog {
+    /// Entries in the log's order.
+    ///
+    /// # Errors
+    /// When there is none, or too many.
+    pub fn new(entries: Vec<CatalogEntry>) -> Result<Self, DecodeError> {
+        check_count(entries.len() as u64)?;
+        Ok(Self { entries })
+    }
+
+    /// Takes as many entries from the front as one operation holds; `None` when there are none.
+    pub fn take(waiting: &mut std::collections::VecDeque<CatalogEntry>) -> Option<Self> {
+        let (mut entries, mut len) = (Vec::new(), 0);
+        while entries.len() < MAX_ENTRIES && len < TARGET_LEN {
+            let Some(entry) = waiting.pop_front() else { break };
+            len += encoded_len(&entry);
+            entries.push(entry);
+        }
+        (!entries.is_empty()).then_some(Self { entries })
+    }
+
+    /// The entries; never none.
+    pub fn entries(&self) -> &[CatalogEntry] {
+        &self.entries
+    }
+
+    /// How much it adds to the log.
+    pub fn amount(&self) -> Total {
+        self.entries.iter().map(CatalogEntry::amount).fold(Total::default(), Total::plus)
+    }
+
+    /// Appends its bytes.
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        out.reserve(32 + self.entries.len() * 160);
+        put_varint(out, self.entries.len() as u64);
+        self.entries.iter().for_each(|entry| put_entry(out, entry));
+    }
+
+    /// Reads a catalog's entries.
+    ///
+    /// # Errors
+    /// When the bytes do not follow the layout or break a bound.
+    pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
+        let count = reader.varint("entry count")?;
+        check_count(count)?;
+        let entries = (0..count).map(|_| read_entry(reader)).collect::<Result<_, _>>()?;
+        Ok(Self { entries })
+    }
+}
+
+fn check_count(count: u64) -> Result<(), DecodeError> {
+    match count {
+        0 => Err(DecodeError::Invalid("entry count")),
+        n if n > MAX_ENTRIES as u64 => {
+            Err(DecodeError::TooLarge { what: "entry count", got: n, max: MAX_ENTRIES as u64 })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// At least as many bytes as an entry takes.
+fn encoded_len(entry: &CatalogEntry) -> usize {
+    match entry {
+        CatalogEntry::Put(put) => {
+            let attributes: usize = put.attributes.iter().map(|(name, value)| 4 + name.len() + value.len()).sum();
+            64 + put.key.as_str().len() + put.etag.len() + attributes
+        }
+        CatalogEntry::Delete(key) => 3 + key.as_str().len(),
+        CatalogEntry::Unread(unread) => 15 + unread.key.as_str().len() + unread.reason.len(),
+        CatalogEntry::Complete => 1,
+    }
+}
+
+fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
+    match entry {
+        CatalogEntry::Put(put) => {
+            out.put_u8(1);
+            put_string16(out, put.key.as_str());
+            out.put_slice(put.hash.as_bytes());
+            put_varint(out, put.size);
+            put_varint(out, put.modified);
+            put_string16(out, &put.etag);
+            out.put_u8(put.attributes.iter().len() as u8);
+            for (name, value) in put.attributes.iter() {
+                put_string16(out, name);
+                put_string16(out, value);
+            }
+        }
+        CatalogEntry::Delete(key) => {
+            out.put_u8(2);
+            put_string16(out, key.as_str());
+        }
+        CatalogEntry::Complete => out.put_u8(3),
+        CatalogEntry::Unread(unread) => {
+            out.put_u8(4);
+            put_string16(out, unread.key.as_str());
+            put_varint(out, unread.size);
+            put_string16(out, &unread.reason);
+        }
+    }
+}
+
+fn read_entry(reader: &mut Decoder) -> Result<CatalogEntry, DecodeError> {
+    match reader.u8("entry tag")? {
+        1 => read_put(reader).map(CatalogEntry::Put),
+        2 => read_key(reader).map(CatalogEntry::Delete),
+        3 => Ok(CatalogEntry::Complete),
+        4 => read_unread(reader).map(CatalogEntry::Unread),
+        _ => Err(DecodeError::Invalid("entry tag")),
+    }
+}
+
+fn read_key(reader: &mut Decoder) -> Result<ObjectKey, DecodeError> {
+    ObjectKey::new(reader.string16(MAX_KEY_LEN, "key")?).map_err(|_| DecodeError::Invalid("key"))
+}
+
+fn read_size(reader: &mut Decoder) -> Result<u64, DecodeError> {
+    match reader.varint("size")? {
+        size if size > MAX_OBJECT_SIZE => Err(DecodeError::TooLarge { what: "size", got: size, max: MAX_OBJECT_SIZE }),
+        size => Ok(size),
+    }
+}
+
+fn read_unread(reader: &mut Decoder) -> Result<Unread, DecodeError> {
+    let (key, size) = (read_key(reader)?, read_size(reader)?);
+    let reason = reader.string16(MAX_REASON_LEN, "reason")?;
+    if reason.chars().any(char::is_control) {
+        return Err(DecodeError::Invalid("reason"));
+    }
+    Ok(Unread { key, size, reason })
+}
+
+fn read_put(reader: &mut Decoder) -> Result<Put, DecodeError> {
+    let key = read_key(reader)?;
+    let hash = BlobHash::from_bytes(reader.array32("hash")?);
+    let size = read_size(reader)?;
+    let modified = reader.varint("modified")?;
+    let etag = reader.string16(MAX_ETAG_LEN, "etag")?;
+    let count = usize::from(reader.u8("attribute count")?);
+    if count > MAX_ATTRIBUTES {
+        return Err(DecodeError::TooLarge { what: "attribute count", got: count as u64, max: MAX_ATTRIBUTES as u64 });
+    }
+    let mut pairs: BTreeMap<String, String> = BTreeMap::new();
+    for _ in 0..count {
+        let name = reader.string16(MAX_ATTRIBUTES_LEN, "attribute name")?;
+        let value = reader.string16(MAX_ATTRIBUTES_LEN, "attribute value")?;
+        // One set of attributes has one encoding.
+        if pairs.last_key_value().is_some_and(|(last, _)| *last >= name) {
+            return Err(DecodeError::Invalid("attribute order"));
+        }
+        pairs.insert(name, value);
+    }
+    let attributes = Attributes::all(pairs).map_err(|_| DecodeError::Invalid("attributes"))?;
+    Ok(Put { key, hash, size, modified, etag, attributes })
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,12 @@
+//! Replication of JetStream messages.
+
+pub mod headers;
+#[cfg(feature = "unstable")]
+pub mod identity;
+pub mod publisher;
+#[cfg(feature = "unstable")]
+pub mod queue;
+pub mod select;
+pub mod signed;
+pub mod subject_map;
+pub mod subscriber;

@@ -1,0 +1,67 @@
+//! Decides whether a message of the source stream is signed, passed over or rejected.
+
+use thiserror::Error;
+
+use crate::log::manifest::MAX_RECORDS;
+use crate::log::record::{CanonicalRecord, Position, RecordError};
+use crate::messages::headers::{Lifetimes, Stamp};
+use crate::messages::signed::{Inadmissible, Signatures};
+
+/// What a message is, once the stream has been asked what the message alone does not show.
+#[derive(Debug)]
+pub enum Content {
+    /// An application's message.
+    Record {
+        /// Its canonical form.
+        record: CanonicalRecord,
+        /// It carries an application's signature, which may be wrong.
+        is_signed: bool,
+    },
+    /// Not this node's to publish: a replicated message, a schedule, or a value that a failback has replaced.
+    Foreign,
+    /// An application's message with the headers of a replicated one.
+    CopiedHeaders,
+    /// It has no canonical form.
+    Malformed(RecordError),
+}
+
+/// Why an application's message is not replicated.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "each has its message")]
+pub enum Rejection {
+    #[error(transparent)]
+    Malformed(RecordError),
+    #[error(transparent)]
+    Signature(#[from] Inadmissible),
+    #[error(
+        "it has an X-Rhio-PublicKey header that rhio did not add; applications must remove X-Rhio-* headers before \
+         republishing a received message"
+    )]
+    CopiedHeaders,
+    #[error("it exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers")]
+    HeaderLimit,
+    #[error("it was delivered after later messages were signed; it stays in the queue, so republish it")]
+    Skipped,
+}
+
+impl Content {
+    /// The record to sign; `None` for a message that is passed over. `stamp` is as long as the headers that subscribers add.
+    pub(super) fn admit(
+        self,
+        position: Position,
+        signatures: Signatures,
+        stamp: &Stamp,
+    ) -> Result<Option<CanonicalRecord>, Rejection> {
+        match self {
+            Self::Foreign => Ok(None),
+            Self::CopiedHeaders => Err(Rejection::CopiedHeaders),
+            Self::Malformed(error) => Err(Rejection::Malformed(error)),
+            Self::Record { record, is_signed } => {
+                signatures.admit(&record, is_signed)?;
+                // No subscriber could store it, and a queue would lose it.
+                let fits = stamp.has_room(record.headers(), MAX_RECORDS - 1, position, Lifetimes::None);
+                if fits { Ok(Some(record)) } else { Err(Rejection::HeaderLimit) }
+            }
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The author's side: signs a source stream's messages into a log.
+
+#[cfg(feature = "unstable")]
+pub mod ingest;
+pub mod signer;

@@ -1,0 +1,17 @@
+//! The subscriber's side: verifies a log, and decides what is written to the destination stream and where to resume.
+
+pub mod applier;
+#[cfg(feature = "unstable")]
+pub mod backfill;
+pub mod burst;
+mod found;
+#[cfg(feature = "unstable")]
+pub mod original;
+#[cfg(feature = "unstable")]
+pub mod overlap;
+pub mod resume;
+#[cfg(feature = "unstable")]
+pub mod start;
+pub mod window;
+#[cfg(feature = "unstable")]
+pub mod write_strategy;

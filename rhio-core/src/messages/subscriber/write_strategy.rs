@@ -1,0 +1,269 @@
+//! How messages are written to a destination stream. Times are milliseconds of a monotonic clock.
+
+use std::fmt;
+
+use crate::log::record::Position;
+use crate::messages::subscriber::window::Window;
+
+/// How long after a permission error messages are sent one at a time.
+const DENIED_MS: u64 = 60_000;
+
+/// How far the clocks of a cluster's servers may differ, in nanoseconds.
+const MAX_CLOCK_SKEW_NANOS: u64 = 2_000_000_000;
+
+/// What a destination stream and the servers in front of it guarantee.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamCapabilities {
+    /// It acknowledges messages.
+    pub acks: bool,
+    /// A message that is out of order can be deleted.
+    pub deletes: bool,
+    /// It removes messages once they are consumed.
+    pub is_queue: bool,
+    /// Its limits may remove a message soon after it was stored.
+    pub is_short_lived: bool,
+    /// It may silently drop one message and store the next: it is in a cluster, or behind a leaf node.
+    pub may_drop: bool,
+    /// Its limits may reject one message and admit the next.
+    pub may_reject: bool,
+}
+
+/// How the writer learns that a batch is stored, whole and in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteStrategy {
+    /// Pipelined. Only a batch's last message is acknowledged, and its sequence accounts for the others.
+    AckLast,
+    /// Pipelined, with an acknowledgement for each message.
+    AckEach,
+    /// Short bursts, each confirmed before the next: see [`crate::messages::subscriber::burst`].
+    Bursts,
+}
+
+/// What the writer has observed besides the stream's configuration.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Contention {
+    /// Others write to the stream too, so its sequences do not count this writer's messages.
+    pub has_other_writers: bool,
+    /// The server has dropped or denied messages, or has a short ingest queue.
+    pub is_throttled: bool,
+}
+
+impl StreamCapabilities {
+    /// The fastest strategy that is safe.
+    pub fn strategy(self, contention: Contention) -> WriteStrategy {
+        let is_lossless = self.acks && self.deletes && !self.is_queue && !self.may_drop && !self.may_reject;
+        if !is_lossless || contention.is_throttled {
+            WriteStrategy::Bursts
+        } else if self.is_short_lived || contention.has_other_writers {
+            WriteStrategy::AckEach
+        } else {
+            WriteStrategy::AckLast
+        }
+    }
+
+    /// Whether a write has to be checkpointed at once, because recovery might not find it in the stream.
+    pub fn forgets_writes(self) -> bool {
+        self.is_queue || self.is_short_lived
+    }
+
+    /// Whether the message at a checkpoint's sequence confirms that checkpoint. Each is given as its source position and the
+    /// time at which NATS stored it, in nanoseconds.
+    ///
+    /// A power cut can bring back a checkpoint from before the stream was refilled. Its sequence may hold an earlier message then.
+    pub fn confirms(self, (message, stored): (Position, u64), (through, committed): (Position, u64)) -> bool {
+        let skew = if self.may_drop { MAX_CLOCK_SKEW_NANOS } else { 0 };
+        let is_covered = message.seq <= through.seq && message.time <= through.time;
+        message == through || is_covered && stored <= committed.saturating_add(skew)
+    }
+
+    /// Whether the next session may skip what the stream acknowledged after the last checkpoint, without finding it there.
+    pub fn trusts_acks_after(self, end: SessionEnd) -> bool {
+        match end {
+            SessionEnd::Rejected => true,
+            SessionEnd::Interrupted { has_uncommitted } => has_uncommitted && self.is_queue,
+            SessionEnd::DestinationLost => false,
+        }
+    }
+}
+
+impl fmt::Display for WriteStrategy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::AckLast => "pipelined, one ack per batch",
+            Self::AckEach => "pipelined, one ack per message",
+            Self::Bursts => "confirmed bursts",
+        })
+    }
+}
+
+impl fmt::Display for StreamCapabilities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let limits = [
+            (!self.acks, "no acks"),
+            (!self.deletes, "denies deletes"),
+            (self.is_queue, "removes consumed messages"),
+            (self.is_short_lived, "short retention"),
+            (self.may_drop, "clustered or behind a leaf node"),
+            (self.may_reject, "may reject messages"),
+        ];
+        let limits: Vec<_> = limits.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
+        if limits.is_empty() { f.write_str("no restrictions") } else { f.write_str(&limits.join(", ")) }
+    }
+}
+
+/// Why a session ended before its writes were checkpointed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionEnd {
+    /// The server rejected a message. It keeps those that it acknowledged before.
+    Rejected,
+    /// The cause was not the destination: a peer, a pause or a shutdown.
+    Interrupted {
+        /// The drain timed out.
+        has_uncommitted: bool,
+    },
+    /// The destination failed, and may have lost what it acknowledged.
+    DestinationLost,
+}
+
+/// Limits the messages in flight after the server has dropped or denied some.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Throttle {
+    window: Window,
+    denied_at: Option<u64>,
+}
+
+impl Throttle {
+    /// How many more messages may be sent.
+    pub fn capacity(&mut self, in_flight: u64, now: u64) -> u64 {
+        let capacity = self.window.room(in_flight, now);
+        if self.is_denied(now) { capacity.min(1_u64.saturating_sub(in_flight)) } else { capacity }
+    }
+
+    /// Whether any limit applies.
+    pub fn is_active(&self, now: u64) -> bool {
+        self.is_denied(now) || self.window.is_limited()
+    }
+
+    /// Records that the server dropped some of the messages in flight.
+    pub fn overrun(&mut self, in_flight: u64, now: u64) {
+        self.window.overrun(in_flight, now);
+    }
+
+    /// Records a permission error. The server may have stored later messages.
+    pub fn denied(&mut self, now: u64) {
+        self.denied_at = Some(now);
+    }
+
+    /// Whether a permission error is recent. Messages that were stored after the denied one then stay where they are.
+    pub fn is_denied(&self, now: u64) -> bool {
+        self.denied_at.is_some_and(|at| now.saturating_sub(at) < DENIED_MS)
+    }
+}
+
+/// Decides when a message that exceeds a limit of the destination is skipped, so that it does not block the rest.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OversizePolicy(Option<Exceeded>);
+
+#[derive(Clone, Copy, Debug)]
+struct Exceeded {
+    limit: usize,
+    since: u64,
+    /// The source timestamp of the last message for which the writer reconnected.
+    reconnected_for: u64,
+}
+
+/// A message that exceeds a limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Oversized {
+    /// Its position in the source stream.
+    pub position: Position,
+    /// The limit, where the server reports one; else 0.
+    pub limit: usize,
+    /// The source is a queue, which deletes a message that a subscriber has passed.
+    pub is_from_queue: bool,
+    /// The destination already holds later messages.
+    pub is_passed: bool,
+    /// The connection is new. A server reports a raised limit only to new connections.
+    pub is_limit_current: bool,
+}
+
+impl OversizePolicy {
+    /// Whether to skip the message. If not, the write fails and is retried. `grace` is the time an operator gets to raise the limit.
+    pub fn skips(&mut self, message: Oversized, grace: u64, now: u64) -> bool {
+        if message.is_from_queue || message.is_passed {
+            return !message.is_from_queue;
+        }
+        // The servers of a cluster may differ, so only a limit above all earlier ones restarts the grace period.
+        let Some(exceeded) = self.0.as_mut().filter(|exceeded| message.limit <= exceeded.limit) else {
+            self.0 = Some(Exceeded { limit: message.limit, since: now, reconnected_for: 0 });
+            return grace == 0;
+        };
+        if !message.is_limit_current && message.position.time > exceeded.reconnected_for {
+            exceeded.reconnected_for = message.position.time;
+            return false;
+        }
+        now.saturating_sub(exceeded.since) >= grace
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::SourceSeq;
+
+    const PLAIN: StreamCapabilities = StreamCapabilities {
+        acks: true,
+        deletes: true,
+        is_queue: false,
+        is_short_lived: false,
+        may_drop: false,
+        may_reject: false,
+    };
+
+    #[test]
+    fn only_a_lossless_stream_is_pipelined() {
+        let alone = Contention::default();
+        assert_eq!(PLAIN.strategy(alone), WriteStrategy::AckLast);
+        assert_eq!(PLAIN.strategy(Contention { has_other_writers: true, ..alone }), WriteStrategy::AckEach);
+        assert_eq!(StreamCapabilities { is_short_lived: true, ..PLAIN }.strategy(alone), WriteStrategy::AckEach);
+        assert_eq!(PLAIN.strategy(Contention { is_throttled: true, ..alone }), WriteStrategy::Bursts);
+        for lossy in [
+            StreamCapabilities { acks: false, ..PLAIN },
+            StreamCapabilities { deletes: false, ..PLAIN },
+            StreamCapabilities { is_queue: true, ..PLAIN },
+            StreamCapabilities { may_drop: true, ..PLAIN },
+            StreamCapabilities { may_reject: true, ..PLAIN },
+        ] {
+            assert_eq!(lossy.strategy(alone), WriteStrategy::Bursts, "{lossy}");
+        }
+    }
+
+    #[test]
+    fn acks_of_a_lost_destination_are_never_trusted() {
+        let (queue, interrupted) =
+            (StreamCapabilities { is_queue: true, ..PLAIN }, SessionEnd::Interrupted { has_uncommitted: true });
+        assert!(queue.trusts_acks_after(interrupted) && !PLAIN.trusts_acks_after(interrupted));
+        assert!(PLAIN.trusts_acks_after(SessionEnd::Rejected) && !queue.trusts_acks_after(SessionEnd::DestinationLost));
+    }
+
+    #[test]
+    fn a_permission_error_allows_one_message_in_flight_for_a_minute() {
+        let mut throttle = Throttle::default();
+        throttle.denied(0);
+        assert_eq!([0, 1].map(|in_flight| throttle.capacity(in_flight, 1)), [1, 0]);
+        assert!(!throttle.is_active(DENIED_MS));
+    }
+
+    #[test]
+    fn an_oversized_message_is_skipped_after_the_grace_period_and_a_reconnect() {
+        let position = Position { seq: SourceSeq(1), time: 1 };
+        let message =
+            Oversized { position, limit: 100, is_from_queue: false, is_passed: false, is_limit_current: true };
+        let mut policy = OversizePolicy::default();
+        assert_eq!([0, 9, 10].map(|now| policy.skips(message, 10, now)), [false, false, true]);
+        assert!(!policy.skips(Oversized { is_from_queue: true, ..message }, 10, 99));
+        let stale = Oversized { is_limit_current: false, ..message };
+        assert_eq!([20, 21].map(|now| policy.skips(stale, 10, now)), [false, true]);
+        assert!(!policy.skips(Oversized { limit: 200, ..message }, 10, 22));
+    }
+}

@@ -1,0 +1,271 @@
+//! Keeps a [commit marker](crate::objects::markers) out of the log until the data written before it is in the log.
+//!
+//! A listing may pass a key just before it is written, and notifications may be reordered. So only a listing that starts
+//! after a marker was read shows all of its data. Each table goes through rounds: its held markers are set aside, the table is
+//! listed, and the markers are logged once the changes in that listing are. Later changes belong to the next round, so
+//! continuous writing starves no marker. A `_SUCCESS` also waits for the deletes of the objects that the listing lacks.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::{ScanScheduler, ScannedObject};
+use crate::log::catalog::CatalogEntry;
+use crate::object::ObjectKey;
+use crate::objects::Known;
+use crate::objects::known::Pool;
+use crate::objects::markers::{self, CommitMarkers, Rank};
+use crate::objects::publisher::inventory::{Inventory, Observed};
+
+/// Objects in a page of a listing.
+const PAGE: usize = 1_000;
+
+#[derive(Debug)]
+enum Entry {
+    Put(Known),
+    Other(Box<CatalogEntry>),
+}
+
+#[derive(Debug)]
+struct Held {
+    entry: Entry,
+    /// It has been through a round, and waits only for markers that precede it.
+    is_deferred: bool,
+}
+
+/// An object that differs between the listing and the log.
+#[derive(Debug)]
+struct Awaited {
+    /// Its size and ETag. `None` if the listing lacks it.
+    listed: Option<(u64, Box<str>)>,
+    /// A request that was in flight during the listing may show an older version, so one more follows.
+    is_rechecked: bool,
+}
+
+#[derive(Debug, Default)]
+struct Round {
+    markers: Vec<(ObjectKey, Held)>,
+    awaited: BTreeMap<ObjectKey, Awaited>,
+    /// The lowest rank among the listed markers that are not in this round.
+    late: Option<Rank>,
+    is_listed: bool,
+    awaits_deletes: bool,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// Markers for the next round, oldest first.
+    next: Vec<(ObjectKey, Held)>,
+    round: Option<Round>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Barriers {
+    pub markers: CommitMarkers,
+    tables: BTreeMap<Box<str>, Table>,
+    /// Whether each held marker is in a round.
+    held: BTreeMap<ObjectKey, bool>,
+    /// Tables that have markers and no round.
+    due: VecDeque<Box<str>>,
+    /// The tables of the running listing.
+    listing: Vec<Box<str>>,
+    /// The logged data of those with a `_SUCCESS`, until the listing finds it.
+    unlisted: BTreeSet<ObjectKey>,
+    pool: Pool,
+}
+
+impl Barriers {
+    pub fn holds(&self, key: &ObjectKey) -> bool {
+        self.held.contains_key(key)
+    }
+
+    /// The rounds that wait for a key.
+    fn awaiting(&self, key: &ObjectKey) -> Vec<Box<str>> {
+        let awaits = |folder: &&str| {
+            let round = self.tables.get(*folder).and_then(|table| table.round.as_ref());
+            round.is_some_and(|round| round.awaited.contains_key(key))
+        };
+        markers::folders(key.as_str()).filter(awaits).map(Box::from).collect()
+    }
+
+    fn round(&mut self, table: &str) -> Option<&mut Round> {
+        self.tables.get_mut(table)?.round.as_mut()
+    }
+
+    /// Ends a table's round, if it waits for nothing. Returns the entries to log.
+    fn release(&mut self, name: &str) -> Vec<CatalogEntry> {
+        let Some(table) = self.tables.get_mut(name) else { return Vec::new() };
+        let Some(mut round) = table.round.take_if(|round| round.is_listed && round.awaited.is_empty()) else {
+            return Vec::new();
+        };
+        round.markers.sort_by_cached_key(|(key, held)| {
+            (markers::rank(key.as_str()), if let Entry::Put(known) = &held.entry { known.modified() } else { u64::MAX })
+        });
+        let mut entries = Vec::new();
+        for (key, held) in round.markers {
+            if !held.is_deferred && round.late.is_some_and(|late| late < markers::rank(key.as_str())) {
+                table.next.push((key, Held { is_deferred: true, ..held }));
+                continue;
+            }
+            self.held.remove(&key);
+            entries.push(match held.entry {
+                Entry::Put(known) => CatalogEntry::Put(known.put(key)),
+                Entry::Other(entry) => *entry,
+            });
+        }
+        match table.next.is_empty() {
+            true => drop(self.tables.remove(name)),
+            false => self.due.push_back(name.into()),
+        }
+        entries
+    }
+}
+
+impl ScanScheduler {
+    /// Logs these markers after their data. The caller must run the listings that [`ScanScheduler::begin_table_listing`] asks for.
+    pub fn set_markers(&mut self, markers: CommitMarkers) {
+        self.barriers.markers = markers;
+    }
+
+    /// Queues an entry for the log, or holds it if it is a marker's.
+    pub(super) fn submit(&mut self, inventory: &Inventory, entry: CatalogEntry) {
+        let is_marker = |key: &&ObjectKey| self.barriers.markers.contains(key.as_str());
+        let Some(key) = entry.key().filter(|_| !matches!(entry, CatalogEntry::Delete(_))).filter(is_marker).cloned()
+        else {
+            return self.guard(inventory, entry, usize::MAX);
+        };
+        if self.withdrawals.is_awaited(&key) {
+            self.withdraw(inventory, &key);
+        }
+        let barriers = &mut self.barriers;
+        let entry = match entry {
+            CatalogEntry::Put(put) => Entry::Put(Known::new(&put, &mut barriers.pool)),
+            entry => Entry::Other(Box::new(entry)),
+        };
+        let name: Box<str> = markers::table(key.as_str()).into();
+        let table = barriers.tables.entry(name.clone()).or_default();
+        match &mut table.round {
+            Some(round) => drop(round.awaited.remove(&key)),
+            None if table.next.is_empty() => barriers.due.push_back(name.clone()),
+            None => {}
+        }
+        barriers.held.entry(key.clone()).or_insert(false);
+        table.next.push((key, Held { entry, is_deferred: false }));
+        self.waiting.extend(barriers.release(&name));
+    }
+
+    /// A prefix to list for held markers. Its objects go to [`ScanScheduler::see_in_table`], and [`ScanScheduler::end_table_listing`] follows
+    /// the last page. After a failure it is listed again. `None` while one is running.
+    pub fn begin_table_listing(&mut self, inventory: &Inventory) -> Option<String> {
+        let barriers = &mut self.barriers;
+        if !self.listed || !barriers.listing.is_empty() || barriers.due.is_empty() {
+            return None;
+        }
+        // One listing for all takes fewer requests than one for each of many tables.
+        let count = if barriers.due.len() > inventory.len() / PAGE { barriers.due.len() } else { 1 };
+        barriers.listing = barriers.due.drain(..count).collect();
+        let mut completed = BTreeSet::new();
+        for name in &barriers.listing {
+            let Some(table) = barriers.tables.get_mut(name) else { continue };
+            let round = table.round.insert(Round { markers: std::mem::take(&mut table.next), ..Round::default() });
+            barriers.held.extend(round.markers.iter().map(|(key, _)| (key.clone(), true)));
+            round.awaits_deletes = round.markers.iter().any(|(key, _)| barriers.markers.is_completion(key.as_str()));
+            completed.extend(round.awaits_deletes.then_some(&**name));
+        }
+        let contains_all = |folder: &&str| barriers.listing.iter().all(|name| name.starts_with(*folder));
+        let prefix = markers::folders(barriers.listing.first()?).find(contains_all)?;
+        if self.complete && !completed.is_empty() {
+            let is_data = |key: &str| {
+                key.starts_with(prefix)
+                    && markers::folders(key).any(|folder| completed.contains(folder))
+                    && !barriers.markers.contains(key)
+            };
+            barriers.unlisted = inventory.keys().filter(|key| is_data(key.as_str())).cloned().collect();
+        }
+        Some(prefix.to_owned())
+    }
+
+    /// The listing for held markers found an object.
+    pub fn see_in_table(&mut self, inventory: &mut Inventory, seen: ScannedObject, now_ms: u64) {
+        self.barriers.unlisted.remove(&seen.key);
+        let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
+        // Subscribers wait for an object that is logged as unreadable.
+        if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
+            let (key, barriers) = (&seen.key, &mut self.barriers);
+            let own = barriers.markers.contains(key.as_str()).then(|| markers::table(key.as_str()));
+            let held = barriers.held.get(key).copied();
+            // A marker does not count for the tables inside its own.
+            for folder in
+                markers::folders(key.as_str()).filter(|folder| own.is_none_or(|own| folder.len() <= own.len()))
+            {
+                let Some(round) = barriers.round(folder).filter(|round| !round.is_listed) else { continue };
+                if own == Some(folder) && held != Some(true) {
+                    let rank = markers::rank(key.as_str());
+                    round.late = Some(round.late.map_or(rank, |late| late.min(rank)));
+                }
+                if own != Some(folder) || held.is_none() {
+                    let awaited = Awaited { listed: Some((seen.size, seen.etag.as_str().into())), is_rechecked: false };
+                    round.awaited.insert(key.clone(), awaited);
+                }
+            }
+        }
+        let key = seen.key.clone();
+        self.weigh(inventory, seen, observed, now_ms);
+        self.review(inventory, &key, false);
+    }
+
+    /// The listing for held markers is complete.
+    pub fn end_table_listing(&mut self) {
+        for key in std::mem::take(&mut self.barriers.unlisted) {
+            let is_rechecked = !self.busy.contains(&key);
+            for folder in markers::folders(key.as_str()) {
+                if let Some(round) =
+                    self.barriers.round(folder).filter(|round| round.awaits_deletes && !round.is_listed)
+                {
+                    round.awaited.insert(key.clone(), Awaited { listed: None, is_rechecked });
+                }
+            }
+            self.find(key);
+        }
+        for name in std::mem::take(&mut self.barriers.listing) {
+            if let Some(round) = self.barriers.round(&name) {
+                round.is_listed = true;
+            }
+            self.waiting.extend(self.barriers.release(&name));
+        }
+    }
+
+    /// Stops waiting for a key, if the log has the listed version or will not get it. `is_logged`: it has just got an entry.
+    pub(super) fn review(&mut self, inventory: &Inventory, key: &ObjectKey, is_logged: bool) {
+        if self.barriers.tables.is_empty() {
+            return;
+        }
+        let is_pending = self.busy.contains(key)
+            || self.young.contains_key(key)
+            || self.failing.get(key).is_some_and(|failure| failure.is_untold());
+        if is_pending && !is_logged {
+            return;
+        }
+        for name in self.barriers.awaiting(key) {
+            let Some(round) = self.barriers.round(&name) else { continue };
+            let Some(awaited) = round.awaited.get_mut(key) else { continue };
+            let has_version = match &awaited.listed {
+                Some((size, etag)) => inventory.get(key).is_some_and(|known| known.is_version_at_any_time(*size, etag)),
+                None => !inventory.holds(key),
+            };
+            if has_version || inventory.is_unread(key) || std::mem::replace(&mut awaited.is_rechecked, true) {
+                round.awaited.remove(key);
+                self.waiting.extend(self.barriers.release(&name));
+            } else if awaited.listed.is_none() {
+                self.find(key.clone());
+            } else {
+                self.hint(key.clone());
+            }
+        }
+    }
+
+    /// The same for all keys, because a listing can dismiss a failed one without a request.
+    pub(super) fn review_all(&mut self, inventory: &Inventory) {
+        let rounds = self.barriers.tables.values().filter_map(|table| table.round.as_ref());
+        let keys: Vec<_> = rounds.flat_map(|round| round.awaited.keys()).cloned().collect();
+        keys.iter().for_each(|key| self.review(inventory, key, false));
+    }
+}

@@ -1,0 +1,125 @@
+//! Takes a folder's `_SUCCESS` out of the log before the changes that replace the folder.
+//!
+//! A job may delete a folder and write it again between two listings, and changes are detected in any order. So a change below
+//! a logged marker waits for a request for that marker that starts after the change was seen. If the marker is gone or was
+//! written again, its delete is logged first. The log then lacks the marker, so it returns like any new object, also after a
+//! restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ScanResult, ScanScheduler};
+use crate::log::catalog::CatalogEntry;
+use crate::object::ObjectKey;
+use crate::objects::markers::{self, COMPLETION};
+use crate::objects::publisher::inventory::Inventory;
+
+/// The entries that wait for one marker, oldest first.
+#[derive(Debug, Default)]
+struct Waiting {
+    entries: Vec<CatalogEntry>,
+    /// How many of them precede the request in flight.
+    covered: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Withdrawals {
+    waiting: BTreeMap<ObjectKey, Waiting>,
+    /// Markers whose delete is not durable yet.
+    pending: BTreeSet<ObjectKey>,
+}
+
+impl Withdrawals {
+    /// A request for this key starts.
+    pub fn begin_check(&mut self, key: &ObjectKey) {
+        if let Some(waiting) = self.waiting.get_mut(key) {
+            waiting.covered = waiting.entries.len();
+        }
+    }
+
+    pub fn is_awaited(&self, marker: &ObjectKey) -> bool {
+        self.waiting.contains_key(marker)
+    }
+
+    /// Drops the waiting entries of a key, because a newer one overtakes them.
+    pub fn discard(&mut self, key: &ObjectKey) {
+        for Waiting { entries, covered } in self.waiting.values_mut() {
+            *covered -= entries.iter().take(*covered).filter(|entry| entry.key() == Some(key)).count();
+            entries.retain(|entry| entry.key() != Some(key));
+        }
+    }
+
+    /// An entry is durable. Returns whether it is a withdrawal, which leaves the work on the marker's next version as it is.
+    pub fn confirm(&mut self, entry: &CatalogEntry) -> bool {
+        matches!(entry, CatalogEntry::Delete(key) if self.pending.remove(key))
+    }
+}
+
+impl ScanScheduler {
+    /// Queues an entry for the log, once the markers above it are checked. Those of folders whose name has at least `checked`
+    /// bytes already are.
+    pub(super) fn guard(&mut self, inventory: &Inventory, entry: CatalogEntry, checked: usize) {
+        // The end of an epoch's first scan must not overtake an entry.
+        let is_active = self.complete && !self.barriers.markers.is_off();
+        let key = entry.key().filter(|key| is_active && !self.barriers.markers.is_completion(key.as_str()));
+        let logged: Vec<_> = key
+            .into_iter()
+            .flat_map(|key| markers::folders(key.as_str()))
+            .filter(|folder| folder.len() < checked)
+            .filter_map(|folder| ObjectKey::new(format!("{folder}{COMPLETION}")).ok())
+            .filter(|marker| inventory.get(marker).is_some() && self.barriers.markers.contains(marker.as_str()))
+            .collect();
+        for marker in logged {
+            if self.barriers.holds(&marker) {
+                self.withdraw(inventory, &marker);
+            } else if !self.withdrawals.pending.contains(&marker) {
+                let waiting = self.withdrawals.waiting.entry(marker.clone()).or_default();
+                waiting.entries.push(entry);
+                if waiting.entries.len() == waiting.covered + 1 {
+                    self.hint(marker);
+                }
+                return;
+            }
+        }
+        self.waiting.push_back(entry);
+    }
+
+    /// A request for this key has ended.
+    pub(super) fn end_check(&mut self, inventory: &Inventory, key: &ObjectKey, found: &ScanResult) {
+        let Some(waiting) = self.withdrawals.waiting.get_mut(key) else { return };
+        let is_logged = |size, modified, etag: &str| {
+            let known = inventory.get(key).filter(|known| known.is_version_at_any_time(size, etag));
+            known.is_some_and(|known| known.modified() == modified || self.odd.has(key))
+        };
+        let stands = match found {
+            ScanResult::Put(put) => is_logged(put.size, put.modified, &put.etag),
+            ScanResult::There(seen) | ScanResult::Described(seen, _) | ScanResult::Changed(Some(seen)) => {
+                is_logged(seen.size, seen.modified, &seen.etag)
+            }
+            ScanResult::Gone | ScanResult::Changed(None) | ScanResult::Foreign(_) => false,
+            // A marker that cannot be requested must not stop its folder.
+            ScanResult::Hidden(_) | ScanResult::Failed(_) => true,
+        };
+        if !stands || inventory.get(key).is_none() {
+            return self.withdraw(inventory, key);
+        }
+        let entries = waiting.entries.drain(..std::mem::take(&mut waiting.covered)).collect();
+        if waiting.entries.is_empty() {
+            self.withdrawals.waiting.remove(key);
+        }
+        self.resume(inventory, key, entries);
+    }
+
+    /// Logs a marker's delete, and then the entries that wait for it.
+    pub(super) fn withdraw(&mut self, inventory: &Inventory, marker: &ObjectKey) {
+        if inventory.get(marker).is_some() && self.withdrawals.pending.insert(marker.clone()) {
+            self.waiting.push_back(CatalogEntry::Delete(marker.clone()));
+        }
+        let waiting = self.withdrawals.waiting.remove(marker).unwrap_or_default();
+        self.resume(inventory, marker, waiting.entries);
+    }
+
+    fn resume(&mut self, inventory: &Inventory, marker: &ObjectKey, entries: Vec<CatalogEntry>) {
+        let (folder, _) = markers::split(marker.as_str());
+        entries.into_iter().for_each(|entry| self.guard(inventory, entry, folder.len()));
+    }
+}

@@ -1,0 +1,9 @@
+//! The subscriber's side: follows a catalog, and plans the transfers and deletes.
+
+#[cfg(feature = "unstable")]
+pub mod churn;
+pub mod concurrency;
+pub mod replica;
+#[cfg(feature = "unstable")]
+pub mod slots;
+pub mod transfer_plan;

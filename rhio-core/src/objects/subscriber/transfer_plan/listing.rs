@@ -1,0 +1,79 @@
+//! The author's live objects, as the received entries list them.
+
+use super::TransferPlan;
+use super::selection::Remote;
+use super::state::{Object, What};
+use crate::id::BlobHash;
+use crate::object::ObjectKey;
+use crate::objects::Known;
+
+/// An object that the author has.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct LiveObject<'a> {
+    pub key: &'a ObjectKey,
+    /// `None` when the author cannot read it.
+    pub known: Option<&'a Known>,
+    pub size: u64,
+    /// The number of its catalog entry; `None` if the current epoch has not repeated it yet.
+    pub entry: Option<u64>,
+    /// The bucket has this version for certain.
+    pub is_stored: bool,
+    pub is_selected: bool,
+}
+
+impl TransferPlan {
+    fn live<'a>(&self, key: &'a ObjectKey, object: &'a Object) -> Option<LiveObject<'a>> {
+        let (known, size, entry) = match object.wish().map(|wish| (&wish.what, wish.entry)) {
+            Some((What::Delete, _)) => return None,
+            Some((What::Put(known), entry)) => (Some(known), known.size(), entry),
+            Some((What::Unread(size, _), entry)) => (None, *size, entry),
+            None => (object.counts(), object.counts()?.size(), object.entry),
+        };
+        let is_stored = object.wish().is_none() && object.is_certain(self.replaying);
+        let entry = (object.said == self.epoch).then_some(entry);
+        Some(LiveObject { key, known, size, entry, is_stored, is_selected: true })
+    }
+
+    fn live_remote<'a>(&self, key: &'a ObjectKey, remote: &'a Remote) -> LiveObject<'a> {
+        let size = remote.listed.as_ref().map_or_else(|size| *size, Known::size);
+        let (known, entry) = (remote.listed.as_ref().ok(), (remote.epoch == self.epoch).then_some(remote.entry));
+        LiveObject { key, known, size, entry, is_stored: remote.is_stored(), is_selected: false }
+    }
+
+    /// All of them, in no order.
+    #[doc(hidden)]
+    pub fn live_objects(&self) -> impl Iterator<Item = LiveObject<'_>> {
+        let remote = self.selection.remote.iter_from(0).map(|(_, key, remote)| self.live_remote(key, remote));
+        self.objects.iter_from(0).filter_map(|(_, key, object)| self.live(key, object)).chain(remote)
+    }
+
+    #[doc(hidden)]
+    pub fn live_object(&self, key: &ObjectKey) -> Option<LiveObject<'_>> {
+        let remote = &self.selection.remote;
+        match remote.slot(key).and_then(|slot| remote.get(slot)) {
+            Some((key, remote)) => Some(self.live_remote(key, remote)),
+            None => self.objects.get(self.objects.slot(key)?).and_then(|(key, object)| self.live(key, object)),
+        }
+    }
+
+    /// One with this content, stored if possible.
+    #[doc(hidden)]
+    pub fn locate(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
+        let matches = |object: &LiveObject| object.known.is_some_and(|known| known.hash() == *hash);
+        let remote = self.selection.remote.candidates(hash).map(|(key, remote)| self.live_remote(key, remote));
+        let indexed = self.objects.candidates(hash).filter_map(|(key, object)| self.live(key, object)).chain(remote);
+        // What is waiting to be fetched has no index.
+        let pending = || {
+            let objects = self.objects.iter_from(0).take_while(|_| self.lag.objects > 0);
+            objects.filter_map(|(_, key, object)| self.live(key, object)).find(matches)
+        };
+        indexed.filter(matches).min_by_key(|object| !object.is_stored).or_else(pending)
+    }
+
+    /// Whether the current epoch has listed everything that the bucket held when it began.
+    #[doc(hidden)]
+    pub fn is_complete(&self) -> bool {
+        self.complete.is_some()
+    }
+}

@@ -1,0 +1,171 @@
+//! Holds back each put until the caller has admitted its content.
+//!
+//! Admissions are not checkpointed: after a restart, every outstanding put is checked again.
+
+use std::collections::BTreeSet;
+
+use super::queue::Item;
+use super::state::{Object, What, Wish};
+use super::{LiveObject, TransferPlan};
+use crate::id::BlobHash;
+use crate::object::ObjectKey;
+use crate::objects::Known;
+use crate::objects::index::hash_prefix;
+
+/// Whether content may be stored.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    Granted,
+    Pending,
+    Denied,
+}
+
+/// The puts that are held back.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Screened {
+    pub pending: u64,
+    pub denied: u64,
+    pub denied_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Screening {
+    is_on: bool,
+    /// Every outstanding put, by the prefix of its hash.
+    puts: BTreeSet<(u64, usize)>,
+    unchecked: BTreeSet<Item>,
+    counts: Screened,
+}
+
+impl Screened {
+    fn count(&mut self, admission: Admission, size: u64, change: fn(u64, u64) -> u64) {
+        match admission {
+            Admission::Granted => {}
+            Admission::Pending => self.pending = change(self.pending, 1),
+            Admission::Denied => {
+                (self.denied, self.denied_bytes) = (change(self.denied, 1), change(self.denied_bytes, size));
+            }
+        }
+    }
+}
+
+fn content(wish: &Wish) -> Option<&Known> {
+    if let What::Put(known) = &wish.what { Some(known) } else { None }
+}
+
+impl Screening {
+    pub fn add(&mut self, slot: usize, wish: &mut Wish) {
+        let Some(known) = content(wish).filter(|_| self.is_on) else { return };
+        self.puts.insert((hash_prefix(&known.hash()), slot));
+        self.unchecked.insert((wish.entry, slot));
+        self.counts.pending += 1;
+        wish.admission = Admission::Pending;
+    }
+
+    pub fn remove(&mut self, slot: usize, wish: &Wish) {
+        let Some(known) = content(wish).filter(|_| self.is_on) else { return };
+        self.puts.remove(&(hash_prefix(&known.hash()), slot));
+        self.unchecked.remove(&(wish.entry, slot));
+        self.counts.count(wish.admission, known.size(), u64::saturating_sub);
+    }
+}
+
+impl TransferPlan {
+    /// Starts no put before [`TransferPlan::set_admission`] grants it. To be called before anything is received.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_screening(mut self, is_on: bool) -> Self {
+        self.screening.is_on = is_on;
+        self
+    }
+
+    /// The oldest puts whose admission has to be looked up.
+    #[doc(hidden)]
+    pub fn take_unchecked(&mut self, max: usize) -> Vec<(ObjectKey, BlobHash)> {
+        let put = |(_, slot): Item| {
+            let (key, object) = self.objects.get(slot)?;
+            Some((key.clone(), content(object.wish()?)?.hash()))
+        };
+        std::iter::from_fn(|| self.screening.unchecked.pop_first()).filter_map(put).take(max).collect()
+    }
+
+    /// The admission of this content may have changed; with `None`, that of any. A grant is suspended until it is set again.
+    #[doc(hidden)]
+    pub fn recheck_admission(&mut self, hash: Option<&BlobHash>) {
+        let (first, last) = hash.map(hash_prefix).map_or((0, u64::MAX), |prefix| (prefix, prefix));
+        let slots: Vec<_> = self.screening.puts.range((first, 0)..=(last, usize::MAX)).map(|(_, slot)| *slot).collect();
+        for slot in slots {
+            let Some((entry, admission)) = self.wish(slot).map(|wish| (wish.entry, wish.admission)) else { continue };
+            self.screening.unchecked.insert((entry, slot));
+            if admission == Admission::Granted {
+                self.change_admission(slot, Admission::Pending);
+            }
+        }
+    }
+
+    /// Records a lookup. Returns `false`, and does nothing, unless the key still waits for this content.
+    #[doc(hidden)]
+    pub fn set_admission(&mut self, key: &ObjectKey, hash: &BlobHash, admission: Admission) -> bool {
+        let is_wanted = |slot: &usize| self.wish(*slot).and_then(content).is_some_and(|known| known.hash() == *hash);
+        let Some(slot) = self.objects.slot(key).filter(is_wanted) else { return false };
+        self.change_admission(slot, admission);
+        if admission != Admission::Granted {
+            // The delete of a rename must not wait for a copy that may never be made.
+            self.unpair(slot, hash);
+        } else if let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut).filter(|wish| wish.is_held) {
+            wish.is_held = false;
+            self.enqueue(slot);
+        }
+        true
+    }
+
+    fn change_admission(&mut self, slot: usize, admission: Admission) {
+        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return };
+        let size = content(wish).map_or(0, Known::size);
+        self.screening.counts.count(std::mem::replace(&mut wish.admission, admission), size, u64::saturating_sub);
+        self.screening.counts.count(admission, size, u64::saturating_add);
+    }
+
+    /// Takes a put out of its queue, unless it is admitted. Returns whether it did.
+    pub(super) fn hold(&mut self, slot: usize) -> bool {
+        if self.wish(slot).is_none_or(|wish| wish.admission == Admission::Granted) {
+            return false;
+        }
+        // It cannot be the trial for other refused objects.
+        self.admit(slot, false);
+        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return false };
+        self.queues.of(&wish.what).into_iter().for_each(|queue| queue.remove(wish.due, (wish.entry, slot)));
+        wish.is_held = true;
+        self.track(slot);
+        true
+    }
+
+    /// An object with this content that is stored, or else one that awaits admission. Unlike [`TransferPlan::locate`], it never scans.
+    #[doc(hidden)]
+    pub fn locate_selected(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
+        let prefix = hash_prefix(hash);
+        let screened = self.screening.puts.range((prefix, 0)..=(prefix, usize::MAX));
+        let keys = self.find(hash).into_iter().chain(screened.filter_map(|(_, slot)| Some(self.objects.get(*slot)?.0)));
+        keys.filter_map(|key| self.live_object(key))
+            .find(|object| object.known.is_some_and(|known| known.hash() == *hash))
+    }
+
+    #[doc(hidden)]
+    pub fn screened(&self) -> Screened {
+        self.screening.counts
+    }
+
+    /// The puts that are not admitted, in no order.
+    #[doc(hidden)]
+    pub fn unadmitted(&self) -> impl Iterator<Item = (&ObjectKey, BlobHash, Admission)> {
+        let Screened { pending, denied, .. } = self.screening.counts;
+        let puts = self.screening.puts.iter().filter_map(|(_, slot)| {
+            let (key, object) = self.objects.get(*slot)?;
+            let wish = object.wish().filter(|wish| wish.admission != Admission::Granted)?;
+            Some((key, content(wish)?.hash(), wish.admission))
+        });
+        puts.take(usize::try_from(pending + denied).unwrap_or(usize::MAX))
+    }
+}

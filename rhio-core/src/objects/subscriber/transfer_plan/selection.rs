@@ -1,0 +1,303 @@
+//! The keys of a partial replica that it lists and does not replicate.
+//!
+//! A plan's selection never changes. Entries about unselected keys are settled on receipt, so the checkpoint also records the
+//! selection, and the unselected entries whose objects are stored. A replay under another selection converts it.
+
+use std::fmt::Debug;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::state::{Object, Stock, Trust};
+use super::{Deletes, TransferPlan};
+use crate::id::BlobHash;
+use crate::log::catalog::CatalogEntry;
+use crate::log::catalog::progress::Progress;
+use crate::object::ObjectKey;
+use crate::objects::Known;
+use crate::objects::index::Keyed;
+
+/// Decides which keys a replica stores.
+#[doc(hidden)]
+pub trait Selector: Debug + Send + Sync {
+    fn selects(&self, key: &str) -> bool;
+
+    /// Whether [`Deletes::Follow`] also removes the stored copies of unselected keys.
+    fn deletes_unselected(&self) -> bool;
+
+    /// Its form in a checkpoint. Empty if it selects every key.
+    fn encode(&self) -> Bytes;
+
+    /// The selector of an earlier checkpoint.
+    fn decode(&self, encoded: &[u8]) -> Option<Arc<dyn Selector>>;
+}
+
+/// An unselected key.
+#[derive(Debug)]
+pub(super) struct Remote {
+    /// The size alone, if the author cannot read it.
+    pub listed: Result<Known, u64>,
+    pub entry: u64,
+    pub epoch: u32,
+    copy: Option<Box<Leftover>>,
+}
+
+/// What an earlier selection has stored under an unselected key.
+#[derive(Debug)]
+struct Leftover {
+    known: Known,
+    /// Its entry in the current epoch.
+    entry: Option<u64>,
+    /// It is the listed version.
+    is_current: bool,
+    /// The running resync has found it.
+    is_seen: bool,
+}
+
+impl Remote {
+    pub fn is_stored(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| copy.is_current)
+    }
+
+    fn hash(&self) -> Option<BlobHash> {
+        self.listed.as_ref().ok().map(Known::hash)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Selection {
+    selector: Option<Arc<dyn Selector>>,
+    /// The selector's encoding.
+    pub encoded: Bytes,
+    pub remote: Keyed<Remote>,
+    /// The unselected entries whose objects are stored.
+    pub stored: Progress,
+    pub stock: Stock,
+    /// During a replay: the checkpoint's `stored`, and its selector if that is another one.
+    restored: (Progress, Option<Arc<dyn Selector>>),
+}
+
+// `TransferPlan` was released with these auto traits, which `dyn Selector` lacks. A selector is never modified.
+impl UnwindSafe for Selection {}
+impl RefUnwindSafe for Selection {}
+
+impl Selection {
+    pub fn selects(&self, key: &ObjectKey) -> bool {
+        self.encoded.is_empty() || self.selector.as_ref().is_none_or(|selector| selector.selects(key.as_str()))
+    }
+
+    pub fn end_replay(&mut self) {
+        self.restored = Default::default();
+    }
+
+    /// Entry numbers start over.
+    pub fn begin_epoch(&mut self) {
+        self.stored = Progress::default();
+        self.copies_mut().for_each(|copy| copy.entry = None);
+    }
+
+    fn copies_mut(&mut self) -> impl Iterator<Item = &mut Leftover> {
+        self.remote.iter_mut().filter_map(|(_, remote)| remote.copy.as_deref_mut())
+    }
+
+    fn take_copy(&mut self, slot: usize) -> Option<Box<Leftover>> {
+        let copy = self.remote.get_mut(slot)?.copy.take()?;
+        self.stock.remove(Some(&copy.known));
+        copy.entry.into_iter().for_each(|entry| self.stored.remove(entry));
+        Some(copy)
+    }
+
+    fn remove(&mut self, slot: usize) {
+        let hash = self.remote.get(slot).and_then(|(_, remote)| remote.hash());
+        self.take_copy(slot);
+        self.remote.index(slot, hash, None);
+        self.remote.remove(slot);
+    }
+
+    pub fn begin_check(&mut self) {
+        self.copies_mut().for_each(|copy| copy.is_seen = false);
+    }
+
+    pub fn see(&mut self, key: &ObjectKey, size: u64, etag: &str) {
+        if let Some(copy) = self.remote.slot(key).and_then(|slot| self.remote.get_mut(slot)?.copy.as_mut()) {
+            copy.is_seen = !copy.known.differs(size, etag);
+        }
+    }
+
+    /// Forgets the copies that the bucket does not have.
+    pub fn end_check(&mut self) {
+        let is_lost = |remote: &Remote| remote.copy.as_ref().is_some_and(|copy| !copy.is_seen);
+        let lost = self.remote.iter_from(0).filter(|(.., remote)| is_lost(remote));
+        for slot in lost.map(|(slot, ..)| slot).collect::<Vec<_>>() {
+            self.take_copy(slot);
+        }
+    }
+
+    pub fn find(&self, hash: &BlobHash) -> Option<&ObjectKey> {
+        let mut same = self.remote.candidates(hash);
+        same.find(|(_, remote)| remote.is_stored() && remote.hash() == Some(*hash)).map(|(key, _)| key)
+    }
+}
+
+impl TransferPlan {
+    /// Stores only the selected keys, and lists the others. To be called before anything is received.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_selector(mut self, selector: Arc<dyn Selector>) -> Self {
+        self.selection.encoded = selector.encode();
+        self.selection.selector = Some(selector);
+        self
+    }
+
+    /// The encoding of its selector.
+    #[doc(hidden)]
+    pub fn selection(&self) -> &Bytes {
+        &self.selection.encoded
+    }
+
+    /// The stored objects under unselected keys. The author may have replaced them since. It scans every key.
+    #[doc(hidden)]
+    pub fn unselected_copies(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
+        let current = self.selection.remote.iter_from(0).filter(|(.., remote)| remote.epoch == self.epoch);
+        current.filter_map(|(_, key, remote)| Some((key, &remote.copy.as_ref()?.known)))
+    }
+
+    /// The object with this content is removed from the bucket. If its key is selected, it is wanted again.
+    #[doc(hidden)]
+    pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash) {
+        let remote = &self.selection.remote;
+        let has_content = |slot: &usize| {
+            remote
+                .get(*slot)
+                .and_then(|(_, remote)| remote.copy.as_ref())
+                .is_some_and(|copy| copy.known.hash() == *hash)
+        };
+        let is_settled = |slot: &usize| {
+            let idle =
+                self.objects.get(*slot).filter(|(_, object)| object.wish().is_none() && object.flying().is_none());
+            idle.and_then(|(_, object)| object.counts()).is_some_and(|here| here.hash() == *hash)
+        };
+        if let Some(slot) = remote.slot(key).filter(has_content) {
+            self.selection.take_copy(slot);
+        } else if let Some(slot) = self.objects.slot(key).filter(is_settled) {
+            self.miss(slot, true);
+        }
+    }
+
+    pub(in crate::objects) fn stored_unselected(&self) -> &Progress {
+        &self.selection.stored
+    }
+
+    /// Takes a checkpoint's selection. Returns `false` if it cannot be read, so that its progress means nothing.
+    pub(in crate::objects) fn restore_selection(&mut self, encoded: &[u8], stored: Progress) -> bool {
+        let is_same = *encoded == self.selection.encoded;
+        let previous = self.selection.selector.as_ref().filter(|_| !is_same).and_then(|own| own.decode(encoded));
+        let is_known = is_same || previous.is_some();
+        self.selection.restored = if is_known { (stored, previous) } else { Default::default() };
+        is_known
+    }
+
+    /// Applies the selection to an entry. Returns whether that settles it.
+    pub(super) fn receive_selection(&mut self, index: u64, entry: &CatalogEntry) -> bool {
+        let (stored, previous) = &self.selection.restored;
+        if self.selection.encoded.is_empty() && previous.is_none() {
+            return false;
+        }
+        let is_place = matches!(entry, CatalogEntry::Unread(unread) if unread.place().is_some());
+        let Some(key) = entry.key().filter(|key| !is_place && self.wants(key)) else {
+            return false;
+        };
+        let is_selected = self.selection.selects(key);
+        let was_selected = previous.as_ref().map_or(is_selected, |previous| previous.selects(key.as_str()));
+        let was_stored = self.was_settled(index) && (was_selected || stored.contains(index));
+        if is_selected {
+            if !was_selected {
+                self.reselect(index, entry, was_stored);
+            }
+            return false;
+        }
+        match entry {
+            CatalogEntry::Put(put) => {
+                let known = Known::new(put, &mut self.pool);
+                self.list_remote(key, index, Ok(known), was_stored);
+            }
+            CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(unread.size), false),
+            CatalogEntry::Delete(_) | CatalogEntry::Complete => {
+                let (slot, was_settled) = (self.selection.remote.slot(key), self.was_settled(index));
+                slot.into_iter().for_each(|slot| self.unlist(slot, was_settled));
+                // A copy may have moved to the plan, to be removed.
+                return false;
+            }
+        }
+        self.progress.insert(index);
+        true
+    }
+
+    /// The checkpoint has skipped an entry that is selected. A copy is checked again: nothing has maintained it.
+    fn reselect(&mut self, index: u64, entry: &CatalogEntry, was_stored: bool) {
+        if !matches!(entry, CatalogEntry::Delete(_)) {
+            self.progress.remove(index);
+        }
+        if let (CatalogEntry::Put(put), true) = (entry, was_stored) {
+            let known = Known::new(put, &mut self.pool);
+            self.adopt(&put.key, known, self.epoch);
+        }
+    }
+
+    fn adopt(&mut self, key: &ObjectKey, known: Known, epoch: u32) {
+        let slot = self.objects.slot(key).unwrap_or_else(|| {
+            self.nesting.add(key);
+            self.objects.insert(key.clone(), Object::new(epoch))
+        });
+        self.set_here(slot, Some(known), Trust::Belief);
+    }
+
+    fn list_remote(&mut self, key: &ObjectKey, index: u64, listed: Result<Known, u64>, was_stored: bool) {
+        let (is_new, epoch, selection) = (!self.was_settled(index), self.epoch, &mut self.selection);
+        let slot = selection.remote.slot(key);
+        let before = slot.and_then(|slot| selection.take_copy(slot));
+        slot.into_iter().for_each(|slot| selection.remove(slot));
+        // A new epoch repeats what is stored. Of a settled entry, the checkpoint tells.
+        let is_repeated =
+            |known: &Known| is_new && before.as_ref().is_some_and(|copy| copy.is_current && copy.known.is_like(known));
+        let copy = match listed.as_ref().ok().filter(|known| was_stored || is_repeated(known)) {
+            Some(known) => {
+                let is_seen = before.is_none_or(|copy| copy.is_seen);
+                Some(Box::new(Leftover { known: known.clone(), entry: Some(index), is_current: true, is_seen }))
+            }
+            None => before.map(|copy| Box::new(Leftover { is_current: false, ..*copy })),
+        };
+        if let Some(copy) = &copy {
+            selection.stock.add(Some(&copy.known));
+            copy.entry.into_iter().for_each(|entry| selection.stored.insert(entry));
+        }
+        let remote = Remote { listed, entry: index, epoch, copy };
+        let hash = remote.hash();
+        let slot = selection.remote.insert(key.clone(), remote);
+        selection.remote.index(slot, None, hash);
+    }
+
+    /// The author has deleted an unselected key.
+    fn unlist(&mut self, slot: usize, was_settled: bool) {
+        let selector = self.selection.selector.as_ref().filter(|_| self.deletes == Deletes::Follow && !was_settled);
+        let removes = selector.is_some_and(|selector| selector.deletes_unselected());
+        let listed =
+            self.selection.remote.get(slot).filter(|_| removes).map(|(key, remote)| (key.clone(), remote.epoch));
+        if let Some(((key, epoch), copy)) = listed.zip(self.selection.take_copy(slot)) {
+            // A replay has to find the copy until its delete is settled.
+            copy.entry.into_iter().for_each(|entry| self.selection.stored.insert(entry));
+            self.adopt(&key, copy.known, epoch);
+        }
+        self.selection.remove(slot);
+    }
+
+    /// The epoch is complete: drops the unselected keys that it has not repeated.
+    pub(super) fn unlist_omitted(&mut self, was_settled: bool) {
+        let remote = self.selection.remote.iter_from(0);
+        let omitted = remote.filter(|(_, key, remote)| remote.epoch != self.epoch && !self.is_hidden(key));
+        for slot in omitted.map(|(slot, ..)| slot).collect::<Vec<_>>() {
+            self.unlist(slot, was_settled);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Removes a folder's deleted `_SUCCESS` before anything else in that folder changes.
+//!
+//! A new version of the marker does not supersede that delete: it is received once the delete is settled. So the checkpoint
+//! has both as outstanding, and a replay restores the order.
+
+use std::collections::BTreeMap;
+
+use super::TransferPlan;
+use super::state::{Object, Wish};
+use crate::log::catalog::Put;
+use crate::object::ObjectKey;
+use crate::objects::markers;
+
+#[derive(Debug, Default)]
+pub struct Withdrawals {
+    /// By the folder of each marker that is to be removed: the slots that wait for it. A slot may have another wish by now.
+    blocked: BTreeMap<Box<str>, Vec<usize>>,
+    /// The next version of such a marker, with its entry.
+    successors: BTreeMap<ObjectKey, (u64, Put)>,
+}
+
+impl Withdrawals {
+    pub fn take_successor(&mut self, key: &ObjectKey) -> Option<(u64, Put)> {
+        self.successors.remove(key)
+    }
+}
+
+impl TransferPlan {
+    /// The folder whose marker this wish removes.
+    pub(super) fn withdrawn_folder(&self, slot: usize, wish: &Wish) -> Option<&str> {
+        let key = self.objects.get(slot)?.0.as_str();
+        (wish.is_delete() && self.order.markers.is_completion(key)).then(|| markers::split(key).0)
+    }
+
+    pub(super) fn begin_withdrawal(&mut self, slot: usize, wish: &Wish) {
+        if let Some(folder) = self.withdrawn_folder(slot, wish).map(Box::from) {
+            self.withdrawals.blocked.entry(folder).or_default();
+        }
+    }
+
+    pub(super) fn end_withdrawal(&mut self, slot: usize, wish: &Wish) {
+        let Some(folder) = self.withdrawn_folder(slot, wish).map(Box::<str>::from) else { return };
+        for slot in self.withdrawals.blocked.remove(&folder).unwrap_or_default() {
+            if let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut).filter(|wish| wish.is_blocked) {
+                wish.is_blocked = false;
+                self.enqueue(slot);
+            }
+        }
+    }
+
+    /// Takes a wish out of its queue, if a marker above it is to be removed. Returns whether it did.
+    pub(super) fn block(&mut self, slot: usize) -> bool {
+        let blocked = &mut self.withdrawals.blocked;
+        let Some((key, _)) = self.objects.get(slot).filter(|_| !blocked.is_empty()) else { return false };
+        let own = usize::from(self.order.markers.is_completion(key.as_str()));
+        let folder = markers::folders(key.as_str()).skip(own).find(|folder| blocked.contains_key(*folder));
+        let Some(slots) = folder.and_then(|folder| blocked.get_mut(folder)) else { return false };
+        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return false };
+        let Some(queue) = self.queues.of(&wish.what) else { return false };
+        queue.remove(wish.due, (wish.entry, slot));
+        wish.is_blocked = true;
+        slots.push(slot);
+        self.track(slot);
+        true
+    }
+
+    /// Sets a put aside, if its key is a marker that is to be removed. Returns whether it did.
+    pub(super) fn defer(&mut self, index: u64, put: &Put) -> bool {
+        let slot = self.order.markers.is_completion(put.key.as_str()).then(|| self.objects.slot(&put.key)).flatten();
+        let wish = slot.and_then(|slot| self.objects.get_mut(slot)).and_then(Object::wish_mut);
+        let Some(wish) = wish.filter(|wish| wish.is_delete()) else { return false };
+        // The marker returns, so its delete is no part of a mass delete.
+        self.unconfirmed -= usize::from(!std::mem::replace(&mut wish.confirmed, true));
+        self.withdrawals.successors.insert(put.key.clone(), (index, put.clone()));
+        true
+    }
+}

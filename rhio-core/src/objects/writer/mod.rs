@@ -1,0 +1,7 @@
+//! Decides how one object is written to a destination bucket.
+
+#[cfg(feature = "unstable")]
+pub mod bucket;
+#[cfg(feature = "unstable")]
+pub mod delta;
+pub mod ownership;

@@ -1,0 +1,13 @@
+//! Signed receipts and delivery proofs, without IO, clock or randomness.
+//!
+//! Both formats are frozen. `docs/reference/proofs.md` specifies them, and `tests/vectors` holds examples.
+
+mod field;
+mod merkle;
+mod numbers;
+mod proof;
+mod receipt;
+
+pub use numbers::NumberSet;
+pub use proof::{Binding, Item, MAX_CHAIN_LEN, MAX_PROOF_LEN, Proof, ProofError, Selector, Signer};
+pub use receipt::{Claim, MAX_RECEIPT_LEN, Receipt, ReceiptError, Scope};

@@ -1,0 +1,260 @@
+//! A subscriber's signed statement of what it has durably stored of one log.
+//!
+//! The signature covers the Merkle root of the set of numbers, and the set's blocks follow the statement.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use p2panda_core::SigningKey;
+use thiserror::Error;
+
+use crate::codec::{DecodeError, Decoder, put_string16};
+use crate::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use crate::log::descriptor::Kind;
+use crate::log::operation::Head;
+use crate::receipts::format::field;
+use crate::receipts::format::merkle::{self, MAX_PATH_LEN, Path};
+use crate::receipts::format::numbers::{Block, MAX_BLOCK_LEN, NumberSet};
+use crate::statement::{self, Signed, Statement, StatementError};
+use crate::subject::{Filter, MAX_SUBJECT_LEN};
+
+/// Longest receipt: half of the default `max_payload` of NATS.
+pub const MAX_RECEIPT_LEN: usize = 512 * 1024;
+
+const MAX_STATEMENT_LEN: usize = statement::max_len::<Commitment>();
+/// Longest encoded [`Excerpt`].
+pub(crate) const MAX_EXCERPT_LEN: usize = 2 + MAX_STATEMENT_LEN + MAX_BLOCK_LEN + MAX_PATH_LEN;
+
+/// Why bytes are not a valid receipt.
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+pub enum ReceiptError {
+    /// They do not follow the layout.
+    #[error("receipt {0}")]
+    Decode(#[from] DecodeError),
+    /// The statement is malformed or its signature is wrong.
+    #[error("receipt {0}")]
+    Statement(#[from] StatementError),
+    /// The blocks are not the ones that were signed.
+    #[error("receipt lists numbers that its signer did not sign")]
+    Root,
+}
+
+/// What the numbers of a receipt stand for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Source sequences. Only messages that the log lists and that match the filter are covered.
+    Messages(Filter),
+    /// Catalog entry numbers. Only `Put` entries are covered.
+    Objects,
+}
+
+/// Everything that a receipt states besides its numbers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The log's author.
+    pub author: PublicKey,
+    /// The log.
+    pub log: LogId,
+    /// Distinguishes the signer's subscriptions to one log.
+    pub subscription: u64,
+    /// A higher version replaces a lower one with the same [key](Receipt::key).
+    pub version: u64,
+    /// When it was signed, in milliseconds since the Unix epoch, by the signer's clock.
+    pub time: u64,
+    /// The last operation that the receipt is about. Without one it covers nothing.
+    pub head: Option<Head>,
+    /// What the numbers stand for.
+    pub scope: Scope,
+}
+
+/// The signed part of a receipt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Commitment {
+    claim: Claim,
+    root: merkle::Hash,
+}
+
+impl Statement for Commitment {
+    const CONTEXT: &'static str = "rhio receipt 1";
+    const MAX_LEN: usize = 2 * 32 + 3 * 8 + (1 + 8 + 32) + (1 + 2 + MAX_SUBJECT_LEN) + 32;
+
+    fn put(&self, out: &mut BytesMut) {
+        let claim = &self.claim;
+        out.put_slice(claim.author.as_bytes());
+        out.put_slice(claim.log.as_bytes());
+        out.put_u64(claim.subscription);
+        out.put_u64(claim.version);
+        out.put_u64(claim.time);
+        out.put_u8(claim.head.is_some().into());
+        if let Some(head) = claim.head {
+            out.put_u64(head.seq.0);
+            out.put_slice(head.hash.as_bytes());
+        }
+        match &claim.scope {
+            Scope::Messages(filter) => {
+                out.put_u8(Kind::Messages.byte());
+                put_string16(out, filter.as_str());
+            }
+            Scope::Objects => out.put_u8(Kind::Bucket.byte()),
+        }
+        out.put_slice(&self.root);
+    }
+
+    fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
+        let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
+        let log = LogId::from_bytes(reader.array32("log")?);
+        let (subscription, version, time) = (reader.u64("subscription")?, reader.u64("version")?, reader.u64("time")?);
+        let head = if field::flag(reader, "head flag")? {
+            let seq = OpSeq(reader.u64("head number")?);
+            Some(Head { seq, hash: OpHash::from_bytes(reader.array32("head hash")?) })
+        } else {
+            None
+        };
+        let scope = match Kind::read(reader, "kind")? {
+            Kind::Messages => {
+                let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
+                Scope::Messages(Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?)
+            }
+            Kind::Bucket => Scope::Objects,
+        };
+        let root = reader.array32("root")?;
+        if head.is_none() && root != merkle::Hash::default() {
+            return Err(DecodeError::Invalid("root"));
+        }
+        Ok(Self { claim: Claim { author, log, subscription, version, time, head, scope }, root })
+    }
+}
+
+fn read_statement(reader: &mut Decoder) -> Result<Signed<Commitment>, ReceiptError> {
+    Ok(Signed::read(field::bytes16(reader, MAX_STATEMENT_LEN, "statement")?)?)
+}
+
+/// A receipt with a valid signature. Clones share their memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    statement: Signed<Commitment>,
+    numbers: Arc<NumberSet>,
+    raw: Bytes,
+}
+
+impl Receipt {
+    /// Signs for `numbers`, less the highest ones if they do not fit [`MAX_RECEIPT_LEN`].
+    pub fn sign(key: &SigningKey, claim: Claim, numbers: NumberSet) -> Self {
+        Self::sign_within(key, claim, numbers, MAX_RECEIPT_LEN)
+    }
+
+    /// Signs for `numbers`, less the highest ones if they do not fit `max_len` bytes. The statement itself is never cut:
+    /// it takes about 260 bytes and the filter.
+    pub fn sign_within(key: &SigningKey, claim: Claim, mut numbers: NumberSet, max_len: usize) -> Self {
+        let filter_len = match &claim.scope {
+            Scope::Messages(filter) => filter.as_str().len(),
+            Scope::Objects => 0,
+        };
+        let overhead = 2 + MAX_STATEMENT_LEN - MAX_SUBJECT_LEN + filter_len;
+        numbers.truncate(claim.head.map_or(0, |_| max_len.min(MAX_RECEIPT_LEN).saturating_sub(overhead)));
+        let statement = Signed::sign(key, Commitment { claim, root: merkle::root(numbers.leaves()) });
+        let mut raw = BytesMut::new();
+        field::put_bytes16(&mut raw, statement.raw());
+        numbers.put(&mut raw);
+        Self { statement, numbers: Arc::new(numbers), raw: raw.freeze() }
+    }
+
+    /// Reads a receipt and verifies it.
+    ///
+    /// # Errors
+    /// When it is malformed, too long, or not what its signer signed.
+    pub fn decode(raw: Bytes) -> Result<Self, ReceiptError> {
+        field::bounded(raw.len() as u64, MAX_RECEIPT_LEN, "length")?;
+        let mut reader = Decoder::new(raw.clone());
+        let statement = read_statement(&mut reader)?;
+        let numbers = NumberSet::read(&mut reader)?;
+        if merkle::root(numbers.leaves()) != statement.said().root {
+            return Err(ReceiptError::Root);
+        }
+        Ok(Self { statement, numbers: Arc::new(numbers), raw })
+    }
+
+    /// The bytes to store and send.
+    pub fn encode(&self) -> Bytes {
+        self.raw.clone()
+    }
+
+    /// The node that signed it.
+    pub fn signer(&self) -> PublicKey {
+        self.statement.by()
+    }
+
+    /// What it states besides its numbers.
+    pub fn claim(&self) -> &Claim {
+        &self.statement.said().claim
+    }
+
+    /// The source sequences or catalog entry numbers that it was signed for.
+    pub fn numbers(&self) -> &NumberSet {
+        &self.numbers
+    }
+
+    /// Signer, log and subscription. Of the receipts with one key, only the highest version counts.
+    pub fn key(&self) -> (PublicKey, LogId, u64) {
+        (self.signer(), self.claim().log, self.claim().subscription)
+    }
+
+    /// Whether it is a later version of `other`.
+    pub fn replaces(&self, other: &Self) -> bool {
+        self.key() == other.key() && self.claim().version > other.claim().version
+    }
+
+    /// Whether it covers a `Put` entry that the log lists up to the receipt's head.
+    pub fn covers_entry(&self, entry: u64) -> bool {
+        self.claim().scope == Scope::Objects && self.numbers.contains(entry)
+    }
+
+    /// Whether it covers a message that the log lists up to the receipt's head.
+    pub fn covers_message(&self, sequence: SourceSeq, subject: &[u8]) -> bool {
+        matches!(&self.claim().scope, Scope::Messages(filter) if filter.matches(subject))
+            && self.numbers.contains(sequence.0)
+    }
+
+    /// The part that shows one number, if the receipt has it.
+    pub(crate) fn excerpt(&self, number: u64) -> Option<Excerpt> {
+        let (index, block) = self.numbers.block_with(number)?;
+        let path = Path::new(self.numbers.leaves(), index);
+        Some(Excerpt { statement: self.statement.clone(), block: block.clone(), path })
+    }
+}
+
+/// A receipt's verified statement with one of its blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Excerpt {
+    statement: Signed<Commitment>,
+    block: Block,
+    path: Path,
+}
+
+impl Excerpt {
+    pub(crate) fn signer(&self) -> PublicKey {
+        self.statement.by()
+    }
+
+    pub(crate) fn claim(&self) -> &Claim {
+        &self.statement.said().claim
+    }
+
+    pub(crate) fn contains(&self, number: u64) -> bool {
+        self.block.contains(number)
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        field::put_bytes16(out, self.statement.raw());
+        out.put_slice(&self.block.encode());
+        self.path.put(out);
+    }
+
+    pub(crate) fn read(reader: &mut Decoder) -> Result<Self, ReceiptError> {
+        let (statement, block, path) = (read_statement(reader)?, Block::read(reader)?, Path::read(reader)?);
+        if path.root(block.hash()) != statement.said().root {
+            return Err(ReceiptError::Root);
+        }
+        Ok(Self { statement, block, path })
+    }
+}

@@ -1,0 +1,7 @@
+//! Selects the node that serves a log or an object: its author or a replica.
+
+pub mod balancer;
+pub mod fan_out;
+pub mod providers;
+#[cfg(feature = "unstable")]
+pub mod redirect;

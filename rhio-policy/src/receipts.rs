@@ -1,7 +1,0 @@
-//! What a subscriber may sign for, and when a wait is satisfied. When in doubt, both say less.
-
-pub mod coverage;
-pub mod messages;
-pub mod missing;
-pub mod objects;
-pub mod ranges;
