@@ -12,13 +12,9 @@ help: ## This list
 servers: ## Installs the servers that tests and the demo need into .servers
 	@scripts/servers
 
-.PHONY: demo-servers
-demo-servers:
-	@scripts/servers demo
-
 .PHONY: minio
 minio:
-	@scripts/servers minio
+	@scripts/servers minio versitygw
 
 # MINIO=1 is another way to say test-all.
 .PHONY: test
@@ -52,10 +48,11 @@ test-compat: ## Runs only the tests beside released versions, and cargo-semver-c
 .PHONY: state-fixtures
 state-fixtures: servers ## Records rhio/tests/fixtures/state again with the released versions
 	@scripts/released
+	@scripts/servers versitygw
 	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
 	@RHIO_TEST_WRITE_FIXTURES=1 scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
 
-# T is a part of the name, such as T=random or T=power_cut::readers. MINIO=1 installs MinIO first.
+# T is a part of the name, such as T=random or T=power_cut::readers. MINIO=1 installs MinIO and versitygw first.
 .PHONY: test-one
 test-one: servers $(if $(MINIO),minio) ## Runs the tests whose names contain T=name, ignored ones too, and shows their output
 	@scripts/nextest run --workspace --no-capture --run-ignored all --ignore-default-filter \
@@ -108,12 +105,12 @@ deny: ## Checks where dependencies come from, their licences and versions (ARGS=
 
 # Built without naming packages, as tests are, so that dependencies are compiled once for both.
 .PHONY: demo
-demo: demo-servers ## Two clusters on this machine, replicating until Ctrl-C (ONCE=1: ends by itself)
+demo: servers ## Two clusters on this machine, replicating until Ctrl-C (ONCE=1: ends by itself)
 	@$(CARGO) build --bin rhio --bin rhio-client --bin demo
 	@$(CARGO) run --quiet --bin demo -- $(if $(filter 1 yes true,$(ONCE)),--once)
 
 .PHONY: bench
-bench: demo-servers ## Measures speed beside NATS's own replication and rclone (ARGS=--quick, ARGS=--help)
+bench: servers ## Measures speed beside NATS's own replication and rclone (ARGS=--quick, ARGS=--help)
 	@scripts/servers rclone
 	@$(CARGO) build --release --bin rhio --bin bench
 	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet --release --bin bench -- $(ARGS)

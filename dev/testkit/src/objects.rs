@@ -92,7 +92,7 @@ impl ObjectServer {
             command.arg(data.map_or_else(|| folder.join("data"), Path::to_path_buf));
             command
         };
-        Self::spawn("versitygw", "RHIO_TEST_VERSITYGW", "`make servers` builds it", command).ready().await
+        Self::spawn("versitygw", "RHIO_TEST_VERSITYGW", EXTRA, command).ready().await
     }
 
     /// Starts a single Garage node.

@@ -61,6 +61,7 @@ fn retention(seconds: u64) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn an_object_that_must_not_be_changed_is_known_from_one_that_we_may_not_change() {
     let server = ObjectServer::versity(&[]).await;
     let theirs = testkit::Bucket::new(&server.endpoint(), "locked");

@@ -63,6 +63,7 @@ async fn versity_over_files() -> (TempDir, ObjectServer, S3Bucket) {
 
 /// versitygw has no ETag for a file that was not written through it.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_file_without_an_etag_is_versioned_by_size_and_time() {
     let (folder, _server, bucket) = versity_over_files().await;
     let (bucket, path) = (&bucket, folder.path().join("bucket/k"));
@@ -84,6 +85,7 @@ async fn a_file_without_an_etag_is_versioned_by_size_and_time() {
 
 /// Its continuation token is the last key, masked, which sorts after the keys that follow.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_page_that_ends_with_a_control_character_loses_no_key() {
     let (folder, _server, bucket) = versity_over_files().await;
     let mut names: Vec<_> = (0..999).map(|number| format!("a{number:03}")).collect();

@@ -183,6 +183,7 @@ async fn others_find_what_was_written_and_the_other_way_round() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn what_a_server_calls_an_object_may_prove_nothing() {
     for (options, checked) in [(&[][..], true), (&["--data-integrity-etag"][..], false)] {
         let server = ObjectServer::versity(options).await;

@@ -127,6 +127,7 @@ macro_rules! on_servers {
         }
         mod on_versity {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs versitygw: make test-all"]
             async fn $name() { super::$name(&$crate::setup::on_versity().await).await; })+
         }
         mod on_minio {

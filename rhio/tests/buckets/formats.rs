@@ -40,21 +40,25 @@ async fn catalogs_of_another_format_are_named_and_what_is_there_is_found_again()
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn state_written_by_f4e52a8_is_continued() {
     buckets::resume(&fixture("f4e52a8")).await;
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn state_written_by_1b73891_is_continued() {
     buckets::resume(&fixture("1b73891")).await;
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn state_written_by_30392df9_is_continued() {
     buckets::resume(&fixture("30392df9")).await;
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn the_collection_votes_receipts_pins_pause_and_peer_of_30392df9_are_continued() {
     features::resume(&fixture("30392df9")).await;
 }

@@ -21,6 +21,7 @@ macro_rules! between_servers {
         }
         mod versitygw_to_seaweedfs {
             $(#[tokio::test]
+            #[ignore = "needs versitygw: make test-all"]
             async fn $name() { super::$name(super::Kind::Versity, super::Kind::S3).await; })+
         }
     };

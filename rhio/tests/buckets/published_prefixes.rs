@@ -168,6 +168,7 @@ async fn a_prefix_may_end_within_a_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn narrowing_hides_the_old_epoch_and_deletes_nothing() {
     let (mut a, mut b, reader) = nodes(Kind::Versity, &[]).await;
     let endpoint = a.rhio.config.s3.as_ref().unwrap().endpoint.clone();

@@ -29,6 +29,7 @@ async fn wait_for_listings(proxy: &S3Proxy, count: usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn the_stored_bytes_arrive_from_a_provider_that_transcodes_gzip() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Versity).await;
     proxy.emulate(Provider::R2);
@@ -223,6 +224,7 @@ async fn the_lag_is_unknown_while_the_author_cannot_list() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn an_object_waits_for_its_tags_unless_they_are_unreadable_for_good() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Versity).await;
     a.rhio.allow_events(["s3_tags_unreadable", "object-unread"].map(LogEvent::code));
@@ -253,6 +255,7 @@ async fn an_object_waits_for_its_tags_unless_they_are_unreadable_for_good() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_key_with_control_characters_arrives_from_versitygw() {
     let (mut a, mut b) = pair_of(Kind::Versity, Kind::Versity, Some("follow")).await;
     let key = "\u{1b}[1mbold\u{1b}[0m";

@@ -429,6 +429,7 @@ async fn a_server_that_refuses_conditions_on_deletes_is_asked_without() {
 
 /// An app edits what came, and writes it back with all the metadata that it had, as many tools do.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn what_an_app_has_edited_is_the_apps_although_it_has_kept_our_notes() {
     // When a large object is written it is not known what the server will call it.
     for (destination, size) in [(Kind::S3, 1_000), (Kind::Versity, 1_000), (Kind::S3, 17 << 20)] {

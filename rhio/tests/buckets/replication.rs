@@ -127,6 +127,7 @@ async fn a_foreign_object_is_left_alone_in_a_folder() {
 
 /// Many servers copy although there is something already, whatever they are told.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_foreign_object_is_left_alone_where_the_author_has_copied_another_one() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, None).await;
     b.rhio.allow_event(LEFT_ALONE);

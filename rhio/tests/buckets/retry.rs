@@ -148,6 +148,7 @@ async fn a_passing_refusal_costs_no_metadata_or_tags() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_write_whose_response_is_lost_is_no_conflict() {
     let s3 = proxied(SOON).await;
     s3.proxy.set(once(is_put_of("k"), Fate::Mute));
@@ -164,6 +165,7 @@ async fn a_write_whose_response_is_lost_is_no_conflict() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn tags_and_content_survive_broken_responses() {
     let s3 = proxied(SOON).await;
     let bytes = content(1, 300_000);
@@ -179,6 +181,7 @@ async fn tags_and_content_survive_broken_responses() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn throttling_limits_the_requests_in_flight() {
     let s3 = proxied(SOON).await;
     s3.proxy.set(once(Asked::is_listing, Fate::refusal(503, "SlowDown")));
@@ -194,6 +197,7 @@ async fn throttling_limits_the_requests_in_flight() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_copy_and_a_completion_may_outlast_the_stall_timeout() {
     let stall = Duration::from_secs(2);
     let s3 = proxied(stall).await;

@@ -405,6 +405,7 @@ async fn of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(dest
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn of_two_keys_that_are_one_on_versitygw_the_plain_one_is_there() {
     of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(Kind::Versity).await;
 }
@@ -415,6 +416,7 @@ async fn of_two_keys_that_are_one_on_seaweedfs_the_plain_one_is_there() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_key_that_the_destination_refuses_is_not_missed_once_its_author_has_deleted_it() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, Some("follow")).await;
     b.rhio.allow_text("which a URL cannot address");

@@ -73,6 +73,7 @@ async fn objects_come_and_go_where_seaweedfs_keeps_versions() {
 
 /// It takes an object that was deleted for one that is there.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn objects_come_and_go_where_versitygw_keeps_versions() {
     objects_come_and_go_where_versions_are_kept(into(ObjectServer::versity_with_versions().await).await).await;
 }
@@ -141,6 +142,7 @@ async fn a_bucket_with_retention_that_wants_checksums_gets_objects_of_every_size
 
 /// Without versions nothing can take an object's place.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
     let (mut a, mut b, inbox) = into(ObjectServer::versity(&[]).await).await;
     b.rhio.allow_event("object-retained");

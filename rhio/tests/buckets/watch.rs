@@ -492,6 +492,7 @@ async fn a_notification_makes_it_look_at_once() {
 
 /// No listing tells of that.
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn tags_that_are_changed_alone_arrive_where_the_server_tells_of_it() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::S3).await;
     a.keep_in(ObjectServer::versity_telling(&a.nats.url(), "versity.events").await);

@@ -171,6 +171,7 @@ async fn a_streamed_put_spares_an_object_that_appears_where_conditions_are_ignor
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn check_names_an_unknown_storage_class() {
     let mut node = common::buckets::cluster("b", Kind::Versity).await;
     for (class, is_named) in [("STANDARD_1A", true), ("STANDARD_IA", false)] {

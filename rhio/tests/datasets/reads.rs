@@ -213,6 +213,7 @@ async fn reads_share_one_transfer_that_overtakes_a_backlog_and_ends_with_the_las
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_read_waits_for_a_provider_that_rehashes_the_object() {
     let [mut a, _, mut c] = sites(Kind::Versity, "100MB/s").await;
     let server = a.rhio.config.s3.clone().unwrap().endpoint;

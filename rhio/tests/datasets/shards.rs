@@ -172,6 +172,7 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed() {
     let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::Versity), ("c", Kind::Folder)]).await;
     let (old, stranger) = (Peer::up_to(Version::V1, &b).await, Peer::beside(&b).await);
@@ -267,6 +268,7 @@ async fn members_that_write_to_one_bucket_delete_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
 async fn an_object_that_was_adopted_before_the_shard_stays() {
     let kinds = [("a", Kind::Versity), ("b", Kind::Versity), ("c", Kind::Folder), ("d", Kind::Folder)];
     let [mut a, mut b, mut c, mut d] = group(kinds).await;

@@ -87,6 +87,7 @@ async fn killed_on(server: &ObjectServer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs versitygw: make test-all"]
 async fn the_subscriber_dies_in_mid_part_on_versitygw() {
     killed_on(&ObjectServer::versity(&[]).await).await;
 }
@@ -98,6 +99,7 @@ async fn the_subscriber_dies_in_mid_part_on_minio() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs versitygw: make test-all"]
 async fn the_subscriber_dies_in_mid_part_where_versions_prove_nothing() {
     killed_on(&ObjectServer::versity(&["--data-integrity-etag"]).await).await;
 }
