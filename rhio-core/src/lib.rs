@@ -1,4 +1,10 @@
-//! The part of rhio that decides: formats, rules and state machines, without IO, clock or randomness.
+//! rhio's formats, rules and state machines, without IO, clock or randomness.
+//!
+//! [`log`] has the signed formats and [`wire`] the frames between nodes. [`messages`] and [`objects`] decide what a publisher signs
+//! and what a subscriber writes. [`peers`] covers discovery and access, and [`sources`] selects the node to fetch from.
+//!
+//! The `unstable` feature adds the daemon's internals, which may change in any release.
+#![cfg_attr(not(feature = "unstable"), allow(dead_code, reason = "some state is read only by unstable items"))]
 #![forbid(unsafe_code)]
 
 pub mod budget;
