@@ -1,4 +1,4 @@
-//! Gathers the evidence from which [`rhio_identity`] recognises a stream with another `Created` time.
+//! Gathers the evidence from which [`rhio_core::messages::identity`] recognises a stream with another `Created` time.
 
 use bytes::Bytes;
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
