@@ -7,6 +7,10 @@
 #![cfg_attr(not(feature = "unstable"), allow(dead_code, reason = "some state is read only by unstable items"))]
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "unstable")]
+pub mod backoff;
+#[cfg(not(feature = "unstable"))]
+mod backoff;
 pub mod budget;
 pub mod codec;
 mod compat;

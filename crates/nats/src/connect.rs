@@ -15,6 +15,7 @@ pub use super::raw::connect::ConnectError;
 use async_nats::rustls;
 use async_nats::{Auth, AuthError, ClientError, ConnectErrorKind, ConnectOptions, Event, Server, ServerError};
 use data_encoding::BASE64URL_NOPAD;
+use rhio_core::backoff::Backoff;
 use rhio_core::secret::Secret;
 
 use super::raw::connection::Denied;
@@ -24,10 +25,8 @@ use super::raw::{auth, handshake, tls};
 use super::server_errors::ServerErrors;
 use super::settings::{Credentials, Endpoint, Nats, Tls, Transport};
 
-/// Longest wait between two attempts to reconnect.
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// The wait before the second round of attempts; it doubles from there.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+/// The backoff between rounds of attempts to reconnect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// A connection that lasted shorter than this does not count as success: the next attempt waits.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
 /// Idle time before each PING. The third interval without a reply ends the connection, after 7.5 s. That is before the raw
@@ -195,7 +194,7 @@ async fn log_in(credentials: Option<Credentials>, nonce: Vec<u8>) -> Result<Auth
 fn backoff(attempt: usize, servers: usize, after_short_life: bool) -> Duration {
     let round = attempt.saturating_sub(1) / servers.max(1) + usize::from(after_short_life);
     let Some(doublings) = round.checked_sub(1) else { return Duration::ZERO };
-    let wait = FIRST_BACKOFF.saturating_mul(1 << doublings.min(16)).min(MAX_BACKOFF);
+    let wait = BACKOFF.delay(u32::try_from(doublings).unwrap_or(u32::MAX));
     wait.mul_f64(0.5 + fastrand::f64() / 2.0)
 }
 

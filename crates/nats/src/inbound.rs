@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
@@ -18,9 +19,8 @@ use crate::raw::encode::Publish;
 use crate::raw::parse::Message;
 use crate::raw::servers::Servers;
 
-/// The backoff between attempts to connect. A connection that lasted the longest of them resets it.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The backoff between attempts to connect. A connection that outlasts the maximum resets it.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// How long a reply, or the confirmation of a subscription, waits for the connection.
 const WITHIN: Duration = Duration::from_secs(5);
 
@@ -151,7 +151,7 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self) {
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = BACKOFF.start();
         while !self.commands.is_closed() {
             match connect_with(&self.servers, "service", Needs { small_buffers: true, ..Needs::default() }).await {
                 Ok((writer, reader)) => {
@@ -159,8 +159,8 @@ impl Worker {
                     if let Err(error) = self.serve(writer, reader).await {
                         debug!(%error, "NATS service connection closed; reconnecting");
                     }
-                    if since.elapsed() > MAX_BACKOFF {
-                        backoff = FIRST_BACKOFF;
+                    if since.elapsed() > BACKOFF.max {
+                        backoff.reset();
                     }
                 }
                 Err(error @ ConnectError::Crowded { .. }) => {
@@ -176,8 +176,7 @@ impl Worker {
                 // The client's own connection reports outages.
                 Err(error) => debug!(%error, "failed to connect the NATS service; retrying"),
             }
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            sleep(backoff.next_delay()).await;
         }
     }
 

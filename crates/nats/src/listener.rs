@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use tokio::time::sleep;
 
 use super::raw::connect::{ConnectError, connect};
@@ -13,10 +14,8 @@ use super::raw::parse::Message;
 use super::raw::servers::Servers;
 use super::settings::Nats;
 
-/// The pause between two attempts to connect again; it doubles up to [`LONGEST`].
-const FIRST: Duration = Duration::from_millis(100);
-/// The longest pause.
-const LONGEST: Duration = Duration::from_secs(5);
+/// The backoff between attempts to reconnect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// What a listener learns.
 #[derive(Debug)]
@@ -51,14 +50,13 @@ impl Listener {
     /// # Errors
     /// When the server forbids the subject, or refuses our credentials.
     pub async fn next(&mut self) -> Result<Heard, AskError> {
-        let mut pause = FIRST;
+        let mut backoff = BACKOFF.start();
         loop {
             let Some((_, reader)) = &mut self.connection else {
                 match listen(&self.servers, &self.filter).await {
                     Ok(connection) => self.connection = Some(connection),
                     Err(AskError::Lost(_) | AskError::Connect(ConnectError::Unreachable { .. })) => {
-                        sleep(pause).await;
-                        pause = (pause * 2).min(LONGEST);
+                        sleep(backoff.next_delay()).await;
                     }
                     Err(error) => return Err(error),
                 }

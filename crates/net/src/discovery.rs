@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
+use rhio_core::backoff::Backoff;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
@@ -65,7 +66,7 @@ impl Said {
 
     /// The pause after saying something else now: twice as long as the last one, unless that was over long ago.
     fn next_pause(&self) -> Duration {
-        if self.at.elapsed() > 2 * MAX_PAUSE { LOOK } else { (2 * self.pause).min(MAX_PAUSE) }
+        if self.at.elapsed() > 2 * MAX_PAUSE { LOOK } else { Backoff::new(LOOK, MAX_PAUSE).after(self.pause) }
     }
 }
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use iroh::{Endpoint, RelayConfig, RelayUrl, RelayUrlParseError};
+use rhio_core::backoff::Backoff;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-/// How long a relay may be away before all of them are looked at; and the longest wait until that is done again.
-const AWAY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// How long this node may be without a relay before all relays are probed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 
 /// A relay can't be used.
 #[derive(Debug, Error)]
@@ -48,19 +49,19 @@ pub(crate) fn parse_url(text: &str) -> Result<RelayUrl, RelayUrlParseError> {
 /// itself, but looks at all relays only every few minutes.
 pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: CancellationToken) {
     let keeping = async {
-        let (mut wait, mut is_told) = (AWAY.0, false);
+        let (mut wait, mut has_warned) = (BACKOFF.min, false);
         loop {
             if tokio::time::timeout(wait, endpoint.online()).await.is_ok() {
-                if std::mem::take(&mut is_told) {
+                if std::mem::take(&mut has_warned) {
                     tracing::info!(code = "relay_reconnected", "reconnected to a relay");
                 }
-                wait = AWAY.0;
-                tokio::time::sleep(AWAY.0).await;
+                wait = BACKOFF.min;
+                tokio::time::sleep(BACKOFF.min).await;
                 continue;
             }
-            // One that was started anew is back sooner.
-            if wait >= 4 * AWAY.0 {
-                is_told = true;
+            // A relay that only restarts is back sooner.
+            if wait >= 4 * BACKOFF.min {
+                has_warned = true;
                 let relays: Vec<_> = relays.iter().map(ToString::to_string).collect();
                 let relays = relays.join(", ");
                 tracing::warn!(
@@ -69,11 +70,11 @@ pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: Ca
                     "cannot connect to any relay; retrying; check that one is running and allows this node's public key"
                 );
             }
-            // It looks at all when the list changes, and takes this for a change.
+            // iroh probes all relays when the list changes, and this counts as a change.
             if let Some(relay) = relays.first() {
                 endpoint.insert_relay(relay.clone(), Arc::new(RelayConfig::from(relay.clone()))).await;
             }
-            wait = (wait * 2).min(AWAY.1);
+            wait = BACKOFF.after(wait);
         }
     };
     stop.run_until_cancelled(keeping).await;

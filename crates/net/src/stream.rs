@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use iroh::endpoint::{ReadError, ReadExactError, RecvStream, SendStream, VarInt, WriteError};
+use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::codec::DecodeError;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};
 use thiserror::Error;
@@ -26,8 +27,8 @@ const STEP: usize = 16 * 1024;
 const PIECE: usize = 256 * 1024;
 /// Questions, and words about how far a log has come, go before everything else.
 const CONTROL: i32 = 2;
-/// After a batch that could not be made smaller, so many are sent as they are; then twice as many, up to the second number.
-const UNPACKED: (u32, u32) = (4, 256);
+/// How many batches skip compression after one that did not shrink.
+const COMPRESSION_BACKOFF: Backoff<u32> = Backoff::new(4, 256);
 /// What is read at once; memory for a frame grows with what arrives, not with what its header promises.
 const CHUNK: usize = 256 * 1024;
 /// Memory that a frame's header alone may claim; an ordinary batch fits.
@@ -275,8 +276,9 @@ pub struct FrameWriter {
     /// Its connection's, for those who are to wait for their turn.
     flow: Option<Arc<Flow>>,
     priority: AtomicI32,
-    /// Batches to send as they are before another is made smaller, and how many it were the last time.
-    unpacked: (u32, u32),
+    /// Batches to send uncompressed before the next attempt.
+    skip_compression: u32,
+    compression_backoff: Delays<u32>,
     compact: Option<Box<compact::Encoder>>,
     written: u64,
 }
@@ -298,7 +300,8 @@ impl FrameWriter {
             broken: false,
             flow: None,
             priority: AtomicI32::new(0),
-            unpacked: (0, UNPACKED.0),
+            skip_compression: 0,
+            compression_backoff: COMPRESSION_BACKOFF.start(),
             compact: None,
             written: 0,
         }
@@ -394,17 +397,16 @@ impl FrameWriter {
 
     fn pack(&mut self, frame: Bytes) -> Bytes {
         let Some(effort) = self.flow.as_ref().and_then(|flow| flow.effort()) else { return frame };
-        let (left, last) = self.unpacked;
-        if left > 0 {
-            self.unpacked.0 -= 1;
+        if self.skip_compression > 0 {
+            self.skip_compression -= 1;
             return frame;
         }
         if let Some(packed) = packed::pack(&frame, effort) {
-            self.unpacked = (0, UNPACKED.0);
+            self.compression_backoff.reset();
             return packed;
         }
         if packed::is_worth_a_try(&frame) {
-            self.unpacked = (last, (last * 2).min(UNPACKED.1));
+            self.skip_compression = self.compression_backoff.next_delay();
         }
         frame
     }

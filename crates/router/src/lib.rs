@@ -38,7 +38,7 @@ pub use router::{
     Status, SubscriptionStatus,
 };
 pub use router::{PeerHandler, PeerRequestError, PeerRequests};
-pub use runtime::supervisor::{MAX_BACKOFF, backoff};
+pub use runtime::supervisor::backoff;
 pub use status::command_error::CommandError;
 pub use status::diagnostic::{Diagnostic, ErrorCode};
 pub use status::{Count, Lag, LastError, LogEnd, Rejection, Report, State, metrics::Metrics, traces};

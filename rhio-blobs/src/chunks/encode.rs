@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use rhio_core::backoff::Backoff;
 use rhio_core::wire::packed::Effort;
 use tokio::sync::Semaphore;
 use zstd::bulk::Compressor;
@@ -50,7 +51,7 @@ impl Encoder {
         }
         let compressed = self.try_compress(raw.slice(HEADER_LEN..), effort).await;
         self.is_compressing = compressed.is_some();
-        self.backoff = if self.is_compressing { 0 } else { (self.backoff * 2).clamp(1, MAX_BACKOFF) };
+        self.backoff = if self.is_compressing { 0 } else { Backoff::new(1, MAX_BACKOFF).after(self.backoff) };
         self.skip = self.backoff;
         compressed.unwrap_or(raw)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rhio_core::backoff::Delays;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
@@ -107,13 +108,13 @@ async fn open_client(config: &config::Nats) -> Result<Client, ConnectError> {
 struct Retry<'a> {
     checks: &'a Checks,
     subject: Subject,
-    backoff: Box<dyn Iterator<Item = Duration> + Send>,
+    backoff: Delays,
     logged: Option<(String, Instant)>,
 }
 
 impl<'a> Retry<'a> {
     fn new(checks: &'a Checks, subject: Subject) -> Self {
-        Self { checks, subject, backoff: Box::new(rhio_router::backoff()), logged: None }
+        Self { checks, subject, backoff: rhio_router::backoff(), logged: None }
     }
 
     async fn after(&mut self, diagnostic: Diagnostic, words: String) {
@@ -125,6 +126,6 @@ impl<'a> Retry<'a> {
             self.logged = Some((words, Instant::now()));
         }
         self.checks.note(&self.subject, Err(diagnostic));
-        tokio::time::sleep(self.backoff.next().unwrap_or(rhio_router::MAX_BACKOFF)).await;
+        tokio::time::sleep(self.backoff.next_delay()).await;
     }
 }

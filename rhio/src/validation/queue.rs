@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::id::BlobHash;
 use tokio::time::Instant;
 
@@ -38,16 +39,16 @@ pub enum Outcome {
 }
 
 #[derive(Debug)]
-struct Backoff {
+struct RetryState {
     failures: u32,
     due: Instant,
     error: Option<String>,
 }
 
-impl Backoff {
+impl RetryState {
     fn after(previous: Option<Self>, error: Option<String>, max: Duration, now: Instant) -> Self {
         let (failures, earlier) = previous.map_or((0, None), |previous| (previous.failures, previous.error));
-        let delay = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(failures)).min(max);
+        let delay = Backoff::new(MIN_BACKOFF, max).delay(failures);
         Self { failures: failures.saturating_add(1), due: now + delay, error: error.or(earlier) }
     }
 }
@@ -58,8 +59,8 @@ pub struct Queue {
     is_waiting: HashSet<BlobHash>,
     /// With whether the hash was offered again meanwhile.
     in_flight: HashMap<BlobHash, bool>,
-    failed: BTreeMap<BlobHash, Backoff>,
-    outage: Option<Backoff>,
+    failed: BTreeMap<BlobHash, RetryState>,
+    outage: Option<RetryState>,
     scan_due: Option<Instant>,
 }
 
@@ -138,7 +139,7 @@ impl Queue {
             Outcome::Unreachable(error) => {
                 // Requests that were in flight together count as one failure.
                 if self.outage.as_ref().is_none_or(|outage| outage.due <= now) {
-                    self.outage = Some(Backoff::after(self.outage.take(), Some(error), MAX_OUTAGE_BACKOFF, now));
+                    self.outage = Some(RetryState::after(self.outage.take(), Some(error), MAX_OUTAGE_BACKOFF, now));
                 }
                 if self.failed.contains_key(&hash) {
                     self.fail(hash, None, now);
@@ -193,7 +194,7 @@ impl Queue {
     fn fail(&mut self, hash: BlobHash, error: Option<String>, now: Instant) {
         let previous = self.failed.remove(&hash);
         if self.failed.len() < MAX_FAILED {
-            self.failed.insert(hash, Backoff::after(previous, error, MAX_BACKOFF, now));
+            self.failed.insert(hash, RetryState::after(previous, error, MAX_BACKOFF, now));
         } else {
             self.request_scan(now + OVERFLOW_BACKOFF);
         }

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use p2panda_core::SigningKey;
+use rhio_core::backoff::Backoff;
 use rhio_crdt::Seen;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -50,8 +51,7 @@ use crate::request::{Barrier, QueuedRead, Request};
 use crate::spec::Resolved;
 use crate::status::{Failure, Recovery, State};
 
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(3);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(3));
 /// How often the streams are checked for loss and the KV bucket for foreign writes.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a hold checks whether it can end.
@@ -110,7 +110,7 @@ struct Worker {
 
 impl Worker {
     async fn supervise(&mut self) {
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = BACKOFF.min;
         loop {
             let opening = Session::open(&self.collection, &mut self.spec, &mut self.carryover);
             let Some(opened) = self.stop.run_until_cancelled(opening).await else { return };
@@ -133,7 +133,7 @@ impl Worker {
             if let Fault::Index(reason) = &fault {
                 self.carryover.damage = Some(reason.clone());
             }
-            backoff = if was_ready { MIN_BACKOFF } else { MAX_BACKOFF.min(backoff * 2) };
+            backoff = if was_ready { BACKOFF.min } else { BACKOFF.after(backoff) };
             self.report(&fault, was_ready);
             let jittered = backoff.mul_f64(0.75 + fastrand::f64() / 4.0);
             if self.stop.run_until_cancelled(sleep(jittered)).await.is_none() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rhio_core::backoff::Backoff;
 use rhio_core::codec::put_decimal;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -26,8 +27,9 @@ const WINDOW: usize = 1024;
 const WINDOW_BYTES: usize = 8 << 20;
 /// The first and last delay before messages that the server dropped are sent again. A new stream's subjects take a moment
 /// to reach other servers.
-const MIN_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_millis(320);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(320));
+/// How often they are sent again before the write fails.
+const MAX_RETRIES: u32 = 6;
 /// How long a previous writer's connection may stay before it is flooded.
 const FLOOD_DELAY: Duration = Duration::from_secs(1);
 /// The same after a failover, where the standby's eviction closes it.
@@ -144,19 +146,19 @@ async fn pipeline(
     puts: &[Put<'_>],
 ) -> Result<Vec<Result<u64, Rejection>>, Error> {
     let mut items: Vec<_> = puts.iter().map(|put| Item { put, result: None }).collect();
-    let mut backoff = MIN_BACKOFF;
+    let mut retries = 0;
     while items.iter().any(|item| item.result.is_none()) {
         check(lease)?;
         let pending = items.iter_mut().filter(|item| item.result.is_none());
         let Some(dropped) = Round::new(exchange, pending.collect()).run(*window).await? else { continue };
-        if backoff > MAX_BACKOFF {
+        if retries == MAX_RETRIES {
             return Err(dropped);
         }
         if dropped.fault() == ServerFault::Overrun {
             *window = (*window / 4).max(1);
         }
-        sleep(backoff).await;
-        backoff *= 2;
+        sleep(BACKOFF.delay(retries)).await;
+        retries += 1;
     }
     *window = (*window + *window / 16 + 1).min(WINDOW);
     Ok(items.into_iter().filter_map(|item| item.result).collect())

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::budget::Budget;
 use rhio_core::messages::publisher::ingest::sharing::MIN_PUBLICATIONS;
 use tokio::sync::mpsc;
@@ -30,8 +31,7 @@ use mailbox::{Backpressure, Mail, Mailbox};
 /// Bytes that the groups of all streams collect for one round. As many again may wait in mailboxes.
 const ROUND_BYTES: usize = 8 << 20;
 /// How long a publication reads alone before it offers its reader again.
-const MIN_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 
 /// The shared consumers of a node, by stream name.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ pub(super) struct Member {
     /// `None` while the group reads for it.
     own: Option<Box<StreamReader>>,
     retry: Pin<Box<Sleep>>,
-    backoff: Duration,
+    backoff: Delays,
     /// Messages that wait, as last reported.
     pending: u64,
 }
@@ -116,9 +116,9 @@ impl Member {
     fn new(readers: &SharedReaders, source: SourceStream, publications: usize, own: Box<StreamReader>) -> Self {
         let group = readers.group(&source.name);
         let mailbox = Arc::new(Mailbox::new(Arc::clone(&group.backpressure)));
-        let (pending, retry) = (own.left(), Box::pin(sleep(MIN_BACKOFF)));
+        let (pending, retry) = (own.left(), Box::pin(sleep(BACKOFF.min)));
         let mut member =
-            Self { source, publications, group, mailbox, own: Some(own), retry, backoff: MIN_BACKOFF, pending };
+            Self { source, publications, group, mailbox, own: Some(own), retry, backoff: BACKOFF.start(), pending };
         member.offer();
         member
     }
@@ -152,8 +152,7 @@ impl Member {
                     return Ok(Some(delivered));
                 }
                 Mail::Reader(own) => {
-                    self.retry.as_mut().reset(Instant::now() + self.backoff);
-                    self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+                    self.retry.as_mut().reset(Instant::now() + self.backoff.next_delay());
                     (self.pending, self.own) = (own.left(), Some(own));
                     return Ok(None);
                 }

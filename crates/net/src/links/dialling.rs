@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use tokio::time::Instant;
@@ -17,14 +18,14 @@ use crate::stream::close;
 
 use super::{Links, Purpose, REPEAT, path_probe};
 
-/// The first wait between attempts to dial. A connection that lasts for less does not count as success.
-const SOON: Duration = Duration::from_millis(200);
-/// The longest one.
-const LATER: Duration = Duration::from_secs(5);
-/// The longest one for company. Whoever comes back dials by itself.
-const COMPANY_LATER: Duration = Duration::from_secs(60);
-/// The wait after a node that is only company has refused this one.
-const REFUSED: Duration = Duration::from_secs(600);
+/// The first delay between dials.
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+/// The maximum delay. A connection that outlasts it resets the backoff.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The maximum for a discovery peer, which dials by itself when it returns.
+const MAX_DISCOVERY_BACKOFF: Duration = Duration::from_secs(60);
+/// The delay after a discovery peer has refused this node.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(600);
 /// The wait between dials during a failover.
 const FAILOVER_BACKOFF: Duration = Duration::from_millis(100);
 /// The same once dials keep failing.
@@ -33,19 +34,19 @@ const MAX_FAILOVER_BACKOFF: Duration = Duration::from_millis(500);
 const DOWN_AFTER: u32 = 3;
 
 impl Purpose {
-    fn longest(self) -> Duration {
+    fn backoff(self) -> Backoff {
         match self {
-            Self::Wanted | Self::Named => LATER,
-            Self::Company => COMPANY_LATER,
+            Self::Wanted | Self::Named => Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
+            Self::Company => Backoff::new(MIN_BACKOFF, MAX_DISCOVERY_BACKOFF),
         }
     }
 }
 
 impl Links {
-    /// Keeps a connection with a node, for ever: dials when there is none, with growing waits, and at once when other
+    /// Keeps a connection with a node, for ever: dials when there is none, with backoff, and at once when other
     /// addresses of it become known or a link with it is lost. One that is not wanted may have made the connection itself.
     pub(super) async fn keep(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
-        let mut wait = SOON;
+        let mut wait = MIN_BACKOFF;
         let mut logged: Option<Instant> = None;
         let mut failures: u32 = 0;
         loop {
@@ -96,12 +97,12 @@ impl Links {
                         Ended::Silent
                     }
                 };
-                if begun.elapsed() > LATER {
-                    wait = SOON;
+                if begun.elapsed() > MAX_BACKOFF {
+                    wait = MIN_BACKOFF;
                 }
                 is_rejected = matches!(ended, Ended::ByPeer(code) if code != CloseCode::Done);
                 if purpose == Purpose::Company && ended == Ended::ByPeer(CloseCode::Refused) {
-                    wait = REFUSED;
+                    wait = REFUSAL_BACKOFF;
                 }
             }
             if !is_rejected && self.recent_loss(&peer).is_some() {
@@ -110,9 +111,9 @@ impl Links {
             let jitter = Duration::from_millis(fastrand::u64(..=wait.as_millis() as u64 / 4));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.moved(&peer, &endpoints) => (wait, failures) = (SOON, 0),
-                () = self.next_loss(&peer, loss) => (wait, failures) = (SOON, 0),
-                () = tokio::time::sleep(wait + jitter) => wait = (wait * 2).min(purpose.longest()),
+                () = self.moved(&peer, &endpoints) => (wait, failures) = (MIN_BACKOFF, 0),
+                () = self.next_loss(&peer, loss) => (wait, failures) = (MIN_BACKOFF, 0),
+                () = tokio::time::sleep(wait + jitter) => wait = purpose.backoff().after(wait),
             }
         }
     }

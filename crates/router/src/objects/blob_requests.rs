@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use rhio_core::backoff::Backoff;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::Outgoing;
@@ -26,8 +27,8 @@ use crate::status::{Recent, summarize};
 const MAX_WISHES: (usize, usize) = (1_000, 4_000);
 /// Nodes that are remembered for having failed.
 const MAX_DOUBTED: usize = 64;
-/// The first and the longest wait before it is tried again, in milliseconds.
-const WAITS: (u64, u64) = (1_000, 300_000);
+/// The backoff between attempts, in milliseconds.
+const BACKOFF_MS: Backoff<u64> = Backoff::new(1_000, 300_000);
 /// Failed attempts, about 15 s of them, after which a blob that nobody has degrades health. A message often arrives before
 /// its author has hashed the object.
 const OVERDUE_TRIES: u32 = 5;
@@ -232,7 +233,7 @@ impl BlobRequests {
     pub fn again(&self, hash: &BlobHash, now_ms: u64) {
         let mut open = self.lock();
         let Some(open) = open.get_mut(hash) else { return };
-        let wait = WAITS.0.saturating_mul(1 << open.tries.min(20)).min(WAITS.1);
+        let wait = BACKOFF_MS.delay(open.tries);
         (open.running, open.due, open.tries) = (false, now_ms.saturating_add(wait), open.tries.saturating_add(1));
     }
 

@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 use super::reconciler::Reconciler;
 use super::roster::Roster;
 use crate::runtime::clock::now_millis;
-use crate::runtime::supervisor::{MAX_BACKOFF, backoff};
+use crate::runtime::supervisor::backoff;
 use crate::settings::Node;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
@@ -75,7 +75,8 @@ impl RosterStore {
 
     /// Loads the roster and keeps it in sync. A node that never had one sends no further requests.
     pub async fn run(&self) {
-        let (mut pauses, mut failures) = (backoff(), 0);
+        let mut backoff = backoff();
+        let mut failures = 0;
         loop {
             let outcome = self.sync().await;
             failures = if outcome.is_ok() { 0 } else { failures + 1 };
@@ -83,10 +84,10 @@ impl RosterStore {
             if failures > 0 {
                 // The stream may have been deleted. The next sync reports what still fails.
                 let _ = self.state.ensure().await;
-                tokio::time::sleep(pauses.next().unwrap_or(MAX_BACKOFF)).await;
+                tokio::time::sleep(backoff.next_delay()).await;
                 continue;
             }
-            pauses = backoff();
+            backoff.reset();
             if self.reconciler.with_roster(|roster| roster.version == 0) {
                 self.written.notified().await;
             }

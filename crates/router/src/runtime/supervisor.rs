@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBuilder};
+use rhio_core::backoff::{Backoff, Delays};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -34,12 +34,9 @@ const BACKGROUND_GRACE: Duration = Duration::from_secs(30);
 /// A background task. Boxing it here keeps callers from compiling the data path again.
 pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// See [`backoff`].
-pub type Backoff = <ExponentialBuilder as BackoffBuilder>::Backoff;
-
 /// Exponential backoff from 100 ms to 5 s, without a retry limit.
-pub fn backoff() -> Backoff {
-    ExponentialBuilder::new().with_min_delay(MIN_BACKOFF).with_max_delay(MAX_BACKOFF).without_max_times().build()
+pub fn backoff() -> Delays {
+    Backoff::new(MIN_BACKOFF, MAX_BACKOFF).start()
 }
 
 /// Retries a background operation until it succeeds, with delays up to `max_delay`. Short outages of NATS or a bucket are
@@ -49,19 +46,19 @@ where
     E: Display,
     F: Future<Output = Result<T, E>>,
 {
-    let (begun, mut told) = (Instant::now(), false);
-    let mut backoff =
-        ExponentialBuilder::new().with_min_delay(MIN_BACKOFF).with_max_delay(max_delay).without_max_times().build();
+    let begun = Instant::now();
+    let mut has_warned = false;
+    let mut backoff = Backoff::new(MIN_BACKOFF, max_delay).start();
     loop {
         match attempt().await {
             Ok(done) => return done,
-            Err(error) if !told && begun.elapsed() >= BACKGROUND_GRACE => {
-                told = true;
+            Err(error) if !has_warned && begun.elapsed() >= BACKGROUND_GRACE => {
+                has_warned = true;
                 warn!(code = "background_task_failed", %error, "{what}; retrying with backoff");
             }
             Err(error) => debug!(%error, "{what}; retrying with backoff"),
         }
-        tokio::time::sleep(backoff.next().unwrap_or(max_delay)).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
@@ -150,11 +147,16 @@ pub async fn run(mut worker: impl Worker) {
 }
 
 /// Computes the delay between attempts.
-#[derive(Default)]
 struct RetryPolicy {
-    backoff: Option<Backoff>,
+    backoff: Delays,
     /// How long the current transient failure has lasted.
-    passing: Duration,
+    transient_for: Duration,
+}
+
+impl Default for RetryPolicy {
+    fn default() -> Self {
+        Self { backoff: backoff(), transient_for: Duration::ZERO }
+    }
 }
 
 impl RetryPolicy {
@@ -163,17 +165,16 @@ impl RetryPolicy {
         if lasted > MAX_BACKOFF {
             *self = Self::default();
         }
-        let mut growing = || self.backoff.get_or_insert_with(backoff).next().unwrap_or(MAX_BACKOFF);
         match action {
             RetryAction::Immediately => (Duration::ZERO, None),
             RetryAction::Soon => (MIN_BACKOFF, None),
             RetryAction::Transient(diagnostic) => {
-                let pause = growing();
-                let before = self.passing;
-                self.passing += pause;
+                let pause = self.backoff.next_delay();
+                let before = self.transient_for;
+                self.transient_for += pause;
                 (pause, (before >= TRANSIENT_GRACE).then_some(diagnostic))
             }
-            RetryAction::Backoff(diagnostic) => (growing(), Some(diagnostic)),
+            RetryAction::Backoff(diagnostic) => (self.backoff.next_delay(), Some(diagnostic)),
             RetryAction::Yield(diagnostic) => (YIELD_DELAY, Some(diagnostic)),
         }
     }

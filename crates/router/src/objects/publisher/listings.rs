@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_blobs::bucket::{Bucket, BucketError, Change, Changes, Page};
+use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::polling::Polling;
 use tokio::time::Instant;
@@ -205,7 +206,7 @@ impl Listings {
         (self.state, self.has_failed) = (State::Idle, true);
         let mut delay = self.polling.min_delay().max(MIN_BACKOFF);
         if !self.cost.is_zero() {
-            delay = delay.max(delay.saturating_mul(1 << self.interruptions.min(16)).min(MAX_BACKOFF));
+            delay = delay.max(Backoff::new(delay, MAX_BACKOFF).delay(self.interruptions));
             self.interruptions += 1;
         }
         self.next = Instant::now() + delay;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use rhio_blobs::bucket::BucketError;
+use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::Shard;
@@ -182,7 +183,7 @@ impl<'a> Handover<'a> {
                 eviction::forget_absent(subscription).await;
             }
             let max = if self.pass.is_costly { MAX_BUCKET_BACKOFF } else { MAX_BACKOFF };
-            backoff = if self.pass.deleted > 0 { MIN_BACKOFF } else { (backoff * 2).min(max) };
+            backoff = if self.pass.deleted > 0 { MIN_BACKOFF } else { Backoff::new(MIN_BACKOFF, max).after(backoff) };
             tokio::select! {
                 () = sleep(backoff), if !is_done => {}
                 () = self.unblocked(), if !is_done => {

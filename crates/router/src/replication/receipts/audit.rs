@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::format::Receipt;
@@ -21,8 +22,7 @@ use crate::runtime::clock::now_micros;
 
 /// An audit may list millions of objects.
 pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3600);
-const MIN_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// What to check, in the author's names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -124,7 +124,8 @@ impl Auditor {
 }
 
 async fn audit(cx: &Context, node: PublicKey, request: &Request, grace: Instant, report: impl Fn(Progress)) {
-    let (mut backoff, mut has_failed) = (MIN_BACKOFF, false);
+    let mut backoff = BACKOFF.start();
+    let mut has_failed = false;
     cx.receipts.loaded().await;
     loop {
         let connection = match timeout_at(grace, cx.links.wait(&node)).await {
@@ -153,8 +154,7 @@ async fn audit(cx: &Context, node: PublicKey, request: &Request, grace: Instant,
             }
             Err(error) => report(Progress::Failed(error.to_string())),
         }
-        sleep(backoff).await;
-        backoff = MAX_BACKOFF.min(backoff * 2);
+        sleep(backoff.next_delay()).await;
     }
 }
 

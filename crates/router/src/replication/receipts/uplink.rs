@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::format::{Claim, NumberSet, Receipt};
 use rhio_net::connection::Connection;
@@ -26,8 +27,7 @@ const ROUTE_INTERVAL: Duration = Duration::from_secs(1);
 const METERED_INTERVAL: Duration = Duration::from_secs(10);
 /// How long after an audit its wait is assumed to last.
 const EXPEDITE_FOR: Duration = Duration::from_secs(300);
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 /// Keeps a stream open for each author and next hop.
 pub async fn run(cx: Arc<Context>) {
@@ -48,12 +48,12 @@ pub async fn run(cx: Arc<Context>) {
             () = board.next() => {}
             () = sleep(ROUTE_INTERVAL) => {}
         }
-        sleep(MIN_BACKOFF).await;
+        sleep(BACKOFF.min).await;
     }
 }
 
 async fn keep(cx: Arc<Context>, (author, peer): (PublicKey, PublicKey)) {
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF.start();
     loop {
         let connection = cx.links.wait(&peer).await;
         let started = Instant::now();
@@ -61,14 +61,13 @@ async fn keep(cx: Arc<Context>, (author, peer): (PublicKey, PublicKey)) {
             let Err(error) = session(&cx, (author, peer), &connection).await;
             debug!(%peer, %error, "receipt stream ended");
         }
-        if started.elapsed() > MAX_BACKOFF {
-            backoff = MIN_BACKOFF;
+        if started.elapsed() > BACKOFF.max {
+            backoff.reset();
         }
-        backoff = match timeout(backoff, connection.closed()).await {
-            Ok(_) => MIN_BACKOFF,
-            Err(_) => MAX_BACKOFF.min(backoff * 2),
-        };
-        sleep(MIN_BACKOFF).await;
+        if timeout(backoff.next_delay(), connection.closed()).await.is_ok() {
+            backoff.reset();
+        }
+        sleep(BACKOFF.min).await;
     }
 }
 

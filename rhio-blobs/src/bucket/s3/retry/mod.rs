@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 
 use limiter::{Limiter, Permit};
 pub(super) use policy::Cause;
-use policy::{Backoff, Budget};
+use policy::{Budget, RetryState};
 pub use stats::S3Stats;
 
 /// Least time between two warnings about one server.
@@ -35,7 +35,7 @@ impl Transient {
 /// The retries of one request so far.
 #[derive(Debug, Default)]
 pub(super) struct Retries {
-    backoff: Backoff,
+    backoff: RetryState,
     last: Option<Transient>,
 }
 

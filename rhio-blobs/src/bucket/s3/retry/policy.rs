@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
+
 /// Attempts per request, the first one included.
 const MAX_ATTEMPTS: u32 = 5;
 /// Upper bound of the first backoff. It doubles with every retry.
@@ -32,13 +34,13 @@ pub(in super::super) enum Cause {
 
 /// The retries of one request.
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct RetryState {
     retries: u32,
     waited: Duration,
     timed_out: bool,
 }
 
-impl Backoff {
+impl RetryState {
     pub(super) fn retries(&self) -> u32 {
         self.retries
     }
@@ -48,12 +50,13 @@ impl Backoff {
         if self.retries + 1 >= MAX_ATTEMPTS || cause == Cause::Timeout && self.timed_out {
             return None;
         }
-        let delay = match cause {
+        let first = match cause {
             // At least half, to outlast the limit of one write per key and second of GCS and R2.
             Cause::Throttled => THROTTLE_BACKOFF.mul_f64(0.5 + jitter / 2.0),
             _ => BASE_BACKOFF.mul_f64(jitter),
         };
-        let delay = (delay * (1 << self.retries)).max(retry_after.unwrap_or_default()).min(MAX_BACKOFF);
+        let delay = Backoff::new(first, MAX_BACKOFF).delay(self.retries);
+        let delay = delay.max(retry_after.unwrap_or_default()).min(MAX_BACKOFF);
         if self.waited + delay > MAX_TOTAL_BACKOFF {
             return None;
         }
@@ -91,7 +94,7 @@ mod tests {
     use super::*;
 
     fn delays(cause: Cause, retry_after: Option<u64>, jitter: f64) -> Vec<u128> {
-        let mut backoff = Backoff::default();
+        let mut backoff = RetryState::default();
         let next = || backoff.next(cause, retry_after.map(Duration::from_secs), jitter);
         std::iter::from_fn(next).map(|delay| delay.as_millis()).collect()
     }

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::Outgoing;
@@ -27,8 +28,8 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often the background task looks for work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest backoff between failed sweeps.
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// The backoff between failed sweeps.
+const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(60));
 /// How long probes may delay one operation.
 const PROBE_BUDGET: Duration = Duration::from_secs(2);
 /// Most metadata messages that are read at once.
@@ -72,7 +73,7 @@ impl Objects {
 
 /// Sweeps until that succeeds, and probes uploads when they are due.
 async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<Store>>) {
-    let mut backoff = POLL_INTERVAL;
+    let mut backoff = BACKOFF.start();
     loop {
         let mut store = match first.take() {
             Some(store) => store,
@@ -83,12 +84,11 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
             store.is_swept = store.check(outcome).is_some();
             if !store.is_swept {
                 drop(store);
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                sleep(backoff.next_delay()).await;
                 continue;
             }
             store.status.set_cleanup_failure(None);
-            backoff = POLL_INTERVAL;
+            backoff.reset();
         }
         let (due, prober) = (store.uploads.next_due(Instant::now()), Arc::clone(&store.prober));
         drop(store);

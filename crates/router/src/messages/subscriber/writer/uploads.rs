@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 /// Delay before the author is asked about an upload that has stopped without a gap in the log.
 const IDLE: Duration = Duration::from_secs(30);
 /// The backoff between probes of one upload.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
 /// Most uploads that are tracked. The sweep of the next session finds the others.
 pub(super) const MAX_UPLOADS: usize = 10_000;
 
@@ -50,7 +51,7 @@ impl Uploads {
     pub(super) fn add(&mut self, subject: &str, last: LastChunk, now: Instant) {
         if self.0.len() < MAX_UPLOADS || self.0.contains_key(subject) {
             let is_suspect = last.operation.is_none();
-            let due = now + if is_suspect { BACKOFF.0 } else { IDLE };
+            let due = now + if is_suspect { BACKOFF.min } else { IDLE };
             self.0.insert(subject.to_owned(), Upload { last, is_suspect, probes: 0, due });
         }
     }
@@ -68,7 +69,7 @@ impl Uploads {
     /// The source message with this number is missing.
     pub(super) fn note_gap(&mut self, missing: SourceSeq, now: Instant) {
         for upload in self.0.values_mut().filter(|upload| !upload.is_suspect && upload.last.position.seq < missing) {
-            (upload.is_suspect, upload.due) = (true, now + BACKOFF.0);
+            (upload.is_suspect, upload.due) = (true, now + BACKOFF.min);
         }
     }
 
@@ -84,7 +85,7 @@ impl Uploads {
 
     fn next(&mut self, now: Instant, is_wanted: impl Fn(&Upload) -> bool) -> Option<(String, LastChunk)> {
         let (subject, upload) = self.0.iter_mut().find(|(_, upload)| is_wanted(upload))?;
-        upload.due = now + BACKOFF.0.saturating_mul(2_u32.saturating_pow(upload.probes)).min(BACKOFF.1);
+        upload.due = now + BACKOFF.delay(upload.probes);
         upload.probes = upload.probes.saturating_add(1);
         Some((subject.clone(), upload.last))
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rhio_blobs::bucket::{Bucket, BucketError, Page};
+use rhio_core::backoff::Backoff;
 
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 pub(super) struct TableListing {
     /// Lists only the table.
@@ -43,7 +43,7 @@ impl TableListing {
         self.request = None;
         match &page {
             Ok(page) => self.token.clone_from(&page.next),
-            Err(_) => self.backoff = (self.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF),
+            Err(_) => self.backoff = BACKOFF.after(self.backoff),
         }
         page
     }
