@@ -33,6 +33,8 @@ pub mod sources;
 pub mod statement;
 pub mod subject;
 pub mod text;
+#[cfg(feature = "unstable")]
+pub mod throttle;
 pub mod wire;
 
 pub use compat::*;

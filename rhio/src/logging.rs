@@ -3,8 +3,8 @@
 mod escape;
 mod filter;
 mod panic;
+mod rate_limit;
 mod spans;
-mod sparing;
 
 use std::fmt;
 use std::io::IsTerminal;
@@ -19,8 +19,8 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use escape::{JsonEvents, TextEvents, TextFields};
 pub use panic::exit_on_panic;
+use rate_limit::RateLimitLayer;
 use spans::SpanFields;
-use sparing::Sparing;
 
 /// What is logged when nothing is set.
 pub const DEFAULT_LEVEL: &str = "INFO";
@@ -147,19 +147,19 @@ impl fmt::Display for LogFilter {
     }
 }
 
-/// Sends this process's log lines to standard error from now on. Of one that comes again and again, some are left out.
+/// Sends this process's log lines to standard error from now on. Each call site is rate-limited.
 ///
 /// # Errors
 /// When that was done before.
 pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
-    let sparing = Sparing::default();
+    let rate_limit = RateLimitLayer::default();
     let filter = filter::Reloadable::install(&directives(filter));
-    let registry = tracing_subscriber::registry().with(filter).with(sparing.clone());
+    let registry = tracing_subscriber::registry().with(filter).with(rate_limit.clone());
     // NO_COLOR by its own convention: any value but the empty one.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
     registry.with(output(format, colours, std::io::stderr)).try_init()?;
     // If the thread cannot start, rate-limited lines are dropped without a summary.
-    let _ = sparing.tell();
+    let _ = rate_limit.spawn_reporter();
     Ok(())
 }
 

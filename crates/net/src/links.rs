@@ -8,7 +8,6 @@ mod joining;
 mod negotiation;
 mod path_probe;
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -19,6 +18,7 @@ use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
+use rhio_core::throttle::Throttle;
 use rhio_core::wire::CloseCode;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -50,6 +50,13 @@ const TAKEN: Duration = Duration::from_secs(5);
 const HEAR: Duration = Duration::from_millis(10);
 /// How often a failing dial is logged.
 const REPEAT: Duration = Duration::from_secs(60);
+
+/// Repeated refusals with one peer and cause.
+#[derive(Debug)]
+struct RecentRefusal {
+    last: Instant,
+    log: Throttle<Instant>,
+}
 
 /// Whom this node knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -157,9 +164,8 @@ struct Inner {
     /// Locked only while nothing else waits for `live`, or after it.
     records: Mutex<PeerRecords>,
     counters: Arc<dyn Counters>,
-    /// Refusals in either direction, and when each was logged last.
-    /// When somebody turned somebody away: when that was told, and the last time.
-    refusals: Mutex<HashMap<(PublicKey, TurnedAway), (Instant, Instant)>>,
+    /// Recent refusals in either direction.
+    refusals: Mutex<HashMap<(PublicKey, TurnedAway), RecentRefusal>>,
     losses: Mutex<HashMap<PublicKey, failover::Loss>>,
     changed: watch::Sender<u64>,
     streams: mpsc::Sender<Incoming>,
@@ -383,30 +389,23 @@ impl Links {
     /// Whether a peer has refused this node lately.
     pub fn is_refused_by(&self, peer: &PublicKey) -> bool {
         let refusals = self.inner.refusals.lock();
-        refusals.get(&(*peer, TurnedAway::ByPeer)).is_some_and(|(_, last)| last.elapsed() < REPEAT)
+        refusals.get(&(*peer, TurnedAway::ByPeer)).is_some_and(|recent| recent.last.elapsed() < REPEAT)
     }
 
     /// Returns whether it is time to log it again.
     fn note_refusal(&self, peer: PublicKey, refusal: TurnedAway) -> bool {
         self.inner.counters.refused(refusal);
         let mut refusals = self.inner.refusals.lock();
-        refusals.retain(|_, (_, last)| last.elapsed() < REPEAT);
-        let (now, count) = (Instant::now(), refusals.len());
-        match refusals.entry((peer, refusal)) {
-            Entry::Occupied(mut known) => {
-                let (told, last) = known.get_mut();
-                *last = now;
-                let is_due = told.elapsed() >= REPEAT;
-                *told = if is_due { now } else { *told };
-                is_due
-            }
-            // Strangers can make any number of keys.
-            Entry::Vacant(_) if count >= MAX_LINKS => false,
-            Entry::Vacant(new) => {
-                new.insert((now, now));
-                true
-            }
+        refusals.retain(|_, recent| recent.last.elapsed() < REPEAT);
+        let key = (peer, refusal);
+        // Unknown peers can generate any number of keys.
+        if refusals.len() >= MAX_LINKS && !refusals.contains_key(&key) {
+            return false;
         }
+        let now = Instant::now();
+        let recent = refusals.entry(key).or_insert(RecentRefusal { last: now, log: Throttle::new(REPEAT) });
+        recent.last = now;
+        recent.log.allow(now)
     }
 
     fn read_directory(&self) -> parking_lot::RwLockReadGuard<'_, Directory> {

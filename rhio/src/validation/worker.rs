@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use rhio_core::id::BlobHash;
+use rhio_core::throttle::Throttle;
 use rhio_router::{CandidateCursor, Verdicts};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -111,7 +112,7 @@ async fn scan(validator: &Validator<'_>, progress: &Progress) -> Result<(), Stri
 }
 
 async fn dispatch(validator: &Validator<'_>, progress: &Progress) {
-    let (mut attempts, mut log) = (FuturesUnordered::new(), FailureLog::default());
+    let (mut attempts, mut log) = (FuturesUnordered::new(), FailureLog::new());
     loop {
         let due = {
             let (queue, now) = (&mut progress.lock().queue, Instant::now());
@@ -147,19 +148,22 @@ async fn at(due: Option<Instant>) {
     }
 }
 
-#[derive(Default)]
 struct FailureLog {
-    warned: Option<Instant>,
+    throttle: Throttle<Instant>,
     /// The last line is a warning.
     is_open: bool,
 }
 
 impl FailureLog {
+    fn new() -> Self {
+        Self { throttle: Throttle::new(WARN_INTERVAL), is_open: false }
+    }
+
     fn failed(&mut self, error: &str) {
-        if self.warned.is_some_and(|warned| warned.elapsed() < WARN_INTERVAL) {
+        if !self.throttle.allow(Instant::now()) {
             return debug!(error, "the validator gave no vote; retrying");
         }
-        *self = Self { warned: Some(Instant::now()), is_open: true };
+        self.is_open = true;
         warn!(code = "validator_failed", error, "the validator gave no vote; retrying");
     }
 

@@ -23,8 +23,6 @@ const MAX_BATCH_BYTES: usize = 2 << 20;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeouts in a row that end the session.
 const MAX_STALLS: usize = 8;
-/// How often rejections are logged.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A message of the delta stream.
 #[derive(Debug)]
@@ -199,8 +197,7 @@ impl Session {
 
     fn reject(&mut self, seq: u64, rejected: &Rejected) {
         let reason = format!("message {seq}: {}", rejected.reason);
-        if self.rejection_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            self.rejection_logged = Some(Instant::now());
+        if self.rejection_log.allow(Instant::now()) {
             let (collection, reason) = (self.collection.name(), format!("{reason}{}", rejected.detail));
             warn!(code = "collection_delta_rejected", collection, "rejected a message of the delta stream: {reason}");
         }

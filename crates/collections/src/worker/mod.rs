@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use p2panda_core::SigningKey;
 use rhio_core::backoff::Backoff;
+use rhio_core::throttle::Throttle;
 use rhio_crdt::Seen;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -81,7 +82,7 @@ pub(crate) async fn run(
         reads: VecDeque::new(),
         barriers: Vec::new(),
         stop: stop.clone(),
-        failure_logged: None,
+        failure_log: Throttle::new(LOG_INTERVAL),
         carryover: Carryover::default(),
     };
     let deadline = async {
@@ -104,7 +105,7 @@ struct Worker {
     reads: VecDeque<QueuedRead>,
     barriers: Vec<(Barrier, OwnedSemaphorePermit)>,
     stop: CancellationToken,
-    failure_logged: Option<Instant>,
+    failure_log: Throttle<Instant>,
     carryover: Carryover,
 }
 
@@ -145,8 +146,7 @@ impl Worker {
     /// A collection has failed only when it cannot reopen.
     fn report(&mut self, fault: &Fault, was_ready: bool) {
         let failure = Failure { message: fault.to_string(), fault: fault.server_fault() };
-        if self.failure_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            self.failure_logged = Some(Instant::now());
+        if self.failure_log.allow(Instant::now()) {
             let (collection, error) = (self.collection.name(), &failure.message);
             warn!(code = "collection_interrupted", collection, "collection interrupted: {error}; retrying");
         }

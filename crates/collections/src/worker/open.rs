@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use rhio_core::throttle::Throttle;
 use rhio_crdt::Definition;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -15,6 +17,9 @@ use crate::collection::Collection;
 use crate::spec::Resolved;
 use crate::status::{Recovery, State};
 use crate::store::{Op, Part, Rejection, Store, StoreError, StreamInfo};
+
+/// How often rejected deltas are logged.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the streams hold at the start.
 struct Found {
@@ -151,7 +156,7 @@ impl Session {
             blocked: None,
             flush_at: None,
             is_live: false,
-            rejection_logged: None,
+            rejection_log: Throttle::new(REJECTION_LOG_INTERVAL),
         };
         // Stores a new definition before anything is folded under it. If storage is full, the next flush stores it
         // with the horizon, before any state.

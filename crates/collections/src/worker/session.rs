@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rhio_core::throttle::Throttle;
 use rhio_crdt::Definition;
 use rhio_nats::fault::ServerFault;
 use tokio::time::{Instant, timeout};
@@ -71,7 +72,7 @@ pub(super) struct Session {
     pub(super) flush_at: Option<Instant>,
     /// False during the initial replay, whose changes the view may have already.
     pub(super) is_live: bool,
-    pub(super) rejection_logged: Option<Instant>,
+    pub(super) rejection_log: Throttle<Instant>,
 }
 
 impl Session {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use rhio_core::lease::{Decision, RENEW_INTERVAL, Record, Standby, VALIDITY};
+use rhio_core::throttle::Throttle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -172,15 +173,15 @@ impl Candidate {
     async fn stand_by(&mut self) -> (Lease, Instant) {
         // It runs beside the reads, because a frozen leader would hold it up.
         let mut probe = (self.last_term == 0).then(|| self.probe(Duration::ZERO));
-        let (mut reported, mut logged) = (None, None::<Instant>);
+        let mut reported = None;
+        let mut failure_log = Throttle::new(LOG_INTERVAL);
         loop {
             match self.try_acquire(&mut reported).await {
                 Ok(Some(acquired)) => return acquired,
                 Ok(None) => {}
                 Err(error) => {
-                    if logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
+                    if failure_log.allow(Instant::now()) {
                         warn!(code = "lease_unavailable", %error, "failed to read or write the lease; retrying");
-                        logged = Some(Instant::now());
                     }
                     self.publish_standing();
                     self.ensure_stream(&error).await;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rhio_core::text::without_digits;
+use rhio_core::throttle::Throttle;
 
 use super::eviction::Replica;
 use super::info::ServerInfo;
@@ -18,10 +19,10 @@ use crate::settings::{Credentials, Endpoint, Nats, Transport};
 
 /// Servers that are remembered beside those of the settings: one that is there is enough.
 const MAX_OTHERS: usize = 8;
-/// How often the same complaint is logged.
-const REPEAT: Duration = Duration::from_secs(60);
-/// Complaints that are told apart. They may name subjects, so there is no end to their variety.
-const MAX_COMPLAINTS: usize = 100;
+/// How often the same error is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of throttled errors. They may name subjects, so their variety is unbounded.
+const MAX_THROTTLES: usize = 100;
 
 /// The servers. What is set about them can be read here as in the settings.
 #[derive(Debug)]
@@ -33,8 +34,8 @@ pub struct Servers {
     others: Mutex<Vec<Endpoint>>,
     /// A server was found to want the TLS handshake first.
     tls_first: AtomicBool,
-    /// When each complaint was logged, and how many times it came since.
-    complaints: Mutex<HashMap<String, (Instant, u64)>>,
+    /// By error message, without its digits.
+    throttles: Mutex<HashMap<String, Throttle<Instant>>>,
     /// Set with high availability.
     pub(crate) replica: OnceLock<Replica>,
     /// The publications and subscriptions that poll their streams.
@@ -52,9 +53,9 @@ impl Deref for Servers {
 impl Servers {
     /// Those of the settings, which have said nothing yet.
     pub fn new(mut settings: Nats) -> Arc<Self> {
-        let (others, tls_first, complaints, pollers) = Default::default();
+        let (others, tls_first, throttles, pollers) = Default::default();
         let credentials = Mutex::new(settings.credentials.take());
-        Arc::new(Self { settings, credentials, others, tls_first, complaints, replica: OnceLock::new(), pollers })
+        Arc::new(Self { settings, credentials, others, tls_first, throttles, replica: OnceLock::new(), pollers })
     }
 
     /// The longest interval between two checks of an idle stream or connection.
@@ -112,35 +113,33 @@ impl Servers {
         self.others.lock().clone()
     }
 
-    /// Logs what a server has against us, when that is due. Not all of it is in the way of somebody who would tell.
-    pub fn complain(&self, words: &str) {
-        if let Some(again) = self.due(words) {
+    /// Logs a server error, throttled. Not every such error fails a request that would report it.
+    pub fn complain(&self, error: &str) {
+        if let Some(again) = self.due(error) {
             tracing::warn!(
                 code = "nats_server_error",
-                error = words,
+                error,
                 again,
                 "NATS server returned an error; check this user's permissions and the server's log"
             );
         }
     }
 
-    /// How many times a complaint came since it was logged, if it is to be logged now: each is once a minute.
-    pub fn due(&self, complaint: &str) -> Option<u64> {
-        // Each acknowledgement, say, has a subject of its own.
-        let kind = without_digits(complaint);
-        let mut complaints = self.complaints.lock();
-        let again = match complaints.get_mut(&kind) {
-            Some((at, again)) if at.elapsed() < REPEAT => {
-                *again += 1;
-                return None;
-            }
-            found => found.map_or(0, |(_, again)| *again),
-        };
-        if complaints.len() >= MAX_COMPLAINTS {
-            complaints.clear();
+    /// Counts an error. If it is to be logged, returns how often it was suppressed since it last was.
+    pub fn due(&self, error: &str) -> Option<u64> {
+        // Subjects may differ only in their numbers, as those of acknowledgements do.
+        let kind = without_digits(error);
+        let mut throttles = self.throttles.lock();
+        let is_full = throttles.len() >= MAX_THROTTLES;
+        let throttle = throttles.entry(kind.clone()).or_insert(Throttle::new(LOG_INTERVAL));
+        let suppressed = throttle.suppressed();
+        if !throttle.allow(Instant::now()) {
+            return None;
         }
-        complaints.insert(kind, (Instant::now(), 0));
-        Some(again)
+        if is_full {
+            throttles.retain(|other, _| *other == kind);
+        }
+        Some(suppressed)
     }
 }
 
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_complaint_is_due_once_in_a_while_whatever_numbers_it_has() {
+    fn errors_that_differ_only_in_digits_share_a_throttle() {
         let servers = Servers::new(Nats::default());
         assert_eq!(["a 1", "a 2", "b"].map(|words| servers.due(words)), [Some(0), None, Some(0)]);
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
+use rhio_core::throttle::Throttle;
 use rhio_core::wire::CloseCode;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +48,7 @@ impl Links {
     /// addresses of it become known or a link with it is lost. One that is not wanted may have made the connection itself.
     pub(super) async fn keep(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
         let mut wait = MIN_BACKOFF;
-        let mut logged: Option<Instant> = None;
+        let mut failure_log = Throttle::new(REPEAT);
         let mut failures: u32 = 0;
         loop {
             let endpoints = self.endpoints(&peer);
@@ -70,7 +71,7 @@ impl Links {
                     }
                     () = self.next_loss(&peer, loss), if urgency != Urgency::Failover => continue,
                     dialled = self.inner.network.dial_with(peer, &endpoints, urgency) => {
-                        self.note_dialled(peer, purpose, &endpoints, dialled, &mut logged)
+                        self.note_dialled(peer, purpose, &endpoints, dialled, &mut failure_log)
                     }
                 },
             };
@@ -125,11 +126,11 @@ impl Links {
         purpose: Purpose,
         endpoints: &[NodeEndpoint],
         dialled: Result<Connection, NetworkError>,
-        logged: &mut Option<Instant>,
+        failure_log: &mut Throttle<Instant>,
     ) -> Option<Connection> {
         let error = match dialled {
             Ok(connection) => {
-                *logged = None;
+                failure_log.reset();
                 self.register(peer, connection.clone(), true);
                 return Some(connection);
             }
@@ -140,7 +141,7 @@ impl Links {
         if matches!(error, NetworkError::Dial(_)) && self.recent_loss(&peer).is_some() {
             // A peer that is still shutting down aborts the handshake.
             debug!(peer = %peer, %error, "failed to reconnect to peer; retrying");
-        } else if logged.is_none_or(|at| at.elapsed() > REPEAT) {
+        } else if failure_log.allow(Instant::now()) {
             let addresses: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let addresses = addresses.join(", ");
             match purpose {
@@ -154,7 +155,6 @@ impl Links {
                 ),
                 _ => debug!(peer = %peer, addresses, %error, "failed to connect to peer; retrying"),
             }
-            *logged = Some(Instant::now());
         }
         None
     }

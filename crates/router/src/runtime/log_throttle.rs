@@ -5,26 +5,27 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
+use rhio_core::throttle::Throttle;
 
 /// The minimum time between equal log lines.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of remembered denials.
 const MAX_ENTRIES: usize = 1_000;
 
-/// When each denial was last logged.
+/// A throttle for each peer and request.
 #[derive(Debug, Default)]
-pub struct LogThrottle(Mutex<HashMap<(PublicKey, String), Instant>>);
+pub struct LogThrottle(Mutex<HashMap<(PublicKey, String), Throttle<Instant>>>);
 
 impl LogThrottle {
     /// Records a denial, and returns whether to log it.
     pub fn should_log(&self, peer: PublicKey, what: &str) -> bool {
-        let mut told = self.0.lock();
-        told.retain(|_, at| at.elapsed() < INTERVAL);
-        let key = (peer, what.to_owned());
-        if told.contains_key(&key) || told.len() >= MAX_ENTRIES {
+        let mut throttles = self.0.lock();
+        let now = Instant::now();
+        throttles.retain(|_, throttle| !throttle.is_expired(now));
+        if throttles.len() >= MAX_ENTRIES {
             return false;
         }
-        told.insert(key, Instant::now()).is_none()
+        throttles.entry((peer, what.to_owned())).or_insert(Throttle::new(INTERVAL)).allow(now)
     }
 }
 
@@ -33,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_thing_is_told_once() {
+    fn each_denial_is_logged_once() {
         let refused = LogThrottle::default();
         let peer = |fill| PublicKey::from(p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key());
         assert_eq!([1, 1, 2].map(|fill| refused.should_log(peer(fill), "s.>")), [true, false, true]);

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rhio_core::messages::subscriber::applier::Lost;
+use rhio_core::throttle::Throttle;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
 
@@ -14,9 +15,9 @@ use super::losses::{Absence, Losses, Unlogged, reasons};
 use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
 
 /// At most this many errors about single items are logged per [`REPEAT`].
-const MAX_LOGGED_ERRORS: u32 = 10;
+const MAX_LOGGED_ERRORS: u64 = 10;
 /// At most this many changes to waiting are logged per [`REPEAT`]. A flapping entry is reported once.
-const MAX_CHANGES: u32 = 5;
+const MAX_CHANGES: u64 = 5;
 /// How long an altered message degrades health after a subscriber last asked for it. Subscribers retry every few seconds.
 const ALTERED_WINDOW: Duration = Duration::from_secs(15);
 
@@ -55,19 +56,16 @@ struct Inner {
     cleanup_failure: Option<Diagnostic>,
     /// When the entry was created.
     made: Instant,
-    /// The start of the rate-limit window for errors, and their count in it.
-    troubles: Option<(Instant, u32)>,
-    /// The same for changes to waiting.
-    changes: Option<(Instant, u32)>,
+    /// Throttles errors about single items.
+    error_log: Throttle<Instant>,
+    /// Throttles changes to waiting.
+    change_log: Throttle<Instant>,
 }
 
 impl Inner {
     /// Counts a change to waiting. Returns whether the entry is flapping.
     fn is_flapping(&mut self) -> bool {
-        let (since, before) =
-            self.changes.filter(|(since, _)| since.elapsed() <= REPEAT).unwrap_or((Instant::now(), 0));
-        self.changes = Some((since, before + 1));
-        before >= MAX_CHANGES
+        !self.change_log.allow(Instant::now())
     }
 
     fn report(&self) -> Report {
@@ -128,13 +126,9 @@ impl Inner {
     fn record_error(&mut self, diagnostic: &Diagnostic) -> bool {
         let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
         self.note_error(diagnostic);
-        if self.troubles.is_none_or(|(since, _)| since.elapsed() > REPEAT) {
-            self.troubles = Some((Instant::now(), 0));
-            return true;
-        }
-        let Some((_, count)) = &mut self.troubles else { return true };
-        *count += u32::from(new);
-        new && *count < MAX_LOGGED_ERRORS
+        let now = Instant::now();
+        // A repeated error is logged only as the first of a window.
+        (new || self.error_log.is_expired(now)) && self.error_log.allow(now)
     }
 }
 
@@ -175,8 +169,8 @@ impl EntryStatus {
             is_repaired: false,
             cleanup_failure: None,
             made,
-            troubles: None,
-            changes: None,
+            error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, REPEAT),
+            change_log: Throttle::with_burst(MAX_CHANGES, REPEAT),
         };
         Self { id: id.into(), name: name.into(), span, inner: Arc::new(Mutex::new(inner)) }
     }
@@ -244,13 +238,13 @@ impl EntryStatus {
 
     /// Marks it active.
     pub fn active(&self) {
-        let (before, changes) = self.with(|inner| {
+        let (before, is_flapping) = self.with(|inner| {
             let before = std::mem::replace(&mut inner.report.state, State::Active);
-            (before, inner.changes.map_or(0, |(_, changes)| changes))
+            (before, inner.change_log.suppressed() > 0)
         });
         match before {
             State::Active | State::Paused => {}
-            State::Waiting(_) if changes > MAX_CHANGES => debug!(parent: self.span(), "replication is active"),
+            State::Waiting(_) if is_flapping => debug!(parent: self.span(), "replication is active"),
             State::Waiting(_) | State::Starting => {
                 info!(parent: self.span(), code = "replication_active", "replication is active")
             }

@@ -8,6 +8,7 @@ mod stats;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
+use rhio_core::throttle::Throttle;
 use tracing::{debug, warn};
 
 use limiter::{Limiter, Permit};
@@ -53,12 +54,23 @@ pub(super) struct Retrier {
     state: Mutex<State>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     stats: S3Stats,
     budget: Budget,
     succeeded_at: Option<Instant>,
-    warned_at: Option<Instant>,
+    warnings: Throttle<Instant>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self {
+            stats: S3Stats::default(),
+            budget: Budget::default(),
+            succeeded_at: None,
+            warnings: Throttle::new(WARNING_INTERVAL),
+        }
+    }
 }
 
 impl Retrier {
@@ -118,10 +130,9 @@ impl Retrier {
         state.budget.deposit(count);
         state.succeeded_at = Some(Instant::now());
         let Some(error) = retries.last().filter(|error| count > 1 || error.cause != Cause::Closed) else { return };
-        if state.warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+        if !state.warnings.allow(Instant::now()) {
             return;
         }
-        state.warned_at = Some(Instant::now());
         let total_retries = state.stats.retries;
         drop(state);
         warn!(
