@@ -26,6 +26,8 @@ pub mod objects;
 pub mod peers;
 #[cfg(feature = "unstable")]
 pub mod ranges;
+#[cfg(not(feature = "unstable"))]
+mod ranges;
 #[cfg(feature = "unstable")]
 pub mod receipts;
 pub mod secret;

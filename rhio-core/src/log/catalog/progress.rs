@@ -1,185 +1,145 @@
-//! Which entries of a catalog are settled: what a subscriber stores, so that after a restart only the others are looked
-//! at again.
+//! The completed entries of a catalog. A subscriber checkpoints them, and processes only the others after a restart.
 //!
 //! The encoding:
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | format version | u8, [`VERSION`] |
-//! | low: every entry below it is settled, it is not | varint |
+//! | low: the first incomplete entry | varint |
 //! | entries received, less low | varint |
 //! | range count, 0..=[`MAX_RANGES`] | varint |
-//! | per range of settled entries above low, in order: | |
+//! | per range of completed entries above low, in order: | |
 //! | entries between the end before it (or low) and its first, less one | varint |
 //! | its entries, less one | varint |
 //!
-//! An entry may be settled because a later one superseded it. So what a progress says holds only together with a log that
-//! has all the entries that were received by then, settled or not.
+//! An entry may be complete because a later one superseded it. A checkpoint is therefore valid only with a log that has
+//! all the entries received by then.
 //!
-//! The same without the version, and with fewer ranges, is what a holder tells others: which objects they can get from it.
+//! A replica advertises the objects that it can serve in the same encoding, without the version and with fewer ranges.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{DecodeError, Decoder, put_varint};
+use crate::ranges::Ranges;
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 1;
-/// Most ranges that are written. What is above them is not said to be settled, and so is looked at again.
+/// The maximum number of stored ranges. Entries above them are processed again after a restart.
 pub const MAX_RANGES: usize = 16 * 1024;
-/// Most ranges that others are told of. What is under way here leaves a gap each.
+/// The maximum number of advertised ranges. Each transfer in flight leaves a gap.
 pub const MAX_TOLD: usize = 64;
-/// Most bytes of that.
+/// The maximum encoded length of an advertised progress, in bytes.
 pub(crate) const MAX_TOLD_LEN: usize = (3 + 2 * MAX_TOLD) * 10;
 
-/// A set of settled entries. It takes as much memory as there are gaps in it, however many entries it has.
+/// A set of completed entries. Its memory grows with the number of gaps, not of entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    low: u64,
-    /// First and last of each range above; there is a gap between any two, and after `low`.
-    above: BTreeMap<u64, u64>,
-    /// Entries in `above`.
+    completed: Ranges,
+    /// Caches `completed.count()`.
     count: u64,
-    /// More than the last that is settled.
+    /// Greater than every completed entry.
     received: u64,
 }
 
 impl Progress {
-    /// Every entry below this one is settled; this one is not.
+    fn new(completed: Ranges, received: u64) -> Self {
+        Self { count: completed.count(), completed, received }
+    }
+
+    /// The low watermark: the first incomplete entry.
     pub fn low(&self) -> u64 {
-        self.low
+        self.completed.iter().next().filter(|range| range.start == 0).map_or(0, |range| range.end)
     }
 
-    /// What is settled above, in order.
+    /// The completed ranges above the low watermark, ascending.
     pub fn above(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u64>> {
-        self.above.iter().map(|(first, last)| *first..=*last)
+        self.completed.iter_inclusive().skip(usize::from(self.contains(0)))
     }
 
-    /// How many entries are settled.
+    /// The number of completed entries.
     pub fn count(&self) -> u64 {
-        self.low.saturating_add(self.count)
+        self.count
     }
 
-    /// How many entries of the log were received.
+    /// The number of received entries.
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// Notes that so many entries of the log were received.
+    /// Raises the number of received entries to at least `entries`.
     pub fn receive(&mut self, entries: u64) {
         self.received = self.received.max(entries);
     }
 
-    /// Whether an entry is settled.
+    /// Whether an entry is complete.
     pub fn contains(&self, entry: u64) -> bool {
-        entry < self.low || self.above.range(..=entry).next_back().is_some_and(|(_, last)| entry <= *last)
+        self.completed.contains(entry)
     }
 
-    /// Notes that an entry is settled. `u64::MAX` is no entry.
+    /// Marks an entry as complete. Ignores `u64::MAX`, which is not a valid entry.
     pub fn insert(&mut self, entry: u64) {
         if entry == u64::MAX || self.contains(entry) {
             return;
         }
         self.receive(entry + 1);
-        let (mut first, mut last) = (entry, entry);
-        if let Some(before) = entry.checked_sub(1)
-            && let Some((&start, &end)) = self.above.range(..=before).next_back()
-            && end == before
-        {
-            self.above.remove(&start);
-            self.count -= end - start + 1;
-            first = start;
-        }
-        if let Some(end) = self.above.remove(&(entry + 1)) {
-            self.count -= end - entry;
-            last = end;
-        }
-        if first == self.low {
-            self.low = last + 1;
-        } else {
-            self.above.insert(first, last);
-            self.count += last - first + 1;
-        }
+        self.completed.insert_one(entry);
+        self.count += 1;
     }
 
-    /// Notes that an entry is not settled any more.
+    /// Marks an entry as incomplete.
     pub fn remove(&mut self, entry: u64) {
-        if entry < self.low {
-            let last = self.low - 1;
-            self.low = entry;
-            if entry < last {
-                self.above.insert(entry + 1, last);
-                self.count += last - entry;
-            }
-            return;
+        if self.completed.remove_one(entry) {
+            self.count -= 1;
         }
-        let Some((&first, &last)) = self.above.range(..=entry).next_back().filter(|(_, last)| entry <= **last) else {
-            return;
-        };
-        self.above.remove(&first);
-        if first < entry {
-            self.above.insert(first, entry - 1);
-        }
-        if entry < last {
-            self.above.insert(entry + 1, last);
-        }
-        self.count -= 1;
     }
 
-    /// The log has only so many entries: what it does not have is not settled. Returns whether that is fewer than were
-    /// received, which stays noted until they have been received again.
+    /// Marks the entries from `end` on as incomplete, for a log that has only `end` entries. Returns whether more were
+    /// received; [`received`](Self::received) does not change.
     pub fn truncate(&mut self, end: u64) -> bool {
         if self.received <= end {
             return false;
         }
-        self.low = self.low.min(end);
-        for (first, last) in self.above.split_off(&end) {
-            self.count -= last - first + 1;
-        }
-        if let Some(mut range) = self.above.last_entry().filter(|range| *range.get() >= end) {
-            // It begins before `end`, which therefore has a number before it.
-            self.count -= *range.get() - (end - 1);
-            range.insert(end - 1);
-        }
+        *self = Self::new(self.completed.within(0..end), self.received);
         true
     }
 
-    /// As much of it as others are told: the lowest [`MAX_TOLD`] ranges, and nothing of what is not settled behind them.
+    /// The part that is advertised to peers: the lowest [`MAX_TOLD`] ranges above the low watermark. Later entries do not
+    /// count as received.
     #[must_use]
     pub fn told(&self) -> Self {
-        let above: BTreeMap<u64, u64> = self.above.iter().take(MAX_TOLD).map(|(first, last)| (*first, *last)).collect();
-        let count = above.iter().map(|(first, last)| last - first + 1).sum();
-        let received = above.last_key_value().map_or(self.low, |(_, last)| last + 1);
-        Self { low: self.low, above, count, received }
+        let end = self.above().take(MAX_TOLD).last().map_or(self.low(), |range| range.end() + 1);
+        Self::new(self.completed.within(0..end), end)
     }
 
-    /// The bytes to store: at most [`MAX_RANGES`] ranges, the lowest.
+    /// Encodes a checkpoint with the lowest [`MAX_RANGES`] ranges.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(16 + self.above.len().min(MAX_RANGES) * 4);
+        let mut out = BytesMut::with_capacity(16 + self.above().len().min(MAX_RANGES) * 4);
         out.put_u8(VERSION);
         self.put(&mut out, MAX_RANGES);
         out.freeze()
     }
 
-    /// Writes at most so many ranges, the lowest.
+    /// Writes the lowest `max` ranges, without the version.
     pub(crate) fn put(&self, out: &mut BytesMut, max: usize) {
-        put_varint(out, self.low);
-        put_varint(out, self.received - self.low);
-        put_varint(out, self.above.len().min(max) as u64);
-        let mut end = self.low;
-        for (first, last) in self.above.iter().take(max) {
+        let low = self.low();
+        let ranges = self.above().take(max);
+        put_varint(out, low);
+        put_varint(out, self.received - low);
+        put_varint(out, ranges.len() as u64);
+        let mut end = low;
+        for (first, last) in ranges.map(RangeInclusive::into_inner) {
             put_varint(out, first - end - 1);
             put_varint(out, last - first);
             end = last + 1;
         }
     }
 
-    /// Reads them.
+    /// Decodes a checkpoint.
     ///
     /// # Errors
-    /// When they do not follow the layout or break a bound.
+    /// When the bytes are malformed or exceed a bound.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Decoder::new(bytes);
         let version = reader.u8("progress version")?;
@@ -191,29 +151,30 @@ impl Progress {
         Ok(progress)
     }
 
-    /// Reads at most so many ranges.
+    /// Reads the encoding without the version, and rejects more than `max` ranges.
     pub(crate) fn read(reader: &mut Decoder, max: usize) -> Result<Self, DecodeError> {
-        let mut progress = Self { low: reader.varint("low")?, ..Self::default() };
-        let behind = progress.low.checked_add(reader.varint("entries received")?);
-        progress.received = behind.ok_or(DecodeError::Invalid("entries received"))?;
+        let low = reader.varint("low")?;
+        let received_above = reader.varint("entries received")?;
+        let received = low.checked_add(received_above).ok_or(DecodeError::Invalid("entries received"))?;
         let count = reader.varint("range count")?;
         if count > max as u64 {
             return Err(DecodeError::TooLarge { what: "range count", got: count, max: max as u64 });
         }
-        let mut end = progress.low;
+        let mut completed = Ranges::from(0..low);
+        let mut end = low;
         for _ in 0..count {
-            let (gap, more) = (reader.varint("gap")?, reader.varint("range")?);
+            let gap = reader.varint("gap")?;
+            let extra = reader.varint("range")?;
             let range = || {
                 let first = end.checked_add(gap)?.checked_add(1)?;
-                let last = first.checked_add(more)?;
-                Some((first, last, last.checked_add(1).filter(|next| *next <= progress.received)?))
+                let next = first.checked_add(extra)?.checked_add(1)?;
+                (next <= received).then_some(first..next)
             };
-            let (first, last, next) = range().ok_or(DecodeError::Invalid("range"))?;
-            progress.above.insert(first, last);
-            progress.count += next - first;
-            end = next;
+            let range = range().ok_or(DecodeError::Invalid("range"))?;
+            end = range.end;
+            completed.insert(range);
         }
-        Ok(progress)
+        Ok(Self::new(completed, received))
     }
 }
 
@@ -232,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_the_one_that_was_agreed() {
+    fn encoding_matches_the_vector() {
         let mut progress = of(&[0, 1, 2, 4, 300, 301, 302]);
         progress.receive(310);
         assert_eq!(hex::encode(progress.encode()), include_str!("../../../tests/vectors/progress.hex").trim());
@@ -240,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_grow_together() {
+    fn adjacent_ranges_merge() {
         let mut progress = of(&[1, 3, 5, 4]);
         assert_eq!((progress.low(), progress.above().collect::<Vec<_>>()), (0, vec![1..=1, 3..=5]));
         progress.insert(0);
@@ -254,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_ranges_the_lowest_are_written() {
+    fn only_the_lowest_ranges_are_encoded() {
         let many: Vec<_> = (0..=MAX_RANGES as u64).map(|n| n * 2 + 1).collect();
         let read = Progress::decode(of(&many).encode()).unwrap();
         let mut expected = of(&many[..MAX_RANGES]);
@@ -263,22 +224,22 @@ mod tests {
     }
 
     #[test]
-    fn others_are_told_the_lowest_ranges() {
+    fn only_the_lowest_ranges_are_advertised() {
         let many: Vec<_> = (0..=MAX_TOLD as u64).map(|n| n * 2 + 1).collect();
-        let told = of(&many).told();
-        assert_eq!(told, of(&many[..MAX_TOLD]));
-        assert_eq!(told.count(), MAX_TOLD as u64);
+        let advertised = of(&many).told();
+        assert_eq!(advertised, of(&many[..MAX_TOLD]));
+        assert_eq!(advertised.count(), MAX_TOLD as u64);
         let mut sparse = of(&[0, 1, 2]);
         sparse.receive(100);
-        assert_eq!(sparse.told(), of(&[0, 1, 2]), "how much there is the log says");
+        assert_eq!(sparse.told(), of(&[0, 1, 2]), "the received count is not advertised");
         let mut longest = BytesMut::new();
         of(&many).told().put(&mut longest, MAX_TOLD);
         assert!(longest.len() <= MAX_TOLD_LEN);
-        assert_eq!(Progress::read(&mut Decoder::new(longest.freeze()), MAX_TOLD), Ok(told));
+        assert_eq!(Progress::read(&mut Decoder::new(longest.freeze()), MAX_TOLD), Ok(advertised));
     }
 
     #[test]
-    fn broken_bytes_are_refused_with_the_reason() {
+    fn malformed_input_is_rejected() {
         let decode = |text: &str| Progress::decode(hex::decode(text).unwrap().into()).unwrap_err();
         let max = MAX_RANGES as u64;
         assert_eq!(decode("02"), DecodeError::Version { what: "progress", got: 2, known: 1 });
@@ -287,10 +248,10 @@ mod tests {
         assert_eq!(decode("0100040100"), DecodeError::Truncated("range"));
         assert_eq!(decode("01000000ff"), DecodeError::Trailing(1));
         assert_eq!(decode("0101ffffffffffffffffff0100"), DecodeError::Invalid("entries received"));
-        // A claim of more ranges than any program writes; and of many, with nothing behind it.
+        // A range count above the limit, and one at the limit without its ranges.
         assert_eq!(decode("010000818001"), DecodeError::TooLarge { what: "range count", got: max + 1, max });
         assert_eq!(decode("010000808001"), DecodeError::Truncated("gap"));
-        // Ranges beyond what was received, and beyond the numbers.
+        // Ranges beyond the received entries, and ranges that overflow.
         assert!(Progress::decode(Bytes::from_static(&[1, 0, 4, 1, 0, 2])).is_ok());
         assert_eq!(decode("010004010003"), DecodeError::Invalid("range"));
         assert_eq!(decode("0100040101feffffffffffffffff01"), DecodeError::Invalid("range"));
@@ -299,7 +260,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_set(
+        fn matches_a_model_set(
             entries in prop::collection::vec(0u64..40, 0..60),
             gone in prop::collection::vec(0u64..42, 0..6),
             end in prop::option::of(0u64..42),
@@ -307,7 +268,7 @@ mod tests {
             let mut progress = of(&entries);
             let mut set: BTreeSet<_> = entries.into_iter().collect();
             for entry in gone {
-                // The last one says how many were received.
+                // The model derives the received count from the last entry.
                 if set.last() != Some(&entry) {
                     progress.remove(entry);
                     set.remove(&entry);
@@ -327,7 +288,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_decodes_encodes_to_the_same_bytes(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn encoding_is_canonical(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
             let bytes = Bytes::from([&[VERSION], &bytes[..]].concat());
             if let Ok(progress) = Progress::decode(bytes.clone()) {
                 prop_assert_eq!(progress.encode(), bytes);

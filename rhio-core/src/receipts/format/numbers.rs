@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Decoder, put_varint};
+use crate::ranges::{coalesce, normalize};
 use crate::receipts::format::{field, merkle};
 
 const RUNS: u8 = 1;
@@ -141,20 +142,9 @@ fn read_runs(reader: &mut Decoder) -> Result<Vec<Range<u64>>, DecodeError> {
     Ok(runs)
 }
 
-/// Joins consecutive ranges where the second starts within the first or at its end.
-fn coalesce(ranges: impl Iterator<Item = Range<u64>>) -> impl Iterator<Item = Range<u64>> {
-    let mut ranges = ranges.filter(|range| !range.is_empty()).peekable();
-    iter::from_fn(move || {
-        let mut joined = ranges.next()?;
-        while let Some(next) = ranges.next_if(|next| (joined.start..=joined.end).contains(&next.start)) {
-            joined.end = joined.end.max(next.end);
-        }
-        Some(joined)
-    })
-}
-
 /// A set of source sequences or catalog entry numbers, all below `u64::MAX`.
 ///
+/// This is the signed encoding of a [`Ranges`](crate::ranges::Ranges). It keeps its blocks, which the Merkle root covers.
 /// Collect it from numbers or from ranges, in any order.
 #[derive(Clone, Debug, Default)]
 pub struct NumberSet {
@@ -249,12 +239,7 @@ impl Eq for NumberSet {}
 
 impl FromIterator<Range<u64>> for NumberSet {
     fn from_iter<I: IntoIterator<Item = Range<u64>>>(ranges: I) -> Self {
-        // Joining before the sort keeps ascending input small in memory.
-        let mut runs: Vec<_> = coalesce(ranges.into_iter()).collect();
-        if !runs.is_sorted_by(|one, next| one.end < next.start) {
-            runs.sort_unstable_by_key(|run| run.start);
-            runs = coalesce(runs.into_iter()).collect();
-        }
+        let runs = normalize(ranges);
         let mut rest = runs.as_slice();
         Self { blocks: iter::from_fn(|| Block::take(&mut rest)).collect() }
     }
