@@ -8,8 +8,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_nats::HeaderMap;
-use async_nats::jetstream::context::PublishErrorKind;
 use async_nats::jetstream::message::StreamMessage;
 use async_nats::jetstream::stream::{Config as StreamConfig, RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
@@ -36,6 +34,7 @@ pub use rhio_core::messages::subscriber::overlap::Scope;
 use subject::{StatePattern, StateSubject};
 
 mod appending;
+mod compare_and_set;
 mod creation_time;
 pub mod format1;
 mod holdings;
@@ -47,9 +46,11 @@ mod notes;
 mod opening;
 mod other_key;
 mod receipts;
+mod record;
 pub mod subject;
 
 pub use notes::Note;
+pub use record::{RecordGuard, SharedRecord};
 
 /// What went wrong with the state stream.
 #[derive(Debug, Error)]
@@ -247,23 +248,9 @@ impl StateStore {
     /// # Errors
     /// [`StateError::Refused`] when another message is the last; any other error leaves open whether it was stored.
     pub async fn append(&self, subject: &LogSubject, commit: &Commit, expected: u64) -> Result<u64, StateError> {
-        let mut headers = HeaderMap::new();
-        headers.insert("Nats-Expected-Last-Subject-Sequence", expected.to_string());
-        let sent = self.context.publish_with_headers(subject.0.clone(), headers, commit.encode()).await;
-        let ack = match sent {
-            Ok(ack) => {
-                failpoint::hit("commit-sent");
-                ack.await
-            }
-            Err(error) => Err(error),
-        };
-        match ack {
-            Ok(ack) => Ok(ack.sequence),
-            Err(error) if error.kind() == PublishErrorKind::WrongLastSequence => {
-                Err(StateError::Refused { stream: self.name.clone() })
-            }
-            Err(error) => Err(self.failed(error)),
-        }
+        let on_sent = || failpoint::hit("commit-sent");
+        let written = self.compare_and_set(subject.0.clone(), expected, commit.encode(), on_sent).await;
+        written.map_err(|error| self.write_failed(error))
     }
 
     async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {

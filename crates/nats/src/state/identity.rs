@@ -1,14 +1,12 @@
-//! State for stream identity: small JSON records, and the checkpoints of a destination stream.
+//! State for stream identity: the checkpoints of a destination stream.
 
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_core::codec::Decoder;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::subject::{StatePattern, StateSubject};
-use super::{LogSubject, Note, StateError, StateStore, Stored};
+use super::{LogSubject, StateError, StateStore, Stored};
 
 /// Subjects that one query returns at most.
 const MAX_SUBJECTS: usize = 1024;
@@ -27,49 +25,6 @@ pub struct Checkpoint {
 }
 
 impl StateStore {
-    /// Reads a JSON record, with the handle to [replace](Self::write_record) it.
-    ///
-    /// # Errors
-    /// When NATS does not reply, or the record is damaged.
-    pub async fn record<T: DeserializeOwned>(&self, subject: &StateSubject) -> Result<(Note, Option<T>), StateError> {
-        let (note, payload) = self.note(subject).await?;
-        let value = payload.map(|payload| serde_json::from_slice(&payload)).transpose();
-        let value = value.map_err(|error| self.damaged(note.seq, error.to_string()))?;
-        Ok((note, value))
-    }
-
-    /// The latest record on this subject under any node key, so that it survives a key rotation.
-    ///
-    /// # Errors
-    /// When NATS does not reply, or the record is damaged.
-    pub async fn inherited_record<T: DeserializeOwned>(&self, subject: &StateSubject) -> Result<Option<T>, StateError> {
-        let mut latest = None;
-        for (node, _) in self.matching(subject.of("*")).await? {
-            latest = latest.max(self.last_message(&subject.of(node)).await?);
-        }
-        let parse = |((seq, _), payload): ((u64, u64), bytes::Bytes)| {
-            serde_json::from_slice(&payload).map_err(|error| self.damaged(seq, error.to_string()))
-        };
-        latest.map(parse).transpose()
-    }
-
-    /// Replaces a JSON record by compare-and-set.
-    ///
-    /// # Errors
-    /// [`StateError::Refused`] when it has changed since it was read, or when NATS does not reply.
-    pub async fn write_record(&self, mut note: Note, value: &(impl Serialize + Sync)) -> Result<(), StateError> {
-        self.update_record(&mut note, value).await
-    }
-
-    /// The same for a record that is written often: the handle stays valid.
-    ///
-    /// # Errors
-    /// As [`Self::write_record`].
-    pub async fn update_record(&self, note: &mut Note, value: &(impl Serialize + Sync)) -> Result<(), StateError> {
-        let payload = serde_json::to_vec(value).map_err(|error| self.failed(error))?;
-        self.write_note(note, payload.into()).await
-    }
-
     /// This node's subjects that match a pattern.
     ///
     /// # Errors
@@ -116,7 +71,7 @@ impl StateStore {
         self.matching(pattern.of("*")).await
     }
 
-    async fn matching(&self, filter: String) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
+    pub(super) async fn matching(&self, filter: String) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
         let subjects = self.stream.info_with_subjects(filter).await.map_err(|error| self.failed(error))?;
         let subjects: Vec<_> = subjects.take(MAX_SUBJECTS).try_collect().await.map_err(|error| self.failed(error))?;
         let parse = |(subject, _): (String, usize)| {

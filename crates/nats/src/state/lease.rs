@@ -1,6 +1,5 @@
 //! Reads and writes the lease record.
 
-use async_nats::HeaderMap;
 use rhio_core::lease::Record;
 
 use super::subject::StateSubject;
@@ -27,13 +26,10 @@ impl StateStore {
 
     /// Appends a record if `expected` is the last. After an error it may have been stored.
     pub(crate) async fn write_lease(&self, record: &Record, expected: u64) -> Result<LeaseWrite, StateError> {
-        let mut headers = HeaderMap::new();
-        headers.insert("Nats-Expected-Last-Subject-Sequence", expected.to_string());
         let json = serde_json::to_vec(record).map_err(|error| self.failed(error))?;
         let subject = StateSubject::Lease.of(self.node);
-        let written = async { self.context.publish_with_headers(subject, headers, json.into()).await?.await };
-        let error = match written.await {
-            Ok(ack) => return Ok(LeaseWrite::Stored(ack.sequence)),
+        let error = match self.compare_and_set(subject, expected, json.into(), || {}).await {
+            Ok(seq) => return Ok(LeaseWrite::Stored(seq)),
             Err(error) => error.into(),
         };
         match ServerFault::of(&error) {

@@ -1,8 +1,6 @@
 //! Notes in the state stream, of which only the last version counts: filters of subscriptions, what has landed, uploads in
 //! parts, charters, forks, where other nodes were, and what messages have named.
 
-use async_nats::HeaderMap;
-use async_nats::jetstream::context::PublishErrorKind;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
@@ -249,22 +247,10 @@ impl StateStore {
     /// Writes a note's next version.
     ///
     /// # Errors
-    /// [`StateError::Refused`] when somebody else has written it; any other error leaves open whether it was stored.
+    /// [`StateError::Refused`] on a write conflict; any other error leaves open whether it was stored.
     pub async fn write_note(&self, note: &mut Note, payload: Bytes) -> Result<(), StateError> {
-        let mut headers = HeaderMap::new();
-        headers.insert("Nats-Expected-Last-Subject-Sequence", note.seq.to_string());
-        let sent = self.context.publish_with_headers(note.subject.clone(), headers, payload).await;
-        let ack = match sent {
-            Ok(ack) => ack.await,
-            Err(error) => Err(error),
-        };
-        note.seq = match ack {
-            Ok(ack) => ack.sequence,
-            Err(error) if error.kind() == PublishErrorKind::WrongLastSequence => {
-                return Err(StateError::Refused { stream: self.name.clone() });
-            }
-            Err(error) => return Err(self.failed(error)),
-        };
+        let written = self.compare_and_set(note.subject.clone(), note.seq, payload, || {}).await;
+        note.seq = written.map_err(|error| self.write_failed(error))?;
         note.written += 1;
         if note.written % PURGE_EVERY == 1 {
             self.purge(&note.subject, note.seq).await?;

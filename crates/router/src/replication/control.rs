@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{StateError, StateStore};
+use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 use crate::status::EntryStatus;
 
@@ -23,7 +23,8 @@ pub struct Requests {
 
 #[derive(Debug, Default)]
 struct State {
-    stored: Requests,
+    /// `None` until the record has been read.
+    stored: Option<Requests>,
     is_paused_by_config: bool,
     /// Permits that are held.
     writers: usize,
@@ -32,18 +33,17 @@ struct State {
 impl State {
     /// The requests in effect.
     fn requests(&self) -> Requests {
-        Requests { paused: self.stored.paused || self.is_paused_by_config, ..self.stored }
+        let stored = self.stored.unwrap_or_default();
+        Requests { paused: stored.paused || self.is_paused_by_config, ..stored }
     }
 }
 
 /// Connects commands with a subscription's worker.
 #[derive(Debug)]
 pub struct Control {
-    subject: StateSubject,
+    record: SharedRecord<Requests>,
     status: EntryStatus,
     state: watch::Sender<State>,
-    /// Whether the stored requests have been read. The lock serialises updates.
-    is_loaded: Mutex<bool>,
 }
 
 /// The right to write to the destination. A pause has drained when none is held.
@@ -58,8 +58,8 @@ impl Drop for Permit {
 
 impl Control {
     pub fn new(status: EntryStatus) -> Self {
-        let subject = StateSubject::Control(status.state_key());
-        Self { subject, status, state: watch::Sender::default(), is_loaded: Mutex::new(false) }
+        let record = SharedRecord::new(StateSubject::Control(status.state_key()));
+        Self { record, status, state: watch::Sender::default() }
     }
 
     pub fn requests(&self) -> Requests {
@@ -105,21 +105,19 @@ impl Control {
 
     /// Changes the stored requests. They take effect once they are durable.
     pub async fn update(&self, state: &StateStore, change: impl FnOnce(&mut Requests)) -> Result<(), StateError> {
-        let mut is_loaded = self.is_loaded.lock().await;
-        let (note, stored) = state.record::<Requests>(&self.subject).await?;
-        let current = match stored {
-            _ if *is_loaded => self.state.borrow().stored,
-            Some(stored) => stored,
-            None => state.inherited_record(&self.subject).await?.unwrap_or_default(),
+        let (mut record, stored) = self.record.lock(state).await?;
+        let known = self.state.borrow().stored;
+        let current = match known.or(stored) {
+            Some(current) => current,
+            None => state.inherited_record(self.record.subject()).await?.unwrap_or_default(),
         };
         let mut requests = current;
         change(&mut requests);
         // An inherited record has to be shadowed by one under this key, even by the default.
         if requests != current || requests != stored.unwrap_or_default() {
-            state.write_record(note, &requests).await?;
+            record.write(&requests).await?;
         }
-        *is_loaded = true;
-        self.modify(|state| state.stored = requests);
+        self.modify(|state| state.stored = Some(requests));
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{StateError, StateStore};
+use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
@@ -24,8 +24,7 @@ const TOLERATED_FAILURES: u32 = 5;
 pub struct RosterStore {
     state: Arc<StateStore>,
     reconciler: Arc<Reconciler>,
-    /// Serialises updates.
-    writing: tokio::sync::Mutex<()>,
+    record: SharedRecord<Roster>,
     /// A write has begun. Its outcome may be unknown.
     written: Notify,
     failure: Mutex<Option<Diagnostic>>,
@@ -33,7 +32,8 @@ pub struct RosterStore {
 
 impl RosterStore {
     pub fn new(state: Arc<StateStore>, reconciler: Arc<Reconciler>) -> Self {
-        Self { state, reconciler, writing: Default::default(), written: Notify::new(), failure: Mutex::default() }
+        let record = SharedRecord::new(StateSubject::Peers);
+        Self { state, reconciler, record, written: Notify::new(), failure: Mutex::default() }
     }
 
     /// Why the roster is not in sync with the state stream.
@@ -46,9 +46,9 @@ impl RosterStore {
         &self,
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,
     ) -> Result<Result<T, E>, StateError> {
-        let _writing = self.writing.lock().await;
-        let (note, stored) = self.state.record::<Roster>(&StateSubject::Peers).await?;
-        let (stored, known) = (stored.unwrap_or_default(), self.reconciler.with_roster(Roster::clone));
+        let (mut record, stored) = self.record.lock(&self.state).await?;
+        let stored = stored.unwrap_or_default();
+        let known = self.reconciler.with_roster(Roster::clone);
         let is_lost = stored.version < known.version;
         let mut roster = if is_lost { known } else { stored.clone() };
         // The peers are in effect even if the write below fails, for example on a full stream.
@@ -61,7 +61,7 @@ impl RosterStore {
         if outcome.is_ok() && roster != stored {
             roster.version = roster.version.saturating_add(1);
             self.written.notify_one();
-            self.state.write_record(note, &roster).await?;
+            record.write(&roster).await?;
             self.reconciler.set_roster(roster);
             if is_lost {
                 warn!(
