@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
@@ -141,7 +141,7 @@ impl Collections {
     /// Starts, redefines and stops collections to match the specs. Stopping one deletes nothing.
     pub fn reconcile(&self, specs: Vec<Spec>) {
         let names: BTreeSet<_> = specs.iter().map(|spec| spec.name.clone()).collect();
-        let mut running = self.running();
+        let mut running = self.running.lock();
         let mut is_changed = !running.keys().eq(&names);
         running.retain(|name, _| names.contains(name));
         for spec in specs {
@@ -166,10 +166,6 @@ impl Collections {
         let anti_entropy = sync::run(collection.clone(), sync.clone(), self.peers.clone());
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(anti_entropy));
         Running { collection, sync, _stop: stop.drop_guard() }
-    }
-
-    fn running(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
-        self.running.lock()
     }
 
     /// The collection with this name.
@@ -204,12 +200,13 @@ impl Collections {
                 members,
             }
         };
-        self.running().iter().map(describe).collect()
+        self.running.lock().iter().map(describe).collect()
     }
 
     /// Responds to a peer's anti-entropy request.
     pub async fn serve(&self, peer: PublicKey, request: Bytes) -> Bytes {
-        let find = |name: &str| self.running().get(name).map(|found| (found.collection.clone(), found.sync.clone()));
+        let find =
+            |name: &str| self.running.lock().get(name).map(|found| (found.collection.clone(), found.sync.clone()));
         sync::serve(peer, request, find).await
     }
 

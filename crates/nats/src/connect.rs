@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::client::Client;
 use super::fault::{is_crowded, is_refusal};
@@ -258,13 +258,8 @@ impl Watch {
         self.owner.strong_count() == 0
     }
 
-    fn state(&self) -> MutexGuard<'_, WatchState> {
-        // Nothing in here is left half done by a panic.
-        self.state.lock()
-    }
-
     fn is_short_lived(&self) -> bool {
-        self.state().connected.is_some_and(|since| since.elapsed() < SHORT_LIVED)
+        self.state.lock().connected.is_some_and(|since| since.elapsed() < SHORT_LIVED)
     }
 
     fn event(&self, event: &Event) {
@@ -272,7 +267,7 @@ impl Watch {
         match event {
             Event::Disconnected if self.is_dropped() => {}
             Event::Connected => {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.connected = Some(Instant::now());
                 state.failure.clear();
                 self.complaints.refused(None);
@@ -290,7 +285,7 @@ impl Watch {
                 state.was_connected = true;
             }
             Event::Disconnected => {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 if state.lost.is_none() {
                     state.lost = Some(Instant::now());
                     tracing::warn!(
@@ -368,7 +363,7 @@ impl Watch {
             .collect();
         failures.sort();
         let failure = failures.join("; ");
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if failure.is_empty() || failure == state.failure {
             return;
         }

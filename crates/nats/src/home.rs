@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -41,20 +41,15 @@ struct Server {
 }
 
 impl Home {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        // Nothing in here is left half done by a panic.
-        self.0.lock()
-    }
-
     /// Its id, another one after every restart, as it was when it was asked last; `None` if it has never answered.
     pub fn server(&self) -> Option<String> {
-        self.known().server.clone()
+        self.0.lock().server.clone()
     }
 
     /// Asks which one it is. Without an answer it is who it was.
     pub async fn look(&self, pool: &Arc<Pool>, domain: &str) {
         let before = {
-            let mut known = self.known();
+            let mut known = self.0.lock();
             if known.server.is_none() && known.asked.is_some_and(|at| at.elapsed() < LATER) {
                 return;
             }
@@ -75,7 +70,7 @@ impl Home {
         };
         exchange.ask_all_round(WHO, ANSWER, take).await;
         if first.is_some() {
-            self.known().server = first;
+            self.0.lock().server = first;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{Info, Stream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -27,12 +27,8 @@ struct StreamPolls {
 }
 
 impl Polls {
-    fn streams(&self) -> MutexGuard<'_, HashMap<String, StreamPolls>> {
-        self.0.lock()
-    }
-
     fn with<T>(&self, name: &str, access: impl FnOnce(&mut StreamPolls) -> T) -> T {
-        access(self.streams().entry(name.to_owned()).or_default())
+        access(self.0.lock().entry(name.to_owned()).or_default())
     }
 
     /// Records the outcome of a request for a stream's info.
@@ -42,18 +38,18 @@ impl Polls {
 
     /// Whether the last request for a stream's info succeeded, at most `max_age` ago.
     pub fn was_found(&self, name: &str, max_age: Duration) -> bool {
-        self.streams().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
+        self.0.lock().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
     }
 
     /// The stream's first sequence when it was last polled, unless that failed.
     pub fn first(&self, name: &str) -> Option<u64> {
-        self.streams().get(name)?.first
+        self.0.lock().get(name)?.first
     }
 
     /// Forgets the streams that have left the configuration.
     pub fn prune(&self) {
         let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
-        self.streams().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
+        self.0.lock().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
     }
 
     /// A stream's info, from its leader and a request that is sent after this call. Cancel-safe.

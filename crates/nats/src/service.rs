@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 use rhio_core::text::visible;
@@ -124,10 +124,6 @@ struct Stats {
     processing: Duration,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl Service {
     /// Offers a service. `public_key` is told to whoever asks what it is.
     ///
@@ -166,7 +162,7 @@ impl Service {
     pub async fn endpoint(&self, name: &str, subject: &str) -> Result<Requests, ClientError> {
         Filter::parse(subject).map_err(ClientError::of)?;
         let endpoint = Arc::new(Endpoint { name: name.into(), subject: subject.into(), stats: Mutex::default() });
-        locked(&self.about.endpoints).push(Arc::clone(&endpoint));
+        self.about.endpoints.lock().push(Arc::clone(&endpoint));
         let messages = self.inbound.subscribe(vec![subject.into()], Some(GROUP));
         Ok(Requests { inbound: Arc::clone(&self.inbound), about: Arc::clone(&self.about), endpoint, messages })
     }
@@ -198,7 +194,7 @@ impl About {
     /// The answer to a request under `$SRV`.
     fn tell(&self, subject: &[u8]) -> Value {
         let endpoints =
-            |each: fn(&Endpoint) -> Value| locked(&self.endpoints).iter().map(|one| each(one)).collect::<Value>();
+            |each: fn(&Endpoint) -> Value| self.endpoints.lock().iter().map(|one| each(one)).collect::<Value>();
         let (kind, more) = if subject.starts_with(b"$SRV.INFO") {
             ("info", vec![("description", json!(self.description)), ("endpoints", endpoints(Endpoint::info))])
         } else if subject.starts_with(b"$SRV.STATS") {
@@ -223,7 +219,7 @@ impl Endpoint {
     }
 
     fn stats(&self) -> Value {
-        let stats = locked(&self.stats);
+        let stats = self.stats.lock();
         let nanos = u64::try_from(stats.processing.as_nanos()).unwrap_or(u64::MAX);
         json!({
             "name": self.name,
@@ -249,7 +245,7 @@ pub struct Requests {
 
 impl Drop for Requests {
     fn drop(&mut self) {
-        locked(&self.about.endpoints).retain(|endpoint| !Arc::ptr_eq(endpoint, &self.endpoint));
+        self.about.endpoints.lock().retain(|endpoint| !Arc::ptr_eq(endpoint, &self.endpoint));
     }
 }
 
@@ -311,7 +307,7 @@ impl Request {
 
     async fn send_error(&self, code: u16, line: &str, content_type: &str, payload: Bytes) -> Result<(), ClientError> {
         {
-            let mut stats = locked(&self.endpoint.stats);
+            let mut stats = self.endpoint.stats.lock();
             stats.errors += 1;
             // The reason is not kept: it may quote another client's request.
             stats.last_error = format!("{code}:the request was refused");
@@ -329,7 +325,7 @@ impl Request {
                 .await
                 .map_err(ClientError::of)?;
         }
-        let mut stats = locked(&self.endpoint.stats);
+        let mut stats = self.endpoint.stats.lock();
         stats.requests += 1;
         stats.processing += self.received.elapsed();
         Ok(())

@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -74,10 +74,10 @@ impl Forwarder {
             let expire = async {
                 loop {
                     tokio::time::sleep(EXPIRY_INTERVAL).await;
-                    lock(&shared).expire();
+                    shared.lock().expire();
                 }
             };
-            tokio::join!(leader::follow(address, addresses, |leader| lock(&shared).set_leader(leader)), expire)
+            tokio::join!(leader::follow(address, addresses, |leader| shared.lock().set_leader(leader)), expire)
         }));
         Ok(Self { sockets, advertised, table, tasks, stop: stop.drop_guard() })
     }
@@ -97,7 +97,7 @@ impl Forwarder {
 
     /// The source addresses under which the leader sees forwarded peers.
     pub fn upstreams(&self) -> Vec<SocketAddr> {
-        lock(&self.table).flows.values().filter_map(|flow| flow.upstream.local_addr().ok()).collect()
+        self.table.lock().flows.values().filter_map(|flow| flow.upstream.local_addr().ok()).collect()
     }
 
     /// Stops forwarding. The port is free when this returns.
@@ -153,10 +153,6 @@ impl Table {
     }
 }
 
-fn lock(table: &Mutex<Table>) -> MutexGuard<'_, Table> {
-    table.lock()
-}
-
 /// Forwards what arrives at one listener.
 struct Proxy {
     /// The address of upstream sockets, if one is configured.
@@ -195,7 +191,7 @@ impl Proxy {
 
     /// The socket for a source's packets; `None` to drop them.
     fn upstream(&self, source: Source) -> Option<Arc<UdpSocket>> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let leader = table.leader?;
         if let Some(flow) = table.flows.get_mut(&source) {
             flow.last_packet = Instant::now();

@@ -220,7 +220,7 @@ impl Links {
                 _ = looks.tick() => self.dismiss(),
             }
         }
-        for link in self.lock_live().values().flatten() {
+        for link in self.inner.live.lock().values().flatten() {
             close(&link.connection, CloseCode::Shutdown);
         }
         self.inner.tasks.close();
@@ -241,7 +241,7 @@ impl Links {
         // First the rule, then the connections: who is closed out may be back at once.
         *self.inner.directory.write() = directory.clone();
         self.inner.network.set_max_rate(directory.max_rate);
-        for (peer, links) in self.lock_live().iter() {
+        for (peer, links) in self.inner.live.lock().iter() {
             let rate = directory.max_rates.get(peer).copied();
             links.iter().for_each(|link| link.connection.flow().set_max_rate(rate));
         }
@@ -259,7 +259,7 @@ impl Links {
 
     /// Where a node may be: as configured, then as learnt.
     fn endpoints(&self, peer: &PublicKey) -> Vec<NodeEndpoint> {
-        let mut endpoints = self.read_directory().nodes.get(peer).cloned().unwrap_or_default();
+        let mut endpoints = self.inner.directory.read().nodes.get(peer).cloned().unwrap_or_default();
         let learnt = self.inner.learnt.read().of(peer);
         let learnt = learnt.into_iter().map(|(address, _)| NodeEndpoint::from(address));
         let new: Vec<_> = learnt.filter(|endpoint| !endpoints.contains(endpoint)).collect();
@@ -279,17 +279,17 @@ impl Links {
 
     /// Every node that this one knows by its key.
     pub fn known(&self) -> BTreeSet<PublicKey> {
-        self.read_directory().known()
+        self.inner.directory.read().known()
     }
 
     /// A peer's local name.
     pub fn name(&self, peer: &PublicKey) -> Option<String> {
-        self.read_directory().names.get(peer).cloned()
+        self.inner.directory.read().names.get(peer).cloned()
     }
 
     /// Whom this node has anything to do with.
     pub fn acquaintances(&self) -> Readers {
-        let directory = self.read_directory();
+        let directory = self.inner.directory.read();
         if directory.open { Readers::Anyone } else { Readers::Listed(directory.known()) }
     }
 
@@ -300,7 +300,7 @@ impl Links {
 
     /// The live connections that this node made.
     pub fn dialled(&self) -> Vec<(PublicKey, Connection)> {
-        let live = self.lock_live();
+        let live = self.inner.live.lock();
         let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));
         let dialled = links.filter(|(_, link)| link.dialled && link.connection.close_reason().is_none());
         dialled.map(|(peer, link)| (peer, link.connection.clone())).collect()
@@ -313,16 +313,16 @@ impl Links {
 
     /// Every node that this one knows or is connected with.
     pub fn report(&self) -> Vec<PeerReport> {
-        let directory = self.read_directory().clone();
+        let directory = self.inner.directory.read().clone();
         let known = self.known();
-        let live = self.lock_live();
+        let live = self.inner.live.lock();
         let alive = |link: &&Link| link.connection.close_reason().is_none();
         let connected = live.iter().filter(|(_, links)| links.iter().any(|link| alive(&link))).map(|(peer, _)| *peer);
         let peers: BTreeSet<PublicKey> =
             known.iter().copied().chain(connected).filter(|peer| *peer != self.inner.me).collect();
         let report = |peer: PublicKey| {
             let links = live.get(&peer).map(Vec::as_slice).unwrap_or_default();
-            let mut record = self.lock_records().get(&peer);
+            let mut record = self.inner.records.lock().get(&peer);
             for link in links {
                 let (received, sent) = traffic(&link.connection);
                 record.received += received;
@@ -346,7 +346,7 @@ impl Links {
 
     /// A live connection with a peer: one that this node dialled, else one that the peer made.
     pub fn get(&self, peer: &PublicKey) -> Option<Connection> {
-        let live = self.lock_live();
+        let live = self.inner.live.lock();
         let links = live.get(peer)?;
         let alive = |link: &&Link| link.connection.close_reason().is_none();
         let best = links.iter().rev().filter(alive).max_by_key(|link| link.dialled)?;
@@ -408,21 +408,9 @@ impl Links {
         recent.log.allow(now)
     }
 
-    fn read_directory(&self) -> parking_lot::RwLockReadGuard<'_, Directory> {
-        self.inner.directory.read()
-    }
-
-    fn lock_live(&self) -> parking_lot::MutexGuard<'_, HashMap<PublicKey, Vec<Link>>> {
-        self.inner.live.lock()
-    }
-
-    fn lock_records(&self) -> parking_lot::MutexGuard<'_, PeerRecords> {
-        self.inner.records.lock()
-    }
-
     /// A connection is over.
     fn remove(&self, peer: PublicKey, connection: &Connection, why: Option<Ended>) {
-        let mut live = self.lock_live();
+        let mut live = self.inner.live.lock();
         let Some(links) = live.get_mut(&peer) else { return };
         let before = links.len();
         links.retain(|link| link.connection.quic().stable_id() != connection.quic().stable_id());
@@ -444,7 +432,7 @@ impl Links {
 
     fn retire(&self, peer: PublicKey, connection: &Connection, why: Option<Ended>) {
         let (received, sent) = traffic(connection);
-        self.lock_records().change(peer, |record| {
+        self.inner.records.lock().change(peer, |record| {
             record.received += received;
             record.sent += sent;
             record.saved += connection.savings().get();
@@ -454,7 +442,7 @@ impl Links {
 
     /// Begins to dial whom a connection is to be kept with, and ends it for all others.
     fn reconcile(&self, dials: &mut Dials) {
-        let directory = self.read_directory().clone();
+        let directory = self.inner.directory.read().clone();
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
         let wanted = directory.wanted.iter().filter(others).map(|peer| (*peer, Purpose::Wanted));
         let known = if directory.keeps_company { directory.known() } else { BTreeSet::new() };
@@ -482,7 +470,7 @@ impl Links {
 
     fn accept(&self, connection: Connection) {
         let Ok(peer) = PublicKey::from_bytes(*connection.quic().remote_id().as_bytes()) else { return };
-        if !self.admits(&self.read_directory(), &peer) {
+        if !self.admits(&self.inner.directory.read(), &peer) {
             return self.screen(peer, connection);
         }
         if !self.has_room_for(&peer) {
@@ -505,10 +493,10 @@ impl Links {
     }
 
     fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
-        connection.flow().set_max_rate(self.read_directory().max_rates.get(&peer).copied());
+        connection.flow().set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
         let named = dialled && self.is_only_named(&peer);
         {
-            let mut live = self.lock_live();
+            let mut live = self.inner.live.lock();
             live.retain(|peer, links| {
                 links.retain(|link| {
                     let reason = link.connection.close_reason();
@@ -543,7 +531,7 @@ impl Links {
             }
             links.push(Link { connection: connection.clone(), dialled, named, since: SystemTime::now(), window: 0 });
             self.share(&mut live);
-            self.lock_records().change(peer, |record| record.connects += 1);
+            self.inner.records.lock().change(peer, |record| record.connects += 1);
         }
         self.inner.changed.send_modify(|version| *version += 1);
         let links = self.clone();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::priority::{Priority, WriteQueue};
 
@@ -25,33 +25,29 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock()
-    }
-
     /// Changes the rate, in bytes per second; `None` for no limit.
     pub(crate) fn set(&self, rate: Option<u64>) {
-        self.pace().set(rate);
+        self.pace.lock().set(rate);
     }
 
     /// Bytes per second; `None` for no limit.
     pub(crate) fn rate(&self) -> Option<u64> {
-        self.pace().rate
+        self.pace.lock().rate
     }
 
     /// Bytes to write at once.
     pub(crate) fn piece(&self) -> usize {
-        self.pace().piece()
+        self.pace.lock().piece()
     }
 
     /// Waits until so many bytes may be written. Without a priority they are urgent.
     pub(crate) async fn turn(&self, bytes: usize, priority: Option<Priority>) {
-        if self.pace().rate.is_none() {
+        if self.pace.lock().rate.is_none() {
             return;
         }
         let wait = match priority {
-            Some(priority) => self.queue.acquire(priority, || self.pace().take_bulk(bytes, Instant::now())).await,
-            None => self.pace().take(bytes, Instant::now()).saturating_sub(HASTE),
+            Some(priority) => self.queue.acquire(priority, || self.pace.lock().take_bulk(bytes, Instant::now())).await,
+            None => self.pace.lock().take(bytes, Instant::now()).saturating_sub(HASTE),
         };
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Turns that higher priorities may take while a lower one waits.
@@ -40,16 +40,12 @@ struct Head<'a>(&'a WriteQueue, usize);
 
 impl Drop for Head<'_> {
     fn drop(&mut self) {
-        self.0.skipped()[self.1] = None;
+        self.0.skipped.lock()[self.1] = None;
         self.0.wake();
     }
 }
 
 impl WriteQueue {
-    fn skipped(&self) -> MutexGuard<'_, [Option<u32>; 3]> {
-        self.skipped.lock()
-    }
-
     /// The resource may have become available.
     pub(crate) fn wake(&self) {
         self.changed.notify_waiters();
@@ -59,14 +55,14 @@ impl WriteQueue {
     pub(crate) async fn acquire<T>(&self, priority: Priority, mut take: impl FnMut() -> Result<T, Duration>) -> T {
         let class = priority as usize;
         let _first = self.heads[class].lock().await;
-        self.skipped()[class] = Some(0);
+        self.skipped.lock()[class] = Some(0);
         let _head = Head(self, class);
         loop {
             let changed = self.changed.notified();
-            let is_next = next(&self.skipped()) == Some(class);
+            let is_next = next(&self.skipped.lock()) == Some(class);
             match is_next.then(&mut take) {
                 Some(Ok(taken)) => {
-                    self.skipped()[..class].iter_mut().flatten().for_each(|skipped| *skipped += 1);
+                    self.skipped.lock()[..class].iter_mut().flatten().for_each(|skipped| *skipped += 1);
                     return taken;
                 }
                 Some(Err(delay)) => drop(tokio::time::timeout(delay, changed).await),
@@ -143,7 +139,7 @@ mod tests {
         }
         let mut order = Vec::new();
         while order.len() < count {
-            while writers.iter().any(|priority| queue.skipped()[*priority as usize].is_none()) {
+            while writers.iter().any(|priority| queue.skipped.lock()[*priority as usize].is_none()) {
                 tokio::task::yield_now().await;
             }
             has_room.store(true, Ordering::Relaxed);

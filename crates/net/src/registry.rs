@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use iroh::TransportAddr;
 use iroh::endpoint::{Connection, ConnectionError, VarInt, WeakConnectionHandle};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::wire::CloseCode;
 use tokio::time::{Instant, sleep};
 
@@ -27,13 +27,9 @@ struct State {
 }
 
 impl Registry {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Tracks a connection without keeping it open.
     pub(crate) fn add(&self, connection: &Connection, ephemeral_port: Option<u16>) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.closed {
             shut_down(connection);
         }
@@ -45,7 +41,7 @@ impl Registry {
 
     /// The connections on one ephemeral port, or all.
     fn connections(&self, port: Option<u16>) -> Vec<Connection> {
-        let state = self.lock();
+        let state = self.0.lock();
         let selected = state.connections.iter().filter(|(_, local)| port.is_none() || *local == port);
         selected.filter_map(|(weak, _)| weak.upgrade()).collect()
     }
@@ -72,7 +68,7 @@ impl Registry {
 
     /// Closes every connection, later ones too, and gives the peers a moment to confirm.
     pub(crate) async fn close_all(&self) {
-        self.lock().closed = true;
+        self.0.lock().closed = true;
         self.close(None).await;
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_crdt::{Digests, Seen};
 use tokio::time::Instant;
@@ -106,7 +106,7 @@ impl Default for State {
 impl State {
     /// The other members, then the non-members that have asked for the collection lately.
     pub fn members(&self) -> Vec<MemberStatus> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let recent = inner.unlisted.iter().filter(|(_, at)| at.elapsed() < UNLISTED_EXPIRY);
         let unlisted = recent.map(|(key, _)| MemberStatus {
             key: Some(*key),
@@ -117,17 +117,13 @@ impl State {
         inner.members.iter().cloned().chain(unlisted).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     pub(super) fn summary(&self, progress: Progress, digests: Digests, seen: Option<&Seen>) -> Summary {
         let epoch = self.epoch.wrapping_add(progress.generation);
         Summary { epoch, digests, seen: seen.map(wire::digest), recovering: progress.is_recovering }
     }
 
     pub(super) fn set_members(&self, members: &[(String, Option<PublicKey>)]) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let status = |(name, key): &(String, Option<PublicKey>)| MemberStatus {
             name: Some(name.clone()),
             key: *key,
@@ -140,19 +136,19 @@ impl State {
     }
 
     pub(super) fn update(&self, peer: PublicKey, change: impl Fn(&mut MemberStatus)) {
-        self.lock().members.iter_mut().filter(|member| member.key == Some(peer)).for_each(change);
+        self.inner.lock().members.iter_mut().filter(|member| member.key == Some(peer)).for_each(change);
     }
 
     pub(super) fn announce(&self, member: PublicKey, summary: Summary) {
-        self.lock().announced.insert(member, summary);
+        self.inner.lock().announced.insert(member, summary);
     }
 
     pub(super) fn take_announced(&self, member: &PublicKey) -> Option<Summary> {
-        self.lock().announced.remove(member)
+        self.inner.lock().announced.remove(member)
     }
 
     pub(super) fn note_unlisted(&self, peer: PublicKey) {
-        let unlisted = &mut self.lock().unlisted;
+        let unlisted = &mut self.inner.lock().unlisted;
         unlisted.retain(|other, at| *other != peer && at.elapsed() < UNLISTED_EXPIRY);
         if unlisted.len() < MAX_UNLISTED {
             unlisted.insert(peer, Instant::now());

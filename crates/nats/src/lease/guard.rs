@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Permission to act as the leader. Cheap to clone. The default, for a node without replicas, never expires.
@@ -16,12 +16,6 @@ struct Term {
     deadline: Mutex<Instant>,
 }
 
-impl Term {
-    fn deadline(&self) -> MutexGuard<'_, Instant> {
-        self.deadline.lock()
-    }
-}
-
 impl Lease {
     /// A lease that expires at `deadline` unless it is extended.
     pub fn new(term: u64, follows_failure: bool, deadline: Instant) -> Self {
@@ -30,7 +24,7 @@ impl Lease {
 
     /// Whether the term lasts, by the monotonic clock. Once false, it stays false.
     pub fn is_held(&self) -> bool {
-        self.0.as_ref().is_none_or(|term| *term.deadline() > Instant::now())
+        self.0.as_ref().is_none_or(|term| *term.deadline.lock() > Instant::now())
     }
 
     /// The number of the term; 0 without replicas.
@@ -46,7 +40,7 @@ impl Lease {
     /// Moves the deadline, unless it has passed. An earlier one ends the term sooner.
     pub fn set_deadline(&self, new: Instant) {
         if let Some(term) = &self.0 {
-            let mut deadline = term.deadline();
+            let mut deadline = term.deadline.lock();
             if *deadline > Instant::now() {
                 *deadline = new;
             }

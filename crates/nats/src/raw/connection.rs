@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -323,7 +323,7 @@ impl WriteHalf {
 
     /// Sends a message if that can be done at once, and never says whether it did.
     pub fn mention(&self, message: &Publish<'_>) {
-        let mut waiting = self.shared.waiting();
+        let mut waiting = self.shared.waiting.lock();
         if waiting.outbox.len() < MAX_WAITING {
             let _ = self.shared.add(&mut waiting.outbox, |outbox| outbox.publish(message));
         }
@@ -331,7 +331,7 @@ impl WriteHalf {
 
     /// Asks for no more messages with this number, without waiting for room.
     pub fn forget(&self, sid: u64) {
-        let mut waiting = self.shared.waiting();
+        let mut waiting = self.shared.waiting.lock();
         let Ok(()) = self.shared.add(&mut waiting.outbox, |outbox| {
             outbox.unsubscribe(sid, None);
             Ok::<_, std::convert::Infallible>(())
@@ -392,7 +392,7 @@ impl WriteHalf {
                 return Err(shared.why().into());
             }
             {
-                let mut waiting = shared.waiting();
+                let mut waiting = shared.waiting.lock();
                 if waiting.outbox.len() < MAX_WAITING {
                     return Ok(shared.add(&mut waiting.outbox, say)?);
                 }
@@ -400,7 +400,7 @@ impl WriteHalf {
             let mut written = std::pin::pin!(shared.written.notified());
             written.as_mut().enable();
             // It may have been written in between.
-            if shared.waiting().outbox.len() < MAX_WAITING {
+            if shared.waiting.lock().outbox.len() < MAX_WAITING {
                 continue;
             }
             tokio::select! {
@@ -412,11 +412,6 @@ impl WriteHalf {
 }
 
 impl Shared {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        // Nothing in here is left half done by a panic.
-        self.waiting.lock()
-    }
-
     fn add<E>(&self, outbox: &mut Outbox, say: impl FnOnce(&mut Outbox) -> Result<(), E>) -> Result<(), E> {
         let was_empty = outbox.is_empty();
         say(outbox)?;
@@ -428,7 +423,7 @@ impl Shared {
 
     /// Asks whether the server is there; returns how many `PONG`s there will have been with its answer.
     fn ping(&self) -> u64 {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         waiting.pings += 1;
         let number = waiting.pings;
         let Ok(()) = self.add(&mut waiting.outbox, |outbox| {
@@ -440,7 +435,7 @@ impl Shared {
 
     /// Answers that we are here.
     fn pong(&self) -> Result<(), Lost> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         waiting.pongs += 1;
         if waiting.pongs > MAX_PONGS {
             return Err(Lost::Nonsense("the server sent too many PINGs without reading the PONGs"));
@@ -453,7 +448,7 @@ impl Shared {
 
     /// Takes what waits, for an empty outbox.
     fn take(&self, mine: &mut Outbox) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         std::mem::swap(mine, &mut waiting.outbox);
         waiting.pongs = 0;
     }

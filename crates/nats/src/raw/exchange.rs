@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
@@ -363,7 +363,7 @@ impl Pool {
     /// When no server takes us.
     pub async fn lend(self: &Arc<Self>) -> Result<Lent, AskError> {
         let waiting = {
-            let mut idle = self.idle();
+            let mut idle = self.idle.lock();
             idle.retain_mut(Exchange::is_good);
             idle.pop()
         };
@@ -372,11 +372,6 @@ impl Pool {
             None => Exchange::open(&self.servers, "reads", 0).await?,
         };
         Ok(Lent { exchange: Some(exchange), pool: Arc::clone(self) })
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Exchange>> {
-        // Nothing in here is left half done by a panic.
-        self.idle.lock()
     }
 }
 
@@ -407,7 +402,7 @@ impl Drop for Lent {
     fn drop(&mut self) {
         let Some(mut exchange) = self.exchange.take() else { return };
         exchange.unsubscribe_all();
-        let mut idle = self.pool.idle();
+        let mut idle = self.pool.idle.lock();
         if exchange.is_good() && idle.len() < MAX_IDLE {
             idle.push(exchange);
         } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {

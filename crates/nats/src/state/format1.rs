@@ -14,7 +14,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::{Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
@@ -32,27 +32,21 @@ pub const VERSION: u8 = 1;
 #[derive(Debug, Default)]
 pub(super) struct StoredIds(Mutex<HashMap<LogId, (LogDescriptor, LogId)>>);
 
-impl StoredIds {
-    fn lock(&self) -> MutexGuard<'_, HashMap<LogId, (LogDescriptor, LogId)>> {
-        self.0.lock()
-    }
-}
-
 impl StateStore {
     /// Whether the first release wrote this log.
     pub fn is_format1(&self, log: LogId) -> bool {
-        self.format1.lock().contains_key(&log)
+        self.format1.0.lock().contains_key(&log)
     }
 
     /// The id in a log's subjects.
     pub fn stored_id(&self, log: LogId) -> LogId {
-        self.format1.lock().get(&log).map_or(log, |(_, stored)| *stored)
+        self.format1.0.lock().get(&log).map_or(log, |(_, stored)| *stored)
     }
 
     /// Reads a format 1 descriptor, and remembers its id.
     pub(super) fn read_format1(&self, kind: Kind, payload: Bytes) -> Result<LogDescriptor, DecodeError> {
         let (descriptor, stored) = decode(kind, payload)?;
-        self.format1.lock().insert(descriptor.id(), (descriptor.clone(), stored));
+        self.format1.0.lock().insert(descriptor.id(), (descriptor.clone(), stored));
         Ok(descriptor)
     }
 
@@ -76,7 +70,7 @@ impl StateStore {
         let is_covered = |old: &LogDescriptor| {
             old.same_origin(log) && log.filter().zip(old.filter()).is_some_and(|(new, old)| new.covers(old))
         };
-        self.format1.lock().values().map(|(old, _)| old).filter(|old| is_covered(old)).cloned().collect()
+        self.format1.0.lock().values().map(|(old, _)| old).filter(|old| is_covered(old)).cloned().collect()
     }
 
     /// Purges the own format 1 message logs that a new log replaces. The new one signs all that the stream holds.

@@ -137,7 +137,7 @@ impl Links {
             Err(error) => error,
         };
         let why = Unconnected::NotMade(error.to_string());
-        self.lock_records().change(peer, |record| record.last_error = Some(why));
+        self.inner.records.lock().change(peer, |record| record.last_error = Some(why));
         if matches!(error, NetworkError::Dial(_)) && self.recent_loss(&peer).is_some() {
             // A peer that is still shutting down aborts the handshake.
             debug!(peer = %peer, %error, "failed to reconnect to peer; retrying");

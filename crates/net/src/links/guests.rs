@@ -15,8 +15,8 @@ const MAX_GUESTS: usize = 256;
 impl Links {
     /// Whether another node may come in that is not one too many.
     pub(super) fn has_room_for(&self, peer: &PublicKey) -> bool {
-        let directory = self.read_directory().clone();
-        let live = self.lock_live();
+        let directory = self.inner.directory.read().clone();
+        let live = self.inner.live.lock();
         let guests = live.iter().filter(|(other, _)| *other != peer && !directory.admits(other));
         directory.admits(peer) || guests.map(|(_, links)| links.len()).sum::<usize>() < MAX_GUESTS
     }
@@ -24,14 +24,14 @@ impl Links {
     /// Whether nothing but an author's word leads to a node.
     pub(super) fn is_only_named(&self, peer: &PublicKey) -> bool {
         let learnt = self.inner.learnt.read();
-        learnt.has(Origin::Invited, peer) && !self.read_directory().admits(peer)
+        learnt.has(Origin::Invited, peer) && !self.inner.directory.read().admits(peer)
     }
 
     /// Closes the connections of those that may not be here any more: a guest's time ends with that of the charter which let it
     /// in. Whom this node has dialled because an author named them, it does not turn away.
     pub(super) fn dismiss(&self) {
-        let directory = self.read_directory().clone();
-        for (_, links) in self.lock_live().iter().filter(|(peer, _)| !self.admits(&directory, peer)) {
+        let directory = self.inner.directory.read().clone();
+        for (_, links) in self.inner.live.lock().iter().filter(|(peer, _)| !self.admits(&directory, peer)) {
             links.iter().filter(|link| !link.named).for_each(|link| close(&link.connection, CloseCode::Refused));
         }
     }

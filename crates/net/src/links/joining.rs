@@ -151,7 +151,7 @@ impl Links {
                     connection.close(CloseCode::Done);
                 }
                 // It has joined or been listed in the meantime, and dials again.
-                _ if links.admits(&links.read_directory(), &peer) => connection.close(CloseCode::Unavailable),
+                _ if links.admits(&links.inner.directory.read(), &peer) => connection.close(CloseCode::Unavailable),
                 _ => links.refuse_unknown(peer, &connection),
             }
             drop(slot);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::receipts::coverage::Delta;
 use rhio_nats::sink::Look;
 use rhio_nats::state::LogSubject;
@@ -34,12 +34,8 @@ pub struct Journal {
 }
 
 impl Journal {
-    fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock()
-    }
-
     pub fn committed(&self, replica: &LogSubject, delta: Delta) {
-        let mut reports = self.reports();
+        let mut reports = self.reports.lock();
         let deltas = reports.deltas.entry(replica.as_str().to_owned()).or_default();
         let separate = match deltas.last_mut() {
             Some(last) => last.merge(delta),
@@ -51,16 +47,16 @@ impl Journal {
     }
 
     pub fn polled(&self, look: &Look) {
-        self.reports().polled = Some(((look.first.0, look.last.0, look.messages), Instant::now()));
+        self.reports.lock().polled = Some(((look.first.0, look.last.0, look.messages), Instant::now()));
         self.changed.notify_one();
     }
 
     pub fn request_audit(&self) {
-        self.reports().needs_audit = true;
+        self.reports.lock().needs_audit = true;
         self.changed.notify_one();
     }
 
     pub fn take(&self) -> Reports {
-        std::mem::take(&mut self.reports())
+        std::mem::take(&mut self.reports.lock())
     }
 }

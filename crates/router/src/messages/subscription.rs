@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::subject_map::SubjectMap;
@@ -97,32 +97,28 @@ impl Subscription {
 
     /// Applies the settings that change without a restart of the worker.
     pub fn update(&self, entry: &SubscribeSubject) {
-        self.shared().missing = entry.missing;
+        self.shared.lock().missing = entry.missing;
         self.status.set_label(entry.name.clone());
         self.control.set_paused_by_config(entry.paused);
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock()
-    }
-
     /// Whether messages that no reachable peer has count as lost.
     pub fn skips_missing(&self) -> bool {
-        self.shared().missing == Missing::Skip
+        self.shared.lock().missing == Missing::Skip
     }
 
     /// The peer that it replicates from.
     pub fn provider(&self) -> Option<PublicKey> {
-        self.shared().provider
+        self.shared.lock().provider
     }
 
     pub fn set_provider(&self, provider: Option<PublicKey>) {
-        self.shared().provider = provider;
+        self.shared.lock().provider = provider;
     }
 
     /// Sets or removes the lag of one log. The subscription's lag is the sum, and unknown while any part is.
     pub fn set_lag(&self, log: LogId, lag: Option<Lag>) {
-        let lags = &mut self.shared().lags;
+        let lags = &mut self.shared.lock().lags;
         match lag {
             Some(lag) => lags.insert(log, lag),
             None => lags.remove(&log),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::backoff::Backoff;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::messages::headers;
@@ -82,10 +82,6 @@ impl BlobRequests {
         Self { state, open, abandoned, changed: Notify::new(), refused: AtomicU64::new(0), doubted }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobHash, Open>> {
-        self.open.lock()
-    }
-
     /// Goes on with what an earlier process has noted.
     ///
     /// # Errors
@@ -107,7 +103,7 @@ impl BlobRequests {
 
     fn insert(&self, request: BlobRequest, now_ms: u64) {
         let open = Open { request, due: now_ms, tries: 0, running: false, failure: None };
-        self.lock().entry(open.request.hash).or_insert(open);
+        self.open.lock().entry(open.request.hash).or_insert(open);
         self.changed.notify_one();
     }
 
@@ -121,7 +117,7 @@ impl BlobRequests {
             let hash = named.and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
             let Some(hash) = hash else { continue };
             let known = {
-                let mut open = self.lock();
+                let mut open = self.open.lock();
                 if open.len() >= MAX_WISHES.0 && !open.contains_key(&hash) {
                     let tried = open.values_mut().filter(|one| !one.running && one.tries > 0 && one.request.since > 0);
                     if let Some(oldest) = tried.min_by_key(|one| one.request.since) {
@@ -161,7 +157,7 @@ impl BlobRequests {
 
     /// Takes one that is due, until [`again`](Self::again) or [`end`](Self::end) is said of it.
     pub fn take(&self, now_ms: u64) -> Option<BlobRequest> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         let next = open.values_mut().filter(|open| !open.running && open.due <= now_ms).min_by_key(|open| open.due)?;
         next.running = true;
         Some(next.request.clone())
@@ -169,7 +165,7 @@ impl BlobRequests {
 
     /// When the next one is due, in milliseconds since the Unix epoch.
     pub fn next_due(&self) -> Option<u64> {
-        self.lock().values().filter(|open| !open.running).map(|open| open.due).min()
+        self.open.lock().values().filter(|open| !open.running).map(|open| open.due).min()
     }
 
     /// Waits until something was named.
@@ -179,16 +175,12 @@ impl BlobRequests {
 
     /// How often it was tried in vain.
     pub fn tries(&self, hash: &BlobHash) -> u32 {
-        self.lock().get(hash).map_or(0, |open| open.tries)
-    }
-
-    fn lock_doubted(&self) -> MutexGuard<'_, Vec<PublicKey>> {
-        self.doubted.lock()
+        self.open.lock().get(hash).map_or(0, |open| open.tries)
     }
 
     /// A node has sent something else than it was asked for, or nothing at all: from now on others are asked before it.
     pub fn doubt(&self, peer: PublicKey) {
-        let mut doubted = self.lock_doubted();
+        let mut doubted = self.doubted.lock();
         doubted.retain(|one| *one != peer);
         if doubted.len() == MAX_DOUBTED {
             doubted.remove(0);
@@ -198,12 +190,12 @@ impl BlobRequests {
 
     /// Those with the highest number are to be asked first: who has not failed, then those for whom that is longest ago.
     pub fn trust(&self, peer: &PublicKey) -> usize {
-        self.lock_doubted().iter().rev().position(|one| one == peer).unwrap_or(usize::MAX)
+        self.doubted.lock().iter().rev().position(|one| one == peer).unwrap_or(usize::MAX)
     }
 
     /// Records why an attempt failed.
     pub fn failed(&self, hash: &BlobHash, diagnostic: Diagnostic) {
-        if let Some(open) = self.lock().get_mut(hash) {
+        if let Some(open) = self.open.lock().get_mut(hash) {
             let words = format!("failed to store blob {hash}: {diagnostic}");
             open.failure = Some(diagnostic.with_message(words));
         }
@@ -216,7 +208,7 @@ impl BlobRequests {
 
     /// What an operator must know of blobs that are not stored, one entry for each cause.
     pub fn conditions(&self) -> Vec<Diagnostic> {
-        let mut conditions = summarize(self.lock().values().filter_map(|open| {
+        let mut conditions = summarize(self.open.lock().values().filter_map(|open| {
             open.failure.as_ref().filter(|why| why.cause() != ErrorCode::BlobUnavailable || open.tries >= OVERDUE_TRIES)
         }));
         let abandoned = self.abandoned.lock().count(Instant::now());
@@ -231,7 +223,7 @@ impl BlobRequests {
 
     /// It is not here yet: schedules a retry.
     pub fn again(&self, hash: &BlobHash, now_ms: u64) {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         let Some(open) = open.get_mut(hash) else { return };
         let wait = BACKOFF_MS.delay(open.tries);
         (open.running, open.due, open.tries) = (false, now_ms.saturating_add(wait), open.tries.saturating_add(1));
@@ -243,7 +235,7 @@ impl BlobRequests {
     /// When NATS does not answer; then it is looked at once more.
     pub async fn end(&self, hash: &BlobHash) -> Result<(), StateError> {
         self.state.drop_named_blob(*hash).await?;
-        self.lock().remove(hash);
+        self.open.lock().remove(hash);
         Ok(())
     }
 }

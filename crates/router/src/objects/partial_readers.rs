@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
@@ -21,7 +21,7 @@ struct Notice<'a>(&'a PartialReaders, (PublicKey, String));
 
 impl Drop for Notice<'_> {
     fn drop(&mut self) {
-        let mut open = self.0.open();
+        let mut open = self.0.0.lock();
         if let Some(count) = open.remove(&self.1).filter(|count| *count > 1) {
             open.insert(self.1.clone(), count - 1);
         }
@@ -29,12 +29,8 @@ impl Drop for Notice<'_> {
 }
 
 impl PartialReaders {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<(PublicKey, String), usize>> {
-        self.0.lock()
-    }
-
     pub fn contains(&self, reader: PublicKey, bucket: &str) -> bool {
-        self.open().contains_key(&(reader, bucket.to_owned()))
+        self.0.lock().contains_key(&(reader, bucket.to_owned()))
     }
 
     /// Records a reader's notice until its stream ends.
@@ -42,7 +38,7 @@ impl PartialReaders {
         let payload = timeout(RESPONSE_TIMEOUT, incoming.reader.next_extension(NOTICE, MAX_LEN)).await;
         let Some(bucket) = payload.map_err(|_| StreamError::Timeout)?? else { return Ok(()) };
         let notice = Notice(self, (incoming.peer, String::from_utf8_lossy(&bucket).into_owned()));
-        *self.open().entry(notice.1.clone()).or_default() += 1;
+        *self.0.lock().entry(notice.1.clone()).or_default() += 1;
         incoming.reader.next().await?.map_or(Ok(()), |_| Err(StreamError::Unexpected))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_blobs::bucket::Etag;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
@@ -60,7 +60,7 @@ pub struct Deleting<'a> {
 
 impl Drop for Deleting<'_> {
     fn drop(&mut self) {
-        let (deletes, now) = (&mut self.copies.state().deletes, Instant::now());
+        let (deletes, now) = (&mut self.copies.state.lock().deletes, Instant::now());
         if let Some((place, _)) = deletes.remove(&self.ticket).filter(|_| self.may_land) {
             deletes.retain(|_, (other, until)| until.is_none_or(|until| until > now && *other != place));
             deletes.insert(self.ticket, (place, Some(now + DELETE_WINDOW)));
@@ -75,12 +75,8 @@ impl Default for ShardCopies {
 }
 
 impl ShardCopies {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub fn begin_delete(&self, place: Place) -> Deleting<'_> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let ticket = state.next_ticket;
         state.next_ticket += 1;
         state.deletes.insert(ticket, (place, None));
@@ -89,11 +85,11 @@ impl ShardCopies {
 
     pub fn is_deleting(&self, place: &Place) -> bool {
         let now = Instant::now();
-        self.state().deletes.values().any(|(other, until)| other == place && until.is_none_or(|until| until > now))
+        self.state.lock().deletes.values().any(|(other, until)| other == place && until.is_none_or(|until| until > now))
     }
 
     pub fn verify(&self, subject: &Subject) -> Verification {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.results.get(subject).copied() {
             Some(None) => Verification::Done(state.results.remove(subject).flatten()),
             Some(matches) => Verification::Done(matches),
@@ -106,7 +102,7 @@ impl ShardCopies {
     }
 
     pub fn verified(&self, subject: Subject, matches: Option<bool>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.reading.retain(|other| *other != subject);
         if state.results.len() >= MAX_RESULTS {
             state.results.clear();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_blobs::bucket::Bucket;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::catalog::Put;
@@ -214,15 +214,11 @@ impl BucketSubscription {
         self.keys.prefix.is_empty() && self.fetch == Fetch::All && !self.requires_valid
     }
 
-    fn snapshot(&self) -> MutexGuard<'_, Snapshot> {
-        self.snapshot.lock()
-    }
-
     /// Publishes the plan's state. `catalog` is the log that it follows.
     pub fn show_plan(&self, catalog: Option<LogId>, plan: &TransferPlan) {
         let backlog = if self.control.is_paused() { Lag::default() } else { plan.lag() };
         self.lack.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
-        let mut snapshot = self.snapshot();
+        let mut snapshot = self.snapshot.lock();
         snapshot.stored = Count { messages: plan.landed() as u64, bytes: plan.landed_bytes() };
         snapshot.screened = plan.screened();
         if let Some(log) = catalog {
@@ -234,7 +230,7 @@ impl BucketSubscription {
 
     /// What `require: valid` holds back; `None` without it.
     pub fn held_back(&self) -> Option<HeldBack> {
-        let Screened { pending, denied, .. } = self.snapshot().screened;
+        let Screened { pending, denied, .. } = self.snapshot.lock().screened;
         self.requires_valid.then_some(HeldBack { undecided: pending, invalid: denied })
     }
 
@@ -245,21 +241,21 @@ impl BucketSubscription {
 
     /// Whether deletes wait for the operator's confirmation.
     pub fn holds_deletes(&self) -> bool {
-        self.snapshot().holds_deletes
+        self.snapshot.lock().holds_deletes
     }
 
     pub fn set_holds_deletes(&self, holds_deletes: bool) {
-        self.snapshot().holds_deletes = holds_deletes;
+        self.snapshot.lock().holds_deletes = holds_deletes;
     }
 
     /// The newest known catalog.
     pub fn catalog(&self) -> Option<LogId> {
-        self.snapshot().progress.as_ref().map(|(log, _)| *log)
+        self.snapshot.lock().progress.as_ref().map(|(log, _)| *log)
     }
 
     /// The entries of a catalog whose objects peers can fetch from this node.
     pub fn settled(&self, log: LogId) -> Progress {
-        let snapshot = self.snapshot();
+        let snapshot = self.snapshot.lock();
         snapshot.progress.as_ref().filter(|(of, _)| *of == log).map(|(_, done)| done.clone()).unwrap_or_default()
     }
 
@@ -270,28 +266,28 @@ impl BucketSubscription {
 
     /// The author's objects in the destination bucket.
     pub fn here(&self) -> Count {
-        self.snapshot().stored
+        self.snapshot.lock().stored
     }
 
     /// What the destination can do, as far as it is detected.
     pub fn capabilities(&self) -> BucketCapabilities {
-        let BucketCapabilities { conditional_put, matching_etags, .. } = self.snapshot().detected;
+        let BucketCapabilities { conditional_put, matching_etags, .. } = self.snapshot.lock().detected;
         BucketCapabilities { conditional_put, matching_etags, ..capabilities::of(&*self.bucket) }
     }
 
     /// Records a capability that a write has shown.
     pub fn detect(&self, record: impl FnOnce(&mut BucketCapabilities)) {
-        record(&mut self.snapshot().detected);
+        record(&mut self.snapshot.lock().detected);
     }
 
     /// Records something that affects the write strategy.
     pub fn observe(&self, record: impl FnOnce(&mut Observations)) {
-        record(&mut self.snapshot().observed);
+        record(&mut self.snapshot.lock().observed);
     }
 
     pub fn strategy(&self) -> WriteStrategy {
         let capabilities = self.capabilities();
-        let strategy = capabilities.strategy(self.snapshot().observed);
+        let strategy = capabilities.strategy(self.snapshot.lock().observed);
         match failpoint::setting("RHIO_TEST_LARGEST_PUT") {
             Some(size) => WriteStrategy { max_single_put: capabilities.max_put.min(size), ..strategy },
             None => strategy,
@@ -299,12 +295,12 @@ impl BucketSubscription {
     }
 
     pub fn set_slot(&self, slot: usize) {
-        self.snapshot().slot = slot;
+        self.snapshot.lock().slot = slot;
     }
 
     /// Names the subscription in the state stream, once its worker has claimed a slot.
     pub fn id(&self) -> String {
-        let slot = self.snapshot().slot;
+        let slot = self.snapshot.lock().slot;
         self.slot_id(slot)
     }
 

@@ -107,7 +107,7 @@ impl Transfers {
             before: AtomicU64::new(0),
         });
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        lock(&self.running).insert(number, Arc::clone(&running));
+        self.running.lock().insert(number, Arc::clone(&running));
         let bytes = self.metrics.transfer_bytes.with_label_values(&[direction.name()]);
         let (all, metrics) = (Arc::clone(&self.running), Arc::clone(&self.metrics));
         TransferMeter { number, running, all, bytes, metrics, done: AtomicBool::new(false) }
@@ -120,7 +120,7 @@ impl Transfers {
 
     /// What goes on now, oldest first.
     pub fn list(&self) -> Vec<Transfer> {
-        let running: Vec<_> = lock(&self.running).values().cloned().collect();
+        let running: Vec<_> = self.running.lock().values().cloned().collect();
         running.iter().map(|running| running.report()).collect()
     }
 }
@@ -140,10 +140,6 @@ impl Running {
             begun: self.begun,
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 /// A transfer that goes on.
@@ -212,7 +208,7 @@ impl Counter {
 
 impl Drop for TransferMeter {
     fn drop(&mut self) {
-        lock(&self.all).remove(&self.number);
+        self.all.lock().remove(&self.number);
         let (direction, done) = (self.running.direction.name(), self.done.load(Ordering::Relaxed));
         self.metrics.transfers.with_label_values(&[direction, if done { "done" } else { "failed" }]).inc();
         if done {

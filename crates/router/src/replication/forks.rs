@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::About;
 use rhio_core::log::fork::Fork;
@@ -39,25 +39,21 @@ impl Forks {
         Self { state, known: Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<LogId, (u64, Arc<Fork>)>> {
-        self.known.lock()
-    }
-
     /// Loads the stored proofs.
     pub async fn load(&self, stop: CancellationToken) {
         let reading = retry("failed to load recorded log forks", MAX_BACKOFF, || self.state.forks());
         let Some(stored) = stop.run_until_cancelled(reading).await else { return };
         let forks = stored.into_iter().filter_map(|(found, raw)| Some((found, Fork::read(raw).ok()?)));
-        self.known().extend(forks.map(|(found, fork)| (fork.first().log(), (found, Arc::new(fork)))));
+        self.known.lock().extend(forks.map(|(found, fork)| (fork.first().log(), (found, Arc::new(fork)))));
     }
 
     pub fn list(&self) -> Vec<Arc<Fork>> {
-        self.known().values().map(|(_, fork)| Arc::clone(fork)).collect()
+        self.known.lock().values().map(|(_, fork)| Arc::clone(fork)).collect()
     }
 
     /// These authors' recent forks. Only time clears one, or whoever has the author's key could hide it.
     pub fn recent(&self, authors: &BTreeSet<PublicKey>) -> Vec<Arc<Fork>> {
-        let (known, now) = (self.known(), now_millis());
+        let (known, now) = (self.known.lock(), now_millis());
         let is_recent = |(found, fork): &&(u64, Arc<Fork>)| {
             now < found.saturating_add(REPORT_PERIOD_MS) && authors.contains(&fork.first().author())
         };
@@ -66,7 +62,7 @@ impl Forks {
 
     /// Compares a peer's version of a log with the local replica. Returns whether that proved a new fork.
     pub async fn examine(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> bool {
-        if self.known().contains_key(&replica.log) || self.known().len() >= MAX_FORKS {
+        if self.known.lock().contains_key(&replica.log) || self.known.lock().len() >= MAX_FORKS {
             return false;
         }
         let comparing = tokio::time::timeout(COMPARE_TIMEOUT, self.compare(connection, replica, theirs));
@@ -78,7 +74,7 @@ impl Forks {
                 "failed to store the evidence of a log fork; save it from /api/v1/forks before rhio restarts"
             );
         }
-        self.known().insert(replica.log, (now_millis(), Arc::new(fork)));
+        self.known.lock().insert(replica.log, (now_millis(), Arc::new(fork)));
         true
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::peers::grant::{Offer, SignedGrant, governing};
 use rhio_core::statement::StatementError;
@@ -119,8 +119,8 @@ impl Grants {
             let has_capacity = || known.keys().filter(|(author, _)| *author == name.0).count() < MAX_OFFERS;
             let is_new = known.get(&name).map_or_else(has_capacity, |before| before.said().version < version);
             if is_new {
-                self.refusing().remove(&name.0);
-                let (grant, mut by_log) = (Arc::new(grant), self.by_log());
+                self.refusing.lock().remove(&name.0);
+                let (grant, mut by_log) = (Arc::new(grant), self.by_log.lock());
                 if let Some(before) = known.insert(name, Arc::clone(&grant)) {
                     logs_of(&before).for_each(|log| drop(by_log.remove(&log)));
                 }
@@ -130,30 +130,22 @@ impl Grants {
         });
     }
 
-    fn by_log(&self) -> MutexGuard<'_, HashMap<LogId, Arc<SignedGrant>>> {
-        self.by_log.lock()
-    }
-
     /// The author's grant that lists a log.
     fn listing(&self, author: &PublicKey, log: LogId) -> Option<Arc<SignedGrant>> {
-        self.by_log().get(&log).filter(|grant| grant.by() == *author).cloned()
-    }
-
-    fn refusing(&self) -> MutexGuard<'_, BTreeSet<PublicKey>> {
-        self.refusing.lock()
+        self.by_log.lock().get(&log).filter(|grant| grant.by() == *author).cloned()
     }
 
     /// Records whether an author refuses this node. Its data is not forwarded until that ends or a newer grant arrives.
     pub fn set_refused(&self, author: PublicKey, refused: bool) {
         self.known.send_if_modified(|_| match refused {
-            true => self.refusing().insert(author),
-            false => self.refusing().remove(&author),
+            true => self.refusing.lock().insert(author),
+            false => self.refusing.lock().remove(&author),
         });
     }
 
     /// The grants that this node may forward under.
     fn current<'a>(&'a self, known: &'a KnownGrants) -> impl Iterator<Item = &'a Arc<SignedGrant>> {
-        known.values().filter(move |grant| !self.refusing().contains(&grant.by()))
+        known.values().filter(move |grant| !self.refusing.lock().contains(&grant.by()))
     }
 
     pub fn get(&self, author: PublicKey, offer: String) -> Option<Arc<SignedGrant>> {
@@ -201,7 +193,7 @@ impl Grants {
     /// Whether a grant lets `reader` have this log at `now`, in Unix milliseconds.
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
         let is_admitted = self.listing(author, log).is_some_and(|grant| grant.said().admits(reader, now));
-        is_admitted && !self.refusing().contains(author)
+        is_admitted && !self.refusing.lock().contains(author)
     }
 
     /// A log's subject filter or bucket, if a grant lists the log.

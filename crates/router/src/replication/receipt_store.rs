@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::receipts::format::Receipt;
 use rhio_nats::state::subject::StateSubject;
@@ -108,10 +108,6 @@ impl Receipts {
         }
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     /// The receipts for a log. At a subscriber, that includes its own.
     pub fn of(&self, log: LogId) -> Vec<Receipt> {
         self.select(|of| of.receipt.claim().log == log).into_iter().map(|of| of.receipt).collect()
@@ -119,15 +115,15 @@ impl Receipts {
 
     /// Whether it holds a receipt of this other node.
     pub fn has_signer(&self, signer: &PublicKey) -> bool {
-        self.inner().usage.contains_key(signer)
+        self.inner.lock().usage.contains_key(signer)
     }
 
     pub(super) fn select(&self, is_wanted: impl Fn(&Ranked) -> bool) -> Vec<Ranked> {
-        self.inner().receipts.values().filter(|of| is_wanted(of)).cloned().collect()
+        self.inner.lock().receipts.values().filter(|of| is_wanted(of)).cloned().collect()
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Receipt> {
-        self.inner().receipts.get(key).map(|of| of.receipt.clone())
+        self.inner.lock().receipts.get(key).map(|of| of.receipt.clone())
     }
 
     /// Changes whenever a receipt does.
@@ -137,7 +133,7 @@ impl Receipts {
 
     /// Changes when receipts were dropped that their signers may have to send again.
     pub(super) fn evictions(&self) -> u64 {
-        self.inner().evictions
+        self.inner.lock().evictions
     }
 
     /// Waits until the stored receipts are read.
@@ -147,7 +143,7 @@ impl Receipts {
 
     /// Keeps a receipt unless a later one is known. One that exceeds a limit still removes the one that it replaces.
     pub(super) fn insert(&self, new: Ranked) {
-        let (key, len, inner) = (new.receipt.key(), new.receipt.encode().len(), &mut *self.inner());
+        let (key, len, inner) = (new.receipt.key(), new.receipt.encode().len(), &mut *self.inner.lock());
         if inner.receipts.get(&key).is_some_and(|old| old.rank >= new.rank) {
             return;
         }
@@ -168,7 +164,7 @@ impl Receipts {
     pub async fn keep(&self, state: &StateStore, is_admitted: impl Fn(&Receipt) -> bool) {
         let stored = retry("failed to load receipts", MAX_BACKOFF, || state.receipts()).await;
         stored.into_iter().filter_map(|raw| Receipt::decode(raw).ok()).for_each(|receipt| self.insert(receipt.into()));
-        self.inner().dirty.clear();
+        self.inner.lock().dirty.clear();
         self.loaded.send_replace(true);
         let (mut changes, mut obsolete, mut swept) = (self.changes(), BTreeMap::new(), Instant::now());
         loop {
@@ -191,7 +187,7 @@ impl Receipts {
         };
         let unused = self.select(|_| true).into_iter().filter(|of| !is_used(&of.receipt)).map(|of| of.receipt.key());
         *obsolete = unused.map(|key| (key, obsolete.get(&key).copied().unwrap_or_else(Instant::now))).collect();
-        let inner = &mut *self.inner();
+        let inner = &mut *self.inner.lock();
         for (key, _) in obsolete.iter().filter(|(_, since)| since.elapsed() >= RETENTION) {
             inner.remove(key);
             inner.evictions += 1;
@@ -200,12 +196,12 @@ impl Receipts {
 
     /// Returns whether everything is stored.
     async fn flush(&self, state: &StateStore) -> bool {
-        let dirty = std::mem::take(&mut self.inner().dirty);
+        let dirty = std::mem::take(&mut self.inner.lock().dirty);
         let mut is_stored = true;
         for key in dirty {
             if let Err(error) = self.write(state, &key).await {
                 debug!(%error, "failed to store a receipt; retrying");
-                self.inner().dirty.insert(key);
+                self.inner.lock().dirty.insert(key);
                 is_stored = false;
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
@@ -295,14 +295,6 @@ struct CatchUp<A> {
 }
 
 impl<S: ServedLog> ServerSession<'_, S> {
-    fn session(&self) -> MutexGuard<'_, Session> {
-        self.session.lock()
-    }
-
-    fn flow(&self) -> MutexGuard<'_, FlowControl> {
-        self.flow.lock()
-    }
-
     /// Runs [`send`](Self::send). An altered message resets the stream on every attempt, which discards the data in
     /// flight, so the subscriber first gets time to apply that.
     async fn send_or_linger(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
@@ -320,7 +312,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
 
     /// Whether everything sent is acknowledged.
     fn is_applied(&self) -> bool {
-        let session = self.session();
+        let session = self.session.lock();
         session.next() == self.from || session.durable().is_some_and(|head| head.seq.next() >= session.next())
     }
 
@@ -333,9 +325,9 @@ impl<S: ServedLog> ServerSession<'_, S> {
             if !self.source.admits(&self.peer) {
                 return Err(SessionError::Refused(CloseCode::Refused));
             }
-            let (next, begun) = (self.session().next(), Instant::now());
+            let (next, begun) = (self.session.lock().next(), Instant::now());
             let cached = self.source.cached(next, connected);
-            let step = self.session().step(head, cached.is_some().then_some(next));
+            let step = self.session.lock().step(head, cached.is_some().then_some(next));
             match step {
                 Step::Ring(_) => {
                     let mut group = Vec::from_iter(cached);
@@ -391,7 +383,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 return Err(SessionError::Refused(CloseCode::Unavailable));
             }
             within::<_, SessionError>(RESPONSE_TIMEOUT, writer.send(&Frame::Pruned { first })).await?;
-            self.session().skip_to(first);
+            self.session.lock().skip_to(first);
         }
         let reader = state.read(subject, stored.seq).await?;
         Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _share: share })
@@ -474,12 +466,12 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 return Err(SessionError::Refused(CloseCode::Refused));
             }
             // Recorded first, because the acknowledgement may arrive before the write returns.
-            self.session().sent(operation.seq());
+            self.session.lock().sent(operation.seq());
             // No total timeout: a low-bandwidth link may take long.
             writer.send_batch(self.connection, batch.frame).await?;
             self.source.status().sent(batch.count);
             self.source.sent(&operation, &self.peer, begun, batch.count);
-            self.flow().sent(operation.seq(), writer.written());
+            self.flow.lock().sent(operation.seq(), writer.written());
             tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout)?;
         }
         Ok(())
@@ -487,8 +479,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
 
     async fn wait_for_capacity(&self) {
         loop {
-            let applied = self.session().durable().map(|head| head.seq);
-            if self.flow().has_capacity(applied, self.connection.path_bytes()) {
+            let applied = self.session.lock().durable().map(|head| head.seq);
+            if self.flow.lock().has_capacity(applied, self.connection.path_bytes()) {
                 return;
             }
             self.acked.notified().await;
@@ -505,7 +497,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 Some(_) => return Err(StreamError::Unexpected.into()),
                 None => return Ok(()),
             };
-            self.session().applied(head).map_err(|Unsent| SessionError::Refused(CloseCode::Protocol))?;
+            self.session.lock().applied(head).map_err(|Unsent| SessionError::Refused(CloseCode::Protocol))?;
             presence.applied(head.seq);
             self.acked.notify_one();
             self.source.applied(head, skipped);

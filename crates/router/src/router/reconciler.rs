@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use tokio::sync::watch;
 use tracing::warn;
@@ -49,39 +49,35 @@ impl Reconciler {
         Self { layers, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// The entries of `nodes`.
     pub fn configured(&self) -> Vec<Node> {
-        self.state().configured.nodes.clone()
+        self.state.lock().configured.nodes.clone()
     }
 
     /// Reads the configuration.
     pub fn with_configured<T>(&self, read: impl FnOnce(&Desired) -> T) -> T {
-        read(&self.state().configured)
+        read(&self.state.lock().configured)
     }
 
     /// Reads the roster that is in effect.
     pub fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> T {
-        read(&self.state().roster)
+        read(&self.state.lock().roster)
     }
 
     /// Runs `read` while no reconciliation does, so that an entry is seen either as a placeholder or as a worker.
     pub fn with_view<T>(&self, read: impl FnOnce(&View) -> T) -> T {
-        read(&self.state().view)
+        read(&self.state.lock().view)
     }
 
     pub fn set_configured(&self, configured: &Desired) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.configured = configured.clone();
         self.apply(&mut state, &self.gate.load());
     }
 
     /// Puts a stored roster into effect, and lets publishers start.
     pub fn set_roster(&self, roster: Roster) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.roster != roster || self.gate.load() != Load::Done {
             state.roster = roster;
             self.apply(&mut state, &Load::Done);
@@ -90,7 +86,7 @@ impl Reconciler {
 
     /// Shows why the roster cannot be read, unless one is in effect.
     pub fn set_load_failure(&self, failure: Diagnostic) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let failed = Load::Failed(failure);
         if ![&Load::Done, &failed].contains(&&self.gate.load()) {
             self.apply(&mut state, &failed);

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::missing::{Missing, Tally};
 use rhio_core::receipts::objects::MAX_NODES;
@@ -143,10 +143,6 @@ impl Default for Waits {
     }
 }
 
-fn lock(running: &Running) -> MutexGuard<'_, HashMap<u64, (Target, watch::Sender<State>)>> {
-    running.lock()
-}
-
 impl Router {
     /// For each publication and reader: what the reader has not signed for.
     pub async fn receipts(&self) -> Vec<ReaderReceipts> {
@@ -192,7 +188,7 @@ impl Router {
         target: &Target,
         snapshot: Option<Snapshot>,
     ) -> Result<watch::Receiver<State>, CommandError> {
-        let mut running = lock(&self.waits.running);
+        let mut running = self.waits.running.lock();
         if let Some((known, state)) = running.get(&id) {
             let mismatch = || CommandError::new(400, "the token belongs to a wait for another target or other nodes");
             return (known == target).then(|| state.subscribe()).ok_or_else(mismatch);
@@ -209,7 +205,7 @@ impl Router {
                 () = run(&cx, &target, &budget, &sender) => {}
                 () = abandoned(&sender) => {}
             }
-            lock(&running).remove(&id);
+            running.lock().remove(&id);
         });
         Ok(state)
     }

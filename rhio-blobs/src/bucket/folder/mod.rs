@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use async_trait::async_trait;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::object::ObjectKey;
 use thiserror::Error;
 
@@ -110,10 +110,6 @@ impl Place {
 
     fn object(&self, key: &ObjectKey) -> PathBuf {
         self.folder().join(names::path_of(key.as_str()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ()> {
-        self.root.places.lock()
     }
 
     /// Fails when the bucket is not there.

@@ -160,7 +160,7 @@ impl Place {
         let path = self.object(key);
         let mut made = 0;
         let moved = {
-            let _lock = self.lock();
+            let _lock = self.root.places.lock();
             let moved = self.folders_for(&path, &mut made).and_then(|()| self.move_to(file, &path, condition));
             match &moved {
                 Ok(()) => self.tidy_notes(key, Some(&new)),
@@ -239,7 +239,7 @@ impl Place {
     }
 
     pub(super) fn forget(&self, key: &ObjectKey) -> Result<(), BucketError> {
-        let _lock = self.lock();
+        let _lock = self.root.places.lock();
         if self.look(key)?.is_none() {
             self.tidy_notes(key, None);
         }
@@ -247,7 +247,7 @@ impl Place {
     }
 
     pub(super) fn delete(&self, key: &ObjectKey, version: Option<&Etag>) -> Result<(), BucketError> {
-        let _lock = self.lock();
+        let _lock = self.root.places.lock();
         if self.look(key)?.is_none_or(|found| version.is_some_and(|version| etag(&found) != *version)) {
             return Ok(());
         }

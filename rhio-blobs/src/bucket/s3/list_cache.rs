@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// About 100 MiB. Further entries are looked up with every listing.
 const MAX_ENTRIES: usize = 500_000;
@@ -24,14 +24,14 @@ impl<T> Default for ListCache<T> {
 
 impl<T: Clone> ListCache<T> {
     pub(super) fn get(&self, entry: &impl Hash) -> Option<T> {
-        let mut values = self.values();
+        let mut values = self.values.lock();
         let (value, is_used) = values.get_mut(&self.id(entry))?;
         *is_used = true;
         Some(value.clone())
     }
 
     pub(super) fn insert(&self, entry: &impl Hash, value: T) {
-        let mut values = self.values();
+        let mut values = self.values.lock();
         if values.len() < MAX_ENTRIES {
             values.insert(self.id(entry), (value, true));
         }
@@ -39,15 +39,11 @@ impl<T: Clone> ListCache<T> {
 
     /// Drops what was not used since the last call.
     pub(super) fn end_listing(&self) {
-        self.values().retain(|_, (_, is_used)| std::mem::take(is_used));
+        self.values.lock().retain(|_, (_, is_used)| std::mem::take(is_used));
     }
 
     fn id(&self, entry: &impl Hash) -> [u64; 2] {
         self.hashers.each_ref().map(|hasher| hasher.hash_one(entry))
-    }
-
-    fn values(&self) -> MutexGuard<'_, HashMap<[u64; 2], (T, bool)>> {
-        self.values.lock()
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quick_xml::escape::escape;
 
 use super::xml;
@@ -25,25 +25,21 @@ type Crcs = BTreeMap<u32, String>;
 pub(super) struct PartCrcs(Mutex<HashMap<String, Crcs>>);
 
 impl PartCrcs {
-    fn uploads(&self) -> MutexGuard<'_, HashMap<String, Crcs>> {
-        self.0.lock()
-    }
-
     pub(super) fn has_room(&self) -> bool {
-        self.uploads().len() < MAX_UPLOADS
+        self.0.lock().len() < MAX_UPLOADS
     }
 
     pub(super) fn declare(&self, upload: &Upload) {
-        self.uploads().entry(upload.id.clone()).or_default();
+        self.0.lock().entry(upload.id.clone()).or_default();
     }
 
     pub(super) fn is_declared(&self, upload: &Upload) -> bool {
-        self.uploads().contains_key(&upload.id)
+        self.0.lock().contains_key(&upload.id)
     }
 
     /// Records a stored part, with its CRC if the server has confirmed one.
     pub(super) fn record(&self, upload: &Upload, number: u32, crc: Option<String>) {
-        if let Some(crcs) = self.uploads().get_mut(&upload.id) {
+        if let Some(crcs) = self.0.lock().get_mut(&upload.id) {
             match crc {
                 Some(crc) => crcs.insert(number, crc),
                 None => crcs.remove(&number),
@@ -54,17 +50,17 @@ impl PartCrcs {
     /// Restores the state of a resumed upload from a page of ListParts.
     pub(super) fn restore(&self, upload: &Upload, page: &str) {
         if let Some(crcs) = xml::part_crcs(page, ALGORITHM) {
-            self.uploads().entry(upload.id.clone()).or_default().extend(crcs.filter(|(_, crc)| crc.len() == CRC_LEN));
+            self.0.lock().entry(upload.id.clone()).or_default().extend(crcs.filter(|(_, crc)| crc.len() == CRC_LEN));
         }
     }
 
     pub(super) fn forget(&self, upload: &Upload) {
-        self.uploads().remove(&upload.id);
+        self.0.lock().remove(&upload.id);
     }
 
     /// The body of CompleteMultipartUpload.
     pub(super) fn completion(&self, upload: &Upload, parts: &[Part]) -> String {
-        let uploads = self.uploads();
+        let uploads = self.0.lock();
         let element = |Part { number, etag, .. }: &Part| {
             let crc = uploads.get(&upload.id).and_then(|crcs| crcs.get(number));
             let crc = crc.map(|crc| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", escape(crc)));

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -64,12 +64,8 @@ impl Mailbox {
         Self { content: Mutex::default(), changed: Notify::new(), backpressure }
     }
 
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock()
-    }
-
     pub fn take(&self) -> Mail {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         let Some((delivered, _)) = content.messages.pop_front() else {
             return content.last.take().unwrap_or(Mail::Empty { pending: content.pending });
         };
@@ -88,7 +84,7 @@ impl Mailbox {
 
     /// Adds messages, with `pending` more behind them.
     pub fn push(&self, messages: &mut Vec<Delivered>, pending: u64, now: Instant) {
-        let (messages, mut content) = (std::mem::take(messages), self.content());
+        let (messages, mut content) = (std::mem::take(messages), self.content.lock());
         if !content.is_closed {
             self.backpressure.bytes.fetch_add(messages.iter().map(size).sum(), Relaxed);
             content.messages.extend(messages.into_iter().map(|delivered| (delivered, now)));
@@ -99,18 +95,18 @@ impl Mailbox {
 
     /// Counts a message that waits for the end of the round.
     pub fn announce(&self) {
-        self.content().pending = 1;
+        self.content.lock().pending = 1;
         self.changed.notify_one();
     }
 
     /// When the oldest message was added.
     pub fn oldest(&self) -> Option<Instant> {
-        self.content().messages.front().map(|(_, added)| *added)
+        self.content.lock().messages.front().map(|(_, added)| *added)
     }
 
     /// Drops the messages, which count as pending again. Returns the sequence of the first.
     pub fn clear(&self) -> Option<u64> {
-        let mut content = self.content();
+        let mut content = self.content.lock();
         let messages = std::mem::take(&mut content.messages);
         content.pending = content.pending.saturating_add(messages.len() as u64);
         self.backpressure.bytes.fetch_sub(messages.iter().map(|(delivered, _)| size(delivered)).sum(), Relaxed);
@@ -127,17 +123,17 @@ impl Mailbox {
     }
 
     fn end(&self, last: Mail) {
-        self.content().last = Some(last);
+        self.content.lock().last = Some(last);
         self.changed.notify_one();
     }
 
     /// The publication has stopped reading.
     pub fn close(&self) {
-        self.content().is_closed = true;
+        self.content.lock().is_closed = true;
         self.clear();
     }
 
     pub fn is_closed(&self) -> bool {
-        self.content().is_closed
+        self.content.lock().is_closed
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::budget::Allotment;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -208,13 +208,13 @@ impl LiveLog {
             pace.moved = recent.sealed;
         }
         drop(pace);
-        self.ring().push(recent);
+        self.ring.lock().push(recent);
         self.progress.send_modify(|progress| (progress.tail, progress.is_signing) = (tail, is_signing));
     }
 
     /// Lets go of old batches when memory for rings is short: those of publications that rest would keep it for ever.
     pub fn make_room(&self) {
-        let mut ring = self.ring();
+        let mut ring = self.ring.lock();
         if ring.memory.is_tight() {
             ring.drop_while(|_, oldest| oldest.sealed.elapsed() > STALE);
         }
@@ -222,7 +222,7 @@ impl LiveLog {
 
     /// A session has sent everything before `next`, or begins there.
     pub fn note_sent(&self, next: OpSeq) {
-        let (now, standstill) = (Instant::now(), self.ring().standstill());
+        let (now, standstill) = (Instant::now(), self.ring.lock().standstill());
         {
             let mut pace = self.pace.lock();
             match pace.as_mut().filter(|pace| pace.moved.elapsed() < standstill) {
@@ -239,12 +239,12 @@ impl LiveLog {
 
     /// Whether sealing records that take `held` bytes would drop a batch from the ring that the fastest session has yet to send.
     pub fn is_ahead(&self, held: usize) -> bool {
-        let standstill = self.ring().standstill();
+        let standstill = self.ring.lock().standstill();
         let moving = |pace: &&Pace| pace.moved.elapsed() < standstill && pace.begun.elapsed() < HEAD_START;
         let next = self.pace.lock().as_ref().filter(moving).map(|pace| pace.next);
         // A batch takes more in the ring than its records did in the sealer.
         let added = BATCH_COST + 2 * held.min(TARGET_BATCH_LEN);
-        held > 0 && next.is_some_and(|next| self.ring().would_drop(next, added))
+        held > 0 && next.is_some_and(|next| self.ring.lock().would_drop(next, added))
     }
 
     /// Waits until the fastest session has moved, or it is time to check whether it stands still.
@@ -261,13 +261,9 @@ impl LiveLog {
         });
     }
 
-    fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock()
-    }
-
     /// A batch from the ring.
     pub fn recent(&self, seq: OpSeq) -> Option<Arc<Recent>> {
-        let ring = self.ring();
+        let ring = self.ring.lock();
         let index = usize::try_from(seq.0.checked_sub(ring.start()?.0)?).ok()?;
         ring.batches.get(index).cloned()
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::objects::subscriber::concurrency;
 use rhio_core::objects::writer::bucket::{KeyId, Mutation, RECHECK_WINDOW_MS};
 use rhio_nats::lease::Lease;
@@ -82,7 +82,7 @@ impl Entry<'_> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        let mut state = self.journal.state();
+        let mut state = self.journal.state.lock();
         if let Some(mutation) = state.active.remove(&self.ticket).filter(|_| self.may_land) {
             state.abandoned.retain(|(_, other)| *other != mutation);
             if state.abandoned.len() == MAX_ABANDONED {
@@ -95,14 +95,10 @@ impl Drop for Entry<'_> {
 }
 
 impl Journal {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Waits until the mutation is recorded. If [`run`](Self::run) fails, its session ends and drops the caller.
     pub async fn begin(&self, mutation: Mutation) -> Entry<'_> {
         let ticket = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let ticket = state.next_ticket;
             state.next_ticket += 1;
             state.active.insert(ticket, mutation);
@@ -118,12 +114,12 @@ impl Journal {
 
     /// The mutations that a successor may have to deal with. Even a finished one may have landed after the takeover.
     pub fn recorded(&self) -> BTreeSet<Mutation> {
-        self.state().recorded.clone()
+        self.state.lock().recorded.clone()
     }
 
     /// Forgets the previous session's mutations, once they are stored as suspects.
     pub fn clear(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.abandoned.clear();
         state.recorded.clear();
     }
@@ -135,11 +131,11 @@ impl Journal {
     pub async fn run(&self, store: &StateStore, lease: &Lease, mut note: Note) -> Result<Infallible, StateError> {
         while lease.is_held() {
             let (record, tickets) = {
-                let state = self.state();
+                let state = self.state.lock();
                 (Record { in_flight: state.in_flight() }, state.next_ticket)
             };
             store.write_note(&mut note, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
-            self.state().recorded = record.in_flight;
+            self.state.lock().recorded = record.in_flight;
             self.durable.send_replace(tickets);
             self.outdated(tickets).await;
         }
@@ -150,10 +146,10 @@ impl Journal {
     /// Waits until a mutation needs a new record, or finished ones have been in it for [`FLUSH_DELAY`].
     async fn outdated(&self, tickets: u64) {
         let mut flush_at = None;
-        while self.state().next_ticket == tickets {
+        while self.state.lock().next_ticket == tickets {
             let Some(deadline) = flush_at else {
                 self.changed.notified().await;
-                let state = self.state();
+                let state = self.state.lock();
                 flush_at = (state.in_flight() != state.recorded).then(|| Instant::now() + FLUSH_DELAY);
                 continue;
             };

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long one counts that nobody asks for any more. Who wants it asks again within five minutes.
@@ -19,13 +19,9 @@ const MAX: usize = 10_000;
 pub struct Unserved(Mutex<BTreeMap<String, (Instant, Instant)>>);
 
 impl Unserved {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Instant)>> {
-        self.0.lock()
-    }
-
     /// One was asked for in vain. Returns whether that lasts.
     pub fn add(&self, key: &str, now: Instant) -> bool {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         if let Some((first, last)) = all.get_mut(key) {
             *last = now;
             return now.saturating_duration_since(*first) >= HICCUP;
@@ -44,17 +40,17 @@ impl Unserved {
 
     /// One was given, or is another one by now. Returns whether it had been asked for in vain.
     pub fn remove(&self, key: &str) -> bool {
-        self.all().remove(key).is_some()
+        self.0.lock().remove(key).is_some()
     }
 
     /// Forgets those that nobody asks for any more.
     pub fn sweep(&self, now: Instant) {
-        self.all().retain(|_, (_, last)| now.saturating_duration_since(*last) < KEPT);
+        self.0.lock().retain(|_, (_, last)| now.saturating_duration_since(*last) < KEPT);
     }
 
     /// Whether one was asked for in vain.
     pub fn has(&self, key: &str) -> bool {
-        self.all().contains_key(key)
+        self.0.lock().contains_key(key)
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::sources::providers::distance;
 use rhio_net::connection::Connection;
@@ -86,10 +86,6 @@ impl Download {
         self.meter.get().into_iter().for_each(TransferMeter::done);
     }
 
-    fn ranking(&self) -> MutexGuard<'_, Ranking> {
-        self.ranking.lock()
-    }
-
     /// Delivers a group-aligned range in verified pieces.
     pub async fn fetch(&self, mut left: Range<u64>, mut deliver: impl FnMut(Bytes)) -> Result<(), CommandError> {
         let (Wanted { bucket, key, .. }, store) = (&self.wanted, &self.cx.store);
@@ -122,7 +118,7 @@ impl Download {
         let mut attempts: FuturesUnordered<Attempt<'_>> = FuturesUnordered::new();
         let (mut tried, mut failures, mut hedge) = (BTreeSet::new(), Vec::new(), None);
         let before = current.as_ref().map(|(provider, _)| *provider);
-        let mut may_redial = self.ranking().preferred;
+        let mut may_redial = self.ranking.lock().preferred;
         if let Some((provider, source)) = current {
             attempts.push(source.next(&self.cx, &self.wanted).map(move |result| (provider, result)).boxed());
             tried.insert(provider);
@@ -151,7 +147,7 @@ impl Download {
             match attempt {
                 Some((provider, Ok(delivered))) => {
                     if before != Some(provider) {
-                        let mut ranking = self.ranking();
+                        let mut ranking = self.ranking.lock();
                         ranking.preferred = Some(provider);
                         ranking.failed.remove(&provider);
                     }
@@ -217,7 +213,7 @@ impl Download {
         let mut holders = cx.replication.gossip.claiming().map(|claims| claims.holders(author)).unwrap_or_default();
         holders.extend(subscriptions.iter().filter_map(|one| one.shard()).flat_map(|shard| shard.owners(key.as_str())));
 
-        let ranking = self.ranking();
+        let ranking = self.ranking.lock();
         let rank = |provider: &Provider| {
             let is_preferred = ranking.preferred == Some(*provider);
             let order = match provider {
@@ -238,7 +234,7 @@ impl Download {
 
     fn record(&self, provider: Provider, failure: &Failure) {
         let key = &self.wanted.key;
-        self.ranking().failed.insert(provider);
+        self.ranking.lock().failed.insert(provider);
         match (provider, failure) {
             (Some(peer), Failure::Invalid(error)) if self.cx.replication.log_throttle.should_log(peer, "read") => {
                 warn!(

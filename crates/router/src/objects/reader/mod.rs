@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::BlobHash;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,10 +37,6 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Reads(Arc<Mutex<Buffer>>);
 
 impl Reads {
-    fn buffer(&self) -> MutexGuard<'_, Buffer> {
-        self.0.lock()
-    }
-
     /// Starts a read, and waits for its first bytes. The range must be within the object.
     pub async fn open(
         &self,
@@ -55,7 +51,7 @@ impl Reads {
             return Ok(stream::empty().boxed());
         }
         let download = Download::new(Arc::clone(cx), wanted, range.end - range.start);
-        let (id, download) = self.buffer().join(download, range).ok_or_else(overloaded)?;
+        let (id, download) = self.0.lock().join(download, range).ok_or_else(overloaded)?;
         let reader = Reader { reads: self.clone(), id, download };
         let first = reader.next().await?;
         let rest = stream::try_unfold(reader, |reader| async { Ok(reader.next().await?.map(|piece| (piece, reader))) });
@@ -66,8 +62,8 @@ impl Reads {
     fn spawn(&self, download: &Arc<Download>, id: SegmentId, range: Range<u64>) -> AbortOnDropHandle<()> {
         let (reads, download) = (self.clone(), Arc::clone(download));
         AbortOnDropHandle::new(tokio::spawn(async move {
-            if let Err(error) = download.fetch(range, |piece| reads.buffer().push(&id, piece)).await {
-                reads.buffer().fail(&id, &error);
+            if let Err(error) = download.fetch(range, |piece| reads.0.lock().push(&id, piece)).await {
+                reads.0.lock().fail(&id, &error);
             }
         }))
     }
@@ -86,7 +82,7 @@ impl Reader {
         loop {
             let changed = self.download.changed.notified();
             let spawn = |id, range| self.reads.spawn(&self.download, id, range);
-            let poll = self.reads.buffer().poll(&self.id, spawn);
+            let poll = self.reads.0.lock().poll(&self.id, spawn);
             match poll {
                 Poll::Piece(piece) => return Ok(Some(piece)),
                 Poll::End => return Ok(None),
@@ -102,7 +98,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.reads.buffer().leave(&self.id);
+        self.reads.0.lock().leave(&self.id);
     }
 }
 

@@ -68,10 +68,6 @@ impl Default for ContentCache {
 }
 
 impl ContentCache {
-    fn kept(&self) -> parking_lot::MutexGuard<'_, HashMap<BlobHash, Kept>> {
-        self.kept.lock()
-    }
-
     fn moves(&self) {
         *self.moved.lock() = Some(Instant::now());
     }
@@ -113,13 +109,13 @@ impl ContentCache {
     /// Keeps content.
     pub fn keep(&self, hash: BlobHash, content: Arc<InMemory>, room: Room) {
         self.moves();
-        self.kept().insert(hash, Kept { content, since: Instant::now(), sent: 0, room: Arc::new(room) });
+        self.kept.lock().insert(hash, Kept { content, since: Instant::now(), sent: 0, room: Arc::new(room) });
     }
 
     /// Content that somebody fetches, if it is kept, with its room.
     pub fn get(&self, hash: &BlobHash) -> Option<(Arc<InMemory>, Arc<Room>)> {
         self.is_idle.store(false, Ordering::Relaxed);
-        let found = self.kept().get(hash).map(|kept| (kept.content.clone(), Arc::clone(&kept.room)));
+        let found = self.kept.lock().get(hash).map(|kept| (kept.content.clone(), Arc::clone(&kept.room)));
         if found.is_some() {
             self.moves();
         }
@@ -128,7 +124,7 @@ impl ContentCache {
 
     /// So many bytes of it were sent. It goes when each of so many readers has had all of it.
     pub fn sent(&self, hash: &BlobHash, bytes: u64, readers: usize) {
-        let mut all = self.kept();
+        let mut all = self.kept.lock();
         let Some(kept) = all.get_mut(hash) else { return };
         self.moves();
         kept.sent = kept.sent.saturating_add(bytes);
@@ -143,7 +139,7 @@ impl ContentCache {
     }
 
     fn forget(&self, age: Duration) {
-        let mut all = self.kept();
+        let mut all = self.kept.lock();
         let (before, mut fetched) = (all.len(), false);
         let is_full = self.room.available_permits() < LEAST_KIB as usize;
         all.retain(|_, kept| {
@@ -226,7 +222,7 @@ mod tests {
         assert!(fresh.room(LARGEST).await.is_some(), "one was fetched in part");
         // Without anybody who sweeps.
         let fresh = filled().await;
-        fresh.kept().values_mut().for_each(|kept| kept.since = Instant::now().checked_sub(KEPT).unwrap());
+        fresh.kept.lock().values_mut().for_each(|kept| kept.since = Instant::now().checked_sub(KEPT).unwrap());
         assert!(fresh.room(LARGEST).await.is_some());
     }
 }

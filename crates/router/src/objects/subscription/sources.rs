@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::sources::balancer::{Availability, Balancer, Request, WantedContent};
@@ -45,13 +45,9 @@ fn stock(state: &LogState) -> Availability {
 }
 
 impl Sources {
-    fn open(&self) -> MutexGuard<'_, State> {
-        self.open.lock()
-    }
-
     /// Starts a session, with its provider as the only source.
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         // A replica has nothing until it reports.
         let stock = if is_author {
             Availability::All
@@ -64,7 +60,7 @@ impl Sources {
 
     /// Ends the session.
     pub fn end(&self) {
-        let open = &mut *self.open();
+        let open = &mut *self.open.lock();
         (open.provider, open.heads) = (None, BTreeMap::new());
         open.referral = Referral::default();
         open.connections.clear();
@@ -74,12 +70,12 @@ impl Sources {
 
     /// The peer that serves the catalog.
     pub fn provider(&self) -> Option<PublicKey> {
-        self.open().provider
+        self.open.lock().provider
     }
 
     /// Adds or updates a replica.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         open.stocks.insert(peer, stock(state));
         open.connections.insert(peer, connection.clone());
         match state.head {
@@ -90,7 +86,7 @@ impl Sources {
 
     /// Removes a replica, unless it is the provider.
     pub fn leave(&self, peer: &PublicKey) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         if open.provider.as_ref() != Some(peer) {
             open.stocks.remove(peer);
             open.connections.remove(peer);
@@ -100,24 +96,24 @@ impl Sources {
 
     /// The highest head of this catalog among the replicas.
     pub fn furthest(&self, log: LogId) -> Option<OpSeq> {
-        self.open().heads.values().filter(|(of, _)| *of == log).map(|(_, seq)| *seq).max()
+        self.open.lock().heads.values().filter(|(of, _)| *of == log).map(|(_, seq)| *seq).max()
     }
 
     /// The author names the replicas to fetch objects from.
     pub fn refer(&self, replicas: &[PublicKey]) {
-        if self.open().referral.set(replicas, monotonic_millis()) {
+        if self.open.lock().referral.set(replicas, monotonic_millis()) {
             self.referral_changed.notify_one();
         }
     }
 
     /// The replicas that it has named.
     pub fn referred(&self) -> Vec<PublicKey> {
-        self.open().referral.replicas().to_vec()
+        self.open.lock().referral.replicas().to_vec()
     }
 
     /// The author refused an object, and so did every replica that advertises it.
     pub fn undelivered(&self) {
-        self.open().referral.undelivered();
+        self.open.lock().referral.undelivered();
         self.referral_changed.notify_one();
     }
 
@@ -127,24 +123,24 @@ impl Sources {
 
     /// See [`Referral::falls_back`].
     pub fn falls_back(&self, dialled: &BTreeSet<PublicKey>) -> bool {
-        let open = &mut *self.open();
+        let open = &mut *self.open.lock();
         open.referral.falls_back(&open.stocks, dialled, monotonic_millis())
     }
 
     /// Whether a connected replica advertises this content.
     pub fn is_advertised(&self, wanted: WantedContent) -> bool {
-        Referral::is_advertised(&self.open().stocks, wanted)
+        Referral::is_advertised(&self.open.lock().stocks, wanted)
     }
 
     /// See [`Referral::deadline`].
     pub fn spares_until(&self, entry: u64, received: u64) -> Option<u64> {
-        self.open().referral.deadline(entry, received, monotonic_millis())
+        self.open.lock().referral.deadline(entry, received, monotonic_millis())
     }
 
     /// Waits for a replica to have content of `len` bytes, while [that is worthwhile](Referral::defers) and until `deadline`.
     pub async fn defer(&self, wanted: WantedContent, len: u64, deadline: u64) {
         let defers = || {
-            let (open, now) = (&mut *self.open(), monotonic_millis());
+            let (open, now) = (&mut *self.open.lock(), monotonic_millis());
             now < deadline && open.referral.defers(&open.stocks, wanted, len, now)
         };
         while defers() {
@@ -159,7 +155,7 @@ impl Sources {
         wanted: WantedContent,
         len: u64,
     ) -> Option<ContentSource> {
-        let (now, open) = (monotonic_millis(), &mut *self.open());
+        let (now, open) = (monotonic_millis(), &mut *self.open.lock());
         let peer = open.spread.choose(&open.stocks, tried, (wanted, len), now)?;
         let connection = open.connections.get(&peer)?.clone();
         let request = open.spread.ask(peer, len, now);
@@ -168,23 +164,23 @@ impl Sources {
 
     /// Whether another source would deliver the rest much sooner.
     pub fn has_faster(&self, source: &ContentSource, tried: &BTreeSet<PublicKey>, wanted: WantedContent) -> bool {
-        let open = self.open();
+        let open = self.open.lock();
         open.spread.has_faster(&open.stocks, tried, (&source.request, wanted), monotonic_millis())
     }
 
     /// Backs off from a peer that did not deliver.
     pub fn failed(&self, peer: PublicKey) {
-        self.open().spread.failed(peer, monotonic_millis());
+        self.open.lock().spread.failed(peer, monotonic_millis());
     }
 
     /// Bans a peer that sent invalid data.
     pub fn lied(&self, peer: PublicKey) {
-        self.open().spread.lied(peer, monotonic_millis());
+        self.open.lock().spread.lied(peer, monotonic_millis());
     }
 
     /// Whether the peer is banned.
     pub fn has_lied(&self, peer: &PublicKey) -> bool {
-        self.open().spread.has_lied(peer, monotonic_millis())
+        self.open.lock().spread.has_lied(peer, monotonic_millis())
     }
 }
 
@@ -201,12 +197,12 @@ pub struct ContentSource {
 impl ContentSource {
     /// Records received bytes.
     pub fn came(&mut self, bytes: u64) {
-        self.sources.open().spread.came(&mut self.request, bytes, monotonic_millis());
+        self.sources.open.lock().spread.came(&mut self.request, bytes, monotonic_millis());
     }
 }
 
 impl Drop for ContentSource {
     fn drop(&mut self) {
-        self.sources.open().spread.end(&mut self.request, monotonic_millis());
+        self.sources.open.lock().spread.end(&mut self.request, monotonic_millis());
     }
 }

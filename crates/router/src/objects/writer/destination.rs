@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_blobs::bucket::{Bucket, Etag};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
@@ -41,10 +41,6 @@ pub struct Destination {
     pub reserved_live: [Arc<Semaphore>; 2],
     /// When replicated objects were last found missing, in milliseconds since the Unix epoch; 0 for never.
     pub missing_at: AtomicU64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 impl Destination {
@@ -95,16 +91,16 @@ pub struct HashCache(Mutex<HashMap<ObjectKey, (Etag, BlobHash, bool)>>);
 
 impl HashCache {
     pub fn get(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash) -> Option<bool> {
-        lock(&self.0).get(key).filter(|cached| cached.0 == *etag && cached.1 == *hash).map(|cached| cached.2)
+        self.0.lock().get(key).filter(|cached| cached.0 == *etag && cached.1 == *hash).map(|cached| cached.2)
     }
 
     /// The hash that this version is known to have.
     pub fn content(&self, key: &ObjectKey, etag: &Etag) -> Option<BlobHash> {
-        lock(&self.0).get(key).filter(|cached| cached.0 == *etag && cached.2).map(|cached| cached.1)
+        self.0.lock().get(key).filter(|cached| cached.0 == *etag && cached.2).map(|cached| cached.1)
     }
 
     pub fn insert(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash, matches: bool) {
-        let mut cache = lock(&self.0);
+        let mut cache = self.0.lock();
         if cache.len() >= MAX_CACHED_HASHES {
             cache.clear();
         }
@@ -118,19 +114,19 @@ pub struct Quota(Mutex<Option<(u64, String)>>);
 
 impl Quota {
     pub fn rejected(&self, size: u64, error: String) {
-        let mut smallest = lock(&self.0);
+        let mut smallest = self.0.lock();
         if smallest.as_ref().is_none_or(|(limit, _)| size <= *limit) {
             *smallest = Some((size, error));
         }
     }
 
     pub fn accepted(&self, size: u64) {
-        lock(&self.0).take_if(|(limit, _)| size >= *limit);
+        self.0.lock().take_if(|(limit, _)| size >= *limit);
     }
 
     /// The error to expect for an object of this size.
     pub fn expected_error(&self, size: u64) -> Option<String> {
-        lock(&self.0).as_ref().filter(|(limit, _)| size >= *limit).map(|(_, error)| error.clone())
+        self.0.lock().as_ref().filter(|(limit, _)| size >= *limit).map(|(_, error)| error.clone())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::format::{MAX_RECEIPT_LEN, Receipt};
@@ -28,10 +28,6 @@ impl<'a> Exchange<'a> {
         Self { store, author, known: Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<Key, Rank>> {
-        self.known.lock()
-    }
-
     /// The next receipt, verified; `None` for the end of the initial list.
     pub async fn read(&self, reader: &mut FrameReader) -> Result<Option<Receipt>, StreamError> {
         let raw = reader.next_extension(RECEIPT, MAX_RECEIPT_LEN).await?.ok_or(StreamError::Closed(CloseCode::Done))?;
@@ -47,18 +43,18 @@ impl<'a> Exchange<'a> {
     /// Keeps a receipt that the peer has sent.
     pub fn accept(&self, receipt: Receipt) {
         let (key, new) = (receipt.key(), Ranked::from(receipt));
-        self.known().insert(key, new.rank);
+        self.known.lock().insert(key, new.rank);
         self.store.insert(new);
         // This bounds the map by the store.
         if self.store.get(&key).is_none() {
-            self.known().remove(&key);
+            self.known.lock().remove(&key);
         }
     }
 
     /// Sends the receipts of which the peer has an earlier version, and those for which `is_wanted` holds.
     pub async fn push(&self, writer: &mut FrameWriter, is_wanted: impl Fn(&Key) -> bool) -> Result<(), StreamError> {
         let due = {
-            let known = self.known();
+            let known = self.known.lock();
             self.store.select(|Ranked { receipt, rank }| {
                 let key = receipt.key();
                 receipt.claim().author == self.author
@@ -66,7 +62,7 @@ impl<'a> Exchange<'a> {
             })
         };
         for Ranked { receipt, rank } in due {
-            self.known().insert(receipt.key(), rank);
+            self.known.lock().insert(receipt.key(), rank);
             send(writer, RECEIPT, &receipt.encode()).await?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::stats::S3Stats;
@@ -47,17 +47,17 @@ impl Limiter {
         if let Ok(permit) = self.permits.acquire().await {
             permit.forget();
         }
-        self.state().in_flight += 1;
+        self.state.lock().in_flight += 1;
         Permit(self)
     }
 
     pub(super) fn limit(&self) -> usize {
-        self.state().limit
+        self.state.lock().limit
     }
 
     /// Halves the concurrency, once for all requests that were in flight together.
     pub(super) fn throttled(&self, sent_at: Instant) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.decreased_at.is_none_or(|decreased_at| decreased_at < sent_at) {
             state.decreased_at = Some(Instant::now());
             let limit = (state.in_flight + 1).min(state.limit) / 2;
@@ -66,7 +66,7 @@ impl Limiter {
     }
 
     pub(super) fn succeeded(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.successes += 1;
         if state.decreased_at.is_none_or(|decreased_at| decreased_at.elapsed() >= RECOVERY) {
             self.resize(&mut state, MAX);
@@ -92,15 +92,11 @@ impl Limiter {
         state.excess -= kept;
         self.permits.add_permits(permits - kept);
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
 }
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.in_flight -= 1;
         self.0.release(&mut state, 1);
     }
@@ -129,7 +125,7 @@ mod tests {
         assert_eq!(available(&limiter).len(), MAX / 2);
         (0..MAX / 2).for_each(|_| limiter.succeeded());
         assert_eq!(available(&limiter).len(), MAX / 2 + 1);
-        limiter.state().decreased_at = Instant::now().checked_sub(RECOVERY);
+        limiter.state.lock().decreased_at = Instant::now().checked_sub(RECOVERY);
         limiter.succeeded();
         assert_eq!(available(&limiter).len(), MAX);
     }

@@ -7,7 +7,7 @@ mod stats;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::throttle::Throttle;
 use tracing::{debug, warn};
 
@@ -76,19 +76,19 @@ impl Default for State {
 impl Retrier {
     pub(super) fn stats(&self) -> S3Stats {
         let concurrency_limit = self.limiter.limit();
-        S3Stats { concurrency_limit, ..self.state().stats.clone() }
+        S3Stats { concurrency_limit, ..self.state.lock().stats.clone() }
     }
 
     /// Waits until an attempt may be sent, and counts it.
     pub(super) async fn admit(&self, operation: &'static str) -> Permit<'_> {
         let permit = self.limiter.acquire().await;
-        *self.state().stats.requests.entry(operation).or_default() += 1;
+        *self.state.lock().stats.requests.entry(operation).or_default() += 1;
         permit
     }
 
     /// The attempt that was sent at this time was throttled.
     pub(super) fn throttled(&self, sent_at: Instant) {
-        self.state().stats.throttled += 1;
+        self.state.lock().stats.throttled += 1;
         self.limiter.throttled(sent_at);
     }
 
@@ -101,7 +101,7 @@ impl Retrier {
         began: Instant,
     ) -> bool {
         let delay = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             // A second timeout would delay the report of an outage. It is worth it only if other requests get through.
             if error.cause == Cause::Timeout && state.succeeded_at.is_none_or(|at| at < began + began.elapsed() / 2) {
                 return false;
@@ -126,7 +126,7 @@ impl Retrier {
     pub(super) fn succeeded(&self, bucket: &str, operation: &'static str, retries: &Retries) {
         self.limiter.succeeded();
         let count = retries.backoff.retries();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.budget.deposit(count);
         state.succeeded_at = Some(Instant::now());
         let Some(error) = retries.last().filter(|error| count > 1 || error.cause != Cause::Closed) else { return };
@@ -143,9 +143,5 @@ impl Retrier {
             total_retries,
             "an S3 request needed retries; if this repeats, check the load of the S3 server and the network"
         );
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
