@@ -7,14 +7,14 @@ use rhio_core::id::PublicKey;
 
 use crate::error::DecodeError;
 use crate::ids::DeltaId;
-use crate::ranges::Ranges;
+use crate::ranges::StoredRanges;
 use crate::stored;
 
 const VERSION: u8 = 1;
 
 /// A set of delta ids, as ranges per session. Without gaps, a session takes about 15 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen(BTreeMap<PublicKey, BTreeMap<u64, Ranges>>);
+pub struct Seen(BTreeMap<PublicKey, BTreeMap<u64, StoredRanges>>);
 
 impl Seen {
     /// Adds an id, and returns whether it is new.
@@ -27,7 +27,7 @@ impl Seen {
     /// Adds consecutive ids of one session.
     pub fn insert_range(&mut self, author: PublicKey, session: u64, range: RangeInclusive<u64>) {
         if !range.is_empty() {
-            self.0.entry(author).or_default().entry(session).or_default().insert(*range.start(), *range.end());
+            self.0.entry(author).or_default().entry(session).or_default().insert_inclusive(range);
         }
     }
 
@@ -43,7 +43,12 @@ impl Seen {
 
     /// The number of one author's ids.
     pub fn len_of(&self, author: &PublicKey) -> u64 {
-        self.0.get(author).into_iter().flat_map(BTreeMap::values).map(Ranges::len).fold(0, u64::saturating_add)
+        self.0
+            .get(author)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .map(|ranges| ranges.count())
+            .fold(0, u64::saturating_add)
     }
 
     /// Whether there are no ids.
@@ -53,12 +58,12 @@ impl Seen {
 
     /// The ids that `other` lacks.
     pub fn difference(&self, other: &Self) -> Self {
-        let (mut rest, none) = (Self::default(), Ranges::default());
+        let (mut rest, none) = (Self::default(), StoredRanges::default());
         for (author, sessions) in &self.0 {
             for (session, ranges) in sessions {
-                let ranges = ranges.difference(other.session(author, *session).unwrap_or(&none));
-                if ranges != none {
-                    rest.0.entry(*author).or_default().insert(*session, ranges);
+                let ranges = ranges.minus(other.session(author, *session).unwrap_or(&none));
+                if !ranges.is_empty() {
+                    rest.0.entry(*author).or_default().insert(*session, StoredRanges(ranges));
                 }
             }
         }
@@ -83,9 +88,9 @@ impl Seen {
     /// Author, session and `n` of the ids, in order.
     pub fn ranges(&self) -> impl Iterator<Item = (PublicKey, u64, RangeInclusive<u64>)> {
         self.0.iter().flat_map(|(author, sessions)| {
-            sessions.iter().flat_map(move |(session, ranges)| {
-                ranges.as_slice().iter().map(move |&(first, last)| (*author, *session, first..=last))
-            })
+            sessions
+                .iter()
+                .flat_map(move |(session, ranges)| ranges.iter_inclusive().map(move |range| (*author, *session, range)))
         })
     }
 
@@ -101,8 +106,8 @@ impl Seen {
     /// When the bytes do not follow the format.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut seen = Self::default();
-        for (author, sessions) in stored::decode::<Vec<([u8; 32], BTreeMap<u64, Ranges>)>>(VERSION, bytes)? {
-            if sessions.is_empty() || sessions.values().any(|ranges| ranges.as_slice().is_empty()) {
+        for (author, sessions) in stored::decode::<Vec<([u8; 32], BTreeMap<u64, StoredRanges>)>>(VERSION, bytes)? {
+            if sessions.is_empty() || sessions.values().any(|ranges| ranges.is_empty()) {
                 return Err(DecodeError::malformed("an author or session without ids"));
             }
             seen.0.insert(PublicKey::from_bytes(author).map_err(DecodeError::malformed)?, sessions);
@@ -110,7 +115,7 @@ impl Seen {
         Ok(seen)
     }
 
-    fn session(&self, author: &PublicKey, session: u64) -> Option<&Ranges> {
+    fn session(&self, author: &PublicKey, session: u64) -> Option<&StoredRanges> {
         self.0.get(author)?.get(&session)
     }
 }

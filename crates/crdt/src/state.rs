@@ -12,7 +12,7 @@ use crate::error::DecodeError;
 use crate::ids::{Author, DeltaId, Key};
 use crate::limits::MAX_LISTED_KEYS;
 use crate::property::{Cell, Stamp};
-use crate::ranges::Ranges;
+use crate::ranges::StoredRanges;
 use crate::{stored, value};
 
 const VERSION: u8 = 1;
@@ -47,17 +47,18 @@ pub(crate) struct AuthorState {
     /// The highest floor of any sweep.
     pub(crate) floor: u64,
     /// The spans of time from which no delta is missing.
-    received: Ranges,
+    received: StoredRanges,
 }
 
 impl AuthorState {
     fn new(key: Author) -> Self {
-        Self { key, applied: 0, known: 0, written: 0, deleted: 0, floor: 0, received: Ranges::default() }
+        Self { key, applied: 0, known: 0, written: 0, deleted: 0, floor: 0, received: StoredRanges::default() }
     }
 
     /// The time up to which every delta of the author is applied.
     pub(crate) fn complete(&self) -> u64 {
-        self.received.as_slice().first().filter(|range| range.0 == 1).map_or(0, |range| range.1.min(self.applied))
+        let prefix = self.received.iter_inclusive().next().filter(|range| *range.start() == 1);
+        prefix.map_or(0, |range| self.applied.min(*range.end()))
     }
 }
 
@@ -101,8 +102,8 @@ impl EntityState {
             if delta.op == DeltaOp::Write && delta.dropped.is_none() {
                 state.written = state.written.max(delta.time);
             }
-            state.received.insert(observed.previous.saturating_add(1), delta.time);
-            state.received.truncate(MAX_RECEIVED_RANGES);
+            state.received.insert_inclusive(observed.previous.saturating_add(1)..=delta.time);
+            state.received.keep_lowest(MAX_RECEIVED_RANGES);
         }
         for clock in observed.clocks() {
             scatter(&mut self.authors, &slots, clock, |state, time| state.known = state.known.max(time));
