@@ -1,34 +1,34 @@
-//! What names an object and what belongs to it besides its content.
+//! Object keys and attributes.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use thiserror::Error;
 
-/// Longest key that S3 takes, in bytes of UTF-8.
+/// Maximum length of an S3 key, in bytes of UTF-8.
 pub const MAX_KEY_LEN: usize = 1024;
-/// Longest bucket name. S3 allows 63 characters, older and other servers up to 255.
+/// Maximum length of a bucket name. S3 allows 63 characters, older and other servers up to 255.
 pub const MAX_BUCKET_LEN: usize = 255;
-/// Longest version tag that is taken from a server.
+/// Maximum length of an ETag, in bytes.
 pub const MAX_ETAG_LEN: usize = 256;
-/// Most attributes that travel with one object.
+/// Maximum replicated attributes per object.
 pub const MAX_ATTRIBUTES: usize = 128;
-/// Most bytes of all names and values of one object's attributes. S3 allows about 8 KiB of request headers.
+/// Maximum total bytes of an object's attribute names and values. S3 allows about 8 KiB of request headers.
 pub const MAX_ATTRIBUTES_LEN: usize = 8 * 1024;
-/// Every user-defined attribute's name begins with this.
+/// The name prefix of user-defined metadata.
 pub const USER_PREFIX: &str = "x-amz-meta-";
-/// Attributes of ours, which are written at the destination and never travel.
+/// The name prefix of rhio's own metadata, which is written at the destination and never replicated.
 pub const OWN_PREFIX: &str = "x-amz-meta-rhio-";
-/// Where the destination tells the content's hash.
+/// Records the content hash on a destination object.
 pub const HASH_ATTRIBUTE: &str = "x-amz-meta-rhio-hash";
-/// Where the destination tells the author's public key.
+/// Records the author's public key on a destination object.
 pub const AUTHOR_ATTRIBUTE: &str = "x-amz-meta-rhio-author";
 
-/// Where an object tells when its content was last changed, in seconds since the Unix epoch, perhaps with a fraction: the
-/// name and the form that rclone gives it. Files have it from their time, and get their time from it.
+/// The content's modification time in seconds since the Unix epoch, with an optional fraction. Name and format match
+/// rclone's. Folder buckets map it to and from the file's mtime.
 pub const MTIME_ATTRIBUTE: &str = "x-amz-meta-mtime";
 
-/// An object's tags, as S3 takes them with an object: `name=value&…`, encoded as in a URL. See [`Attributes::tagged`].
+/// An object's tags in S3's header format: URL-encoded `name=value&…`. See [`Attributes::tagged`].
 pub const TAGS_ATTRIBUTE: &str = "x-amz-tagging";
 
 /// The folder in which the original rhio keeps two side files for each object. See [`is_side_file`].
@@ -42,8 +42,8 @@ pub fn is_side_file(key: &str) -> bool {
     key.strip_prefix(SIDE_FILE_FOLDER).is_some_and(|name| name.ends_with(".rhio.json") || name.ends_with(".rhio.bao4"))
 }
 
-/// Attributes that are not user-defined and travel too: they say how the content is to be read, and how it is tagged.
-const SYSTEM: [&str; 7] = [
+/// The system attributes that are replicated: content headers and tags.
+const SYSTEM_ATTRIBUTES: [&str; 7] = [
     "cache-control",
     "content-disposition",
     CONTENT_ENCODING,
@@ -53,22 +53,22 @@ const SYSTEM: [&str; 7] = [
     TAGS_ATTRIBUTE,
 ];
 const CONTENT_ENCODING: &str = "content-encoding";
-/// How a client sent the content, which some servers keep as if it were the content's own encoding.
-const TRANSFER: &str = "aws-chunked";
+/// A transfer encoding that some servers wrongly store as part of the object's `Content-Encoding`.
+const AWS_CHUNKED: &str = "aws-chunked";
 
-/// Why a text names nothing that an object can have.
+/// An invalid object key or attribute.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ObjectError {
-    /// Empty, or too long.
+    /// The key is empty or too long.
     #[error("object key must be 1 to {MAX_KEY_LEN} bytes long, got {0}")]
     KeyLength(usize),
-    /// More than an object can carry.
+    /// The attributes exceed the count or size limit.
     #[error("object metadata exceeds the limit of {MAX_ATTRIBUTES} attributes or {MAX_ATTRIBUTES_LEN} bytes")]
     Attributes,
-    /// Not one that travels.
+    /// Attributes of this name are not replicated.
     #[error("'{0}' is not a replicable object attribute")]
     Name(String),
-    /// A value with control characters, or not trimmed.
+    /// The value of this attribute has control characters or surrounding whitespace.
     #[error("value of attribute '{0}' is not a valid HTTP header value")]
     Value(String),
 }
@@ -78,10 +78,10 @@ pub enum ObjectError {
 pub struct ObjectKey(Box<str>);
 
 impl ObjectKey {
-    /// Takes a text.
+    /// Validates a key.
     ///
     /// # Errors
-    /// When it is empty or too long.
+    /// If `text` is empty or longer than [`MAX_KEY_LEN`].
     pub fn new(text: impl Into<String>) -> Result<Self, ObjectError> {
         let text = text.into();
         if text.is_empty() || text.len() > MAX_KEY_LEN {
@@ -90,19 +90,19 @@ impl ObjectKey {
         Ok(Self(text.into_boxed_str()))
     }
 
-    /// The text.
+    /// The key as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The keys that are the names of the folders on the way to it, from the top: `a` and `a/b` for `a/b/c`, and for `a/b/c/`.
+    /// The ancestor folders as keys, outermost first: `a` and `a/b` for both `a/b/c` and `a/b/c/`.
     pub fn above(&self) -> Vec<Self> {
         let key = self.0.trim_end_matches('/');
         let names = key.match_indices('/').filter_map(|(end, _)| key.get(..end));
         names.filter(|name| !name.is_empty() && !name.ends_with('/')).map(|name| Self(name.into())).collect()
     }
 
-    /// Whether it is in a folder that has another key for its name, or further down.
+    /// Whether `other` names an ancestor folder of this key.
     pub fn is_below(&self, other: &Self) -> bool {
         let rest = self.0.trim_end_matches('/').strip_prefix(other.as_str());
         rest.is_some_and(|rest| rest.starts_with('/'))
@@ -121,21 +121,21 @@ impl fmt::Debug for ObjectKey {
     }
 }
 
-/// What travels with an object besides its content: content type and the like, and user-defined metadata. Names are the
-/// lower-case names of the HTTP headers that S3 gives them.
+/// An object's replicated metadata: content headers, tags and user-defined metadata. Names are S3's HTTP header names
+/// in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Attributes(BTreeMap<String, String>);
 
 impl Attributes {
-    /// Keeps what may travel, and leaves out the rest: unknown names, ours, values that are no header's, and what is
-    /// beyond the bounds.
+    /// Collects the replicable attributes. Drops unknown names, rhio's own metadata, invalid header values and
+    /// attributes that exceed the limits.
     pub fn keep(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut kept = Self::default();
         let mut len = 0;
         for (name, value) in pairs {
             let name = name.to_ascii_lowercase();
             let value = match &*name {
-                CONTENT_ENCODING => match own_encoding(&value) {
+                CONTENT_ENCODING => match strip_transfer_encoding(&value) {
                     Some(value) => value,
                     None => continue,
                 },
@@ -150,10 +150,10 @@ impl Attributes {
         kept
     }
 
-    /// Takes all, or nothing.
+    /// Validates attributes without dropping any.
     ///
     /// # Errors
-    /// When one of them may not travel, or there are too many.
+    /// If an attribute is not replicable, or a limit is exceeded.
     pub fn all(pairs: BTreeMap<String, String>) -> Result<Self, ObjectError> {
         let len: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
         if pairs.len() > MAX_ATTRIBUTES || len > MAX_ATTRIBUTES_LEN {
@@ -168,7 +168,7 @@ impl Attributes {
             !rest.is_empty()
                 && rest.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_.".contains(&b))
         });
-        if name.starts_with(OWN_PREFIX) || !(user || SYSTEM.contains(&name)) {
+        if name.starts_with(OWN_PREFIX) || !(user || SYSTEM_ATTRIBUTES.contains(&name)) {
             return Err(ObjectError::Name(name.to_owned()));
         }
         if value.trim() != value || value.chars().any(char::is_control) {
@@ -177,29 +177,29 @@ impl Attributes {
         Ok(())
     }
 
-    /// The same with these tags instead of any before. Left out, as everything else, where they do not fit.
+    /// Replaces the tags. Like any attribute, they are dropped if they exceed the limits.
     #[must_use]
     pub fn tagged(self, mut tags: Vec<(String, String)>) -> Self {
-        // One set of tags has one text.
+        // Sorting makes the encoding canonical.
         tags.sort();
         let others = self.0.into_iter().filter(|(name, _)| name != TAGS_ATTRIBUTE);
-        let text = tags.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
+        let text = tags.iter().map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)));
         let text = (!tags.is_empty()).then(|| (TAGS_ATTRIBUTE.to_owned(), text.collect::<Vec<_>>().join("&")));
         Self::keep(others.chain(text))
     }
 
-    /// Which of these headers of an object's belong to it, and are not among what travels: there is no room for them, their
-    /// values are no text, or their names can't be carried.
+    /// The names in `headers` that are object metadata but were dropped, because of a limit, a non-text value or an
+    /// unsupported name.
     pub fn lacking<'a>(&self, headers: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-        let belongs = |name: &str| {
+        let is_metadata = |name: &str| {
             let user = name.starts_with(USER_PREFIX) && !name.starts_with(OWN_PREFIX);
-            // An encoding may be that of the way alone.
-            user || (SYSTEM.contains(&name) && name != CONTENT_ENCODING)
+            // `Content-Encoding` may have held only a transfer encoding.
+            user || (SYSTEM_ATTRIBUTES.contains(&name) && name != CONTENT_ENCODING)
         };
-        headers.filter(|name| belongs(name) && self.get(name).is_none()).collect()
+        headers.filter(|name| is_metadata(name) && self.get(name).is_none()).collect()
     }
 
-    /// A short sum of all of them: the same for the same ones.
+    /// A short, deterministic hash of all names and values.
     pub fn digest(&self) -> [u8; 8] {
         let mut hasher = blake3::Hasher::new();
         for text in self.iter().flat_map(|(name, value)| [name, value]) {
@@ -215,20 +215,20 @@ impl Attributes {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// One value.
+    /// The value for a lower-case name.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 }
 
-/// The encodings that belong to the content.
-fn own_encoding(value: &str) -> Option<String> {
-    let own: Vec<_> = value.split(',').map(str::trim).filter(|word| !word.eq_ignore_ascii_case(TRANSFER)).collect();
+/// Removes `aws-chunked` from a `Content-Encoding`. Returns `None` if no encoding remains.
+fn strip_transfer_encoding(value: &str) -> Option<String> {
+    let own: Vec<_> = value.split(',').map(str::trim).filter(|word| !word.eq_ignore_ascii_case(AWS_CHUNKED)).collect();
     (!own.is_empty()).then(|| own.join(","))
 }
 
-/// A part of a text of tags.
-fn encoded(text: &str) -> String {
+/// Percent-encodes a tag's name or value.
+fn percent_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_travel_is_kept() {
+    fn only_replicable_attributes_are_kept() {
         let pairs = [
             ("Content-Type", "text/plain"),
             ("x-amz-meta-Colour", " red "),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_an_object_and_cant_travel_is_named() {
+    fn dropped_attributes_are_reported() {
         let long = "v".repeat(MAX_ATTRIBUTES_LEN);
         let pairs = [
             ("content-encoding", "aws-chunked"),
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn how_content_was_sent_is_no_encoding_of_it() {
+    fn aws_chunked_is_stripped_from_content_encoding() {
         let kept = |value: &str| {
             let kept = Attributes::keep([("Content-Encoding".to_owned(), value.to_owned())]);
             kept.get("content-encoding").map(str::to_owned)
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_have_one_text_whatever_their_order() {
+    fn tag_encoding_is_independent_of_order() {
         let tags = |tags: &[(&str, &str)]| tags.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         let typed = Attributes::keep([("content-type".to_owned(), "a/b".to_owned())]);
         let one = typed.clone().tagged(tags(&[("b", "1+1 = 2"), ("a", "\u{e9}")]));

@@ -1,7 +1,8 @@
-//! Catalogs: the logs of buckets. A catalog begins with every object that the bucket holds, a mark behind the last of
-//! them, and goes on with what changes. A new epoch begins with everything again, so that an older one can be forgotten.
+//! Catalogs: the logs of buckets. A catalog starts with a snapshot of the bucket that ends in
+//! [`CatalogEntry::Complete`], and continues with changes. Each epoch starts with a new snapshot, so older epochs can
+//! be dropped.
 //!
-//! What a [body](crate::log::body) says of a bucket:
+//! The encoding of a catalog in an operation's [body](crate::log::body):
 //!
 //! | field | bytes |
 //! | --- | --- |
@@ -27,46 +28,46 @@ use crate::id::BlobHash;
 use crate::log::total::Total;
 use crate::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, ObjectKey};
 
-/// Most entries of one operation.
+/// Maximum entries per operation.
 pub const MAX_ENTRIES: usize = 1024;
-/// A body takes no further entry once it has this many bytes, so that an operation stays within its bound.
+/// The body size, in bytes, at which no more entries are added. Keeps an operation within its size limit.
 pub const TARGET_LEN: usize = 32 * 1024;
-/// Longest object that S3 stores: 5 TiB, with room for servers that allow more.
+/// Maximum object size in bytes. S3 allows 5 TiB; the headroom is for servers that allow more.
 pub const MAX_OBJECT_SIZE: u64 = 1 << 50;
 
-/// Longest reason why an object can't be read.
+/// Maximum length of [`Unread::reason`], in bytes.
 pub const MAX_REASON_LEN: usize = 200;
 
-/// An object as its author has it.
+/// One version of an object in the author's bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// The hash of its content.
+    /// The content hash.
     pub hash: BlobHash,
-    /// Bytes of content.
+    /// The size in bytes.
     pub size: u64,
-    /// When the author's bucket had it written, in milliseconds since the Unix epoch.
+    /// The modification time in the author's bucket, in milliseconds since the Unix epoch.
     pub modified: u64,
-    /// The author's bucket's name for this version; means nothing elsewhere.
+    /// The ETag in the author's bucket. It does not identify the version in other buckets.
     pub etag: String,
-    /// What travels with it.
+    /// The replicated metadata and tags.
     pub attributes: Attributes,
 }
 
-/// An object that its author's bucket has, and its author can't read: it is frozen, forbidden, or written to all the time.
+/// An object that exists but that the author cannot read: it is archived, access is denied, or it keeps changing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unread {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Bytes of content, as the bucket lists it.
+    /// The listed size in bytes.
     pub size: u64,
-    /// Why, in words for people: at most [`MAX_REASON_LEN`] bytes without control characters.
+    /// The cause, for display: at most [`MAX_REASON_LEN`] bytes without control characters.
     pub reason: String,
 }
 
 impl Unread {
-    /// Takes what may be said of the reason.
+    /// Creates an entry. Strips control characters from `reason`, and clamps it and `size` to their limits.
     pub fn new(key: ObjectKey, size: u64, reason: &str) -> Self {
         let mut kept = String::new();
         for c in reason.chars().filter(|c| !c.is_control()) {
@@ -78,41 +79,40 @@ impl Unread {
         Self { key, size: size.min(MAX_OBJECT_SIZE), reason: kept }
     }
 
-    /// Says that the author can't see what is at a name, and below it. Its key is that of the folder's mark. `None` when no
-    /// key has the name.
+    /// Creates an entry for a path that the author cannot inspect, including everything below it. The key is `name`
+    /// with a trailing slash. Returns `None` if that key is too long.
     pub fn hidden(name: &str, reason: &str) -> Option<Self> {
         Some(Self::new(ObjectKey::new(format!("{name}/")).ok()?, 0, reason))
     }
 
-    /// The name that is meant, if that is what it says.
+    /// The inaccessible path, if this entry has the form that [`hidden`](Self::hidden) creates.
     pub fn place(&self) -> Option<&str> {
         self.key.as_str().strip_suffix('/').filter(|_| self.size == 0)
     }
 }
 
-/// One thing that a catalog says.
+/// One entry of a catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CatalogEntry {
-    /// The object is there, instead of whatever had the key before.
+    /// The object was created or replaced.
     Put(Put),
-    /// No object has the key any more.
+    /// The object was deleted.
     Delete(ObjectKey),
-    /// An object has the key, instead of whatever had it before, and nobody knows its content. What readers have of an
-    /// earlier version stays. One without content whose key ends with a slash stands for all that may be [below
-    /// it](Unread::place).
+    /// The object was created or replaced, but its content is unknown. Subscribers keep any earlier version. An entry
+    /// of size 0 whose key ends with a slash covers [a whole path](Unread::place).
     Unread(Unread),
-    /// Everything that the bucket held when this log began has been said. What an older epoch had and this one has not
-    /// said by now is gone, but for what may be where the author can't look.
+    /// Ends the epoch's snapshot. Keys of older epochs that were not repeated count as deleted, except under paths that
+    /// the author cannot inspect.
     Complete,
 }
 
 impl CatalogEntry {
-    /// How much it adds to the log: itself, and the content of an object that it puts.
+    /// The entry's contribution to the log's totals: one item, and for a put the object's size.
     pub fn amount(&self) -> Total {
         Total { items: 1, bytes: if let Self::Put(put) = self { put.size } else { 0 } }
     }
 
-    /// The key that it is about.
+    /// The affected key; `None` for [`Complete`](Self::Complete).
     pub fn key(&self) -> Option<&ObjectKey> {
         match self {
             Self::Put(put) => Some(&put.key),
@@ -130,16 +130,16 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Entries in the log's order.
+    /// Wraps entries that are in log order.
     ///
     /// # Errors
-    /// When there is none, or too many.
+    /// If `entries` is empty or longer than [`MAX_ENTRIES`].
     pub fn new(entries: Vec<CatalogEntry>) -> Result<Self, DecodeError> {
         check_count(entries.len() as u64)?;
         Ok(Self { entries })
     }
 
-    /// Takes as many entries from the front as one operation holds; `None` when there are none.
+    /// Pops as many entries as fit into one operation. Returns `None` if the queue is empty.
     pub fn take(waiting: &mut std::collections::VecDeque<CatalogEntry>) -> Option<Self> {
         let (mut entries, mut len) = (Vec::new(), 0);
         while entries.len() < MAX_ENTRIES && len < TARGET_LEN {
@@ -150,27 +150,27 @@ impl Catalog {
         (!entries.is_empty()).then_some(Self { entries })
     }
 
-    /// The entries; never none.
+    /// The entries; never empty.
     pub fn entries(&self) -> &[CatalogEntry] {
         &self.entries
     }
 
-    /// How much it adds to the log.
+    /// The entries' contribution to the log's totals.
     pub fn amount(&self) -> Total {
         self.entries.iter().map(CatalogEntry::amount).fold(Total::default(), Total::plus)
     }
 
-    /// Appends its bytes.
+    /// Appends the encoded entries to `out`.
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.reserve(32 + self.entries.len() * 160);
         put_varint(out, self.entries.len() as u64);
         self.entries.iter().for_each(|entry| put_entry(out, entry));
     }
 
-    /// Reads a catalog's entries.
+    /// Decodes the entries.
     ///
     /// # Errors
-    /// When the bytes do not follow the layout or break a bound.
+    /// If the input is malformed or exceeds a limit.
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let count = reader.varint("entry count")?;
         check_count(count)?;
@@ -189,7 +189,7 @@ fn check_count(count: u64) -> Result<(), DecodeError> {
     }
 }
 
-/// At least as many bytes as an entry takes.
+/// An upper bound on an entry's encoded size.
 fn encoded_len(entry: &CatalogEntry) -> usize {
     match entry {
         CatalogEntry::Put(put) => {
@@ -275,7 +275,7 @@ fn read_put(reader: &mut Decoder) -> Result<Put, DecodeError> {
     for _ in 0..count {
         let name = reader.string16(MAX_ATTRIBUTES_LEN, "attribute name")?;
         let value = reader.string16(MAX_ATTRIBUTES_LEN, "attribute value")?;
-        // One set of attributes has one encoding.
+        // Sorted, unique names make the encoding canonical.
         if pairs.last_key_value().is_some_and(|(last, _)| *last >= name) {
             return Err(DecodeError::Invalid("attribute order"));
         }

@@ -58,7 +58,7 @@ fn body(hex_of_entries: &str) -> Bytes {
 }
 
 #[test]
-fn the_formats_are_the_ones_that_were_agreed() {
+fn encoding_matches_test_vectors() {
     let vectors = include_str!("../../../tests/vectors/catalog.txt");
     let mut writer = Writer::new(signer(), LOG, None, Total::default());
     writer.stage(Catalog::new(entries()).unwrap(), 1_700_000_000_000_000).unwrap();
@@ -78,7 +78,7 @@ fn the_formats_are_the_ones_that_were_agreed() {
 }
 
 #[test]
-fn a_catalog_counts_what_its_log_has_said() {
+fn totals_accumulate_and_saturate() {
     let before = Total { items: 7, bytes: 70 };
     let body = |before| Body { before, content: Catalog::new(entries()).unwrap().into() };
     assert_eq!(body(before).after(), Total { items: 12, bytes: 370 });
@@ -87,7 +87,7 @@ fn a_catalog_counts_what_its_log_has_said() {
 }
 
 #[test]
-fn an_operation_takes_as_much_as_fits() {
+fn take_respects_size_and_count_limits() {
     let longest = Put {
         key: key(&"k".repeat(MAX_KEY_LEN)),
         size: MAX_OBJECT_SIZE,
@@ -105,7 +105,7 @@ fn an_operation_takes_as_much_as_fits() {
         .unwrap(),
         ..put("k")
     };
-    // One below the target, and then the longest there is.
+    // Fill to just below the target, then add the largest possible entry.
     let mut waiting: VecDeque<_> = [CatalogEntry::Put(longest.clone()), CatalogEntry::Put(longest.clone())].into();
     while waiting.iter().map(encoded_len).sum::<usize>() < TARGET_LEN - 4 {
         waiting.push_front(CatalogEntry::Delete(key("d")));
@@ -122,7 +122,7 @@ fn an_operation_takes_as_much_as_fits() {
 }
 
 #[test]
-fn a_count_out_of_bounds_is_refused() {
+fn entry_count_out_of_bounds_is_rejected() {
     let (got, max) = (MAX_ENTRIES as u64 + 1, MAX_ENTRIES as u64);
     assert_eq!(Catalog::new(vec![]), Err(DecodeError::Invalid("entry count")));
     let many = vec![CatalogEntry::Complete; MAX_ENTRIES + 1];
@@ -135,7 +135,7 @@ fn a_count_out_of_bounds_is_refused() {
 }
 
 #[test]
-fn broken_entries_are_refused_with_the_reason() {
+fn malformed_entries_report_the_field() {
     let refused = |text: &str| Body::decode(body(text)).unwrap_err();
     let hash = "09".repeat(32);
     assert_eq!(refused("05"), DecodeError::Invalid("entry tag"));
@@ -150,7 +150,7 @@ fn broken_entries_are_refused_with_the_reason() {
     assert_eq!(object("8180808080808002"), DecodeError::TooLarge { what: "size", got, max });
     assert_eq!(object("00 00 0101"), DecodeError::TooLarge { what: "etag", got: 257, max: 256 });
     assert_eq!(object("00 00 0000 81"), DecodeError::TooLarge { what: "attribute count", got: 129, max: 128 });
-    // Attributes: out of order, twice, one that may not travel.
+    // Attributes that are unsorted, duplicated or not replicable.
     let (kind, meta) = (hex::encode("content-type"), hex::encode("x-amz-meta-a"));
     let (own, hidden) = (hex::encode("x-amz-meta-rhio-a"), hex::encode("host"));
     assert_eq!(
@@ -164,7 +164,7 @@ fn broken_entries_are_refused_with_the_reason() {
     assert_eq!(object(&format!("00 00 0000 01 0011 {own} 0000")), DecodeError::Invalid("attributes"));
     assert_eq!(object(&format!("00 00 0000 01 0004 {hidden} 0000")), DecodeError::Invalid("attributes"));
     assert_eq!(object(&format!("00 00 0000 01 000c {kind} 0001 0a")), DecodeError::Invalid("attributes"));
-    // The same ones in order are taken.
+    // The same attributes are accepted when sorted.
     assert!(Body::decode(body(&format!("01 0001 61 {hash} 00 00 0000 02 000c {kind} 0000 000c {meta} 0000"))).is_ok());
 }
 
@@ -181,11 +181,11 @@ fn any_entry() -> impl Strategy<Value = CatalogEntry> {
 
 proptest! {
     #[test]
-    fn catalogs_read_back(
-        (items, bytes) in any::<(u64, u64)>(), said in prop::collection::vec(any_entry(), 1..12),
+    fn catalogs_round_trip(
+        (items, bytes) in any::<(u64, u64)>(), entries in prop::collection::vec(any_entry(), 1..12),
     ) {
-        let bound: usize = 2 + 10 + 10 + 2 + said.iter().map(encoded_len).sum::<usize>();
-        let body = Body { before: Total { items, bytes }, content: Catalog::new(said).unwrap().into() };
+        let bound: usize = 2 + 10 + 10 + 2 + entries.iter().map(encoded_len).sum::<usize>();
+        let body = Body { before: Total { items, bytes }, content: Catalog::new(entries).unwrap().into() };
         let encoded = body.encode();
         prop_assert!(encoded.len() <= bound);
         prop_assert_eq!(Body::decode(encoded), Ok(body));
