@@ -1,4 +1,4 @@
-//! A table of objects by key and by hash, which holds each key once.
+//! A slab of objects, indexed by key and by content hash, that stores each key once.
 
 #![expect(clippy::indexing_slicing, reason = "slots are given by the table itself")]
 
@@ -7,25 +7,25 @@ use std::collections::BTreeSet;
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
 
-/// Values by key; each may be found by one hash, too. A slot names a value until it is removed.
+/// Maps keys to values, each with an optional content hash. A value's slot is stable until it is removed.
 ///
-/// Both indices hold eight bytes of a hash and the slot, and whoever looks compares what is there: that takes a third of
-/// what a map with keys of its own would.
+/// Both indices store only an eight-byte hash prefix and the slot, so lookups must check for collisions. That takes a
+/// third of the memory of maps with their own keys.
 #[derive(Debug)]
-pub(super) struct Keyed<V> {
+pub(super) struct ObjectTable<V> {
     slots: Vec<Option<(ObjectKey, V)>>,
     free: Vec<usize>,
     by_key: BTreeSet<(u64, usize)>,
     by_hash: BTreeSet<(u64, usize)>,
 }
 
-impl<V> Default for Keyed<V> {
+impl<V> Default for ObjectTable<V> {
     fn default() -> Self {
         Self { slots: Vec::new(), free: Vec::new(), by_key: BTreeSet::new(), by_hash: BTreeSet::new() }
     }
 }
 
-impl<V> Keyed<V> {
+impl<V> ObjectTable<V> {
     pub fn len(&self) -> usize {
         self.by_key.len()
     }
@@ -42,7 +42,7 @@ impl<V> Keyed<V> {
         self.slots.get_mut(slot)?.as_mut().map(|(_, value)| value)
     }
 
-    /// Adds a key that is not there.
+    /// Inserts a key, which must be absent, and returns its slot.
     pub fn insert(&mut self, key: ObjectKey, value: V) -> usize {
         let prefix = key_prefix(&key);
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -58,7 +58,7 @@ impl<V> Keyed<V> {
         slot
     }
 
-    /// Takes a value out, which must not be found by a hash any more.
+    /// Removes a value. The caller must first clear its hash with [`index`](Self::index).
     pub fn remove(&mut self, slot: usize) -> Option<(ObjectKey, V)> {
         let (key, value) = self.slots.get_mut(slot)?.take()?;
         self.by_key.remove(&(key_prefix(&key), slot));
@@ -66,7 +66,7 @@ impl<V> Keyed<V> {
         Some((key, value))
     }
 
-    /// Lets a value be found by this hash instead of the one before.
+    /// Changes the hash under which a slot is indexed.
     pub fn index(&mut self, slot: usize, before: Option<BlobHash>, now: Option<BlobHash>) {
         if let Some(hash) = before {
             self.by_hash.remove(&(hash_prefix(&hash), slot));
@@ -76,17 +76,17 @@ impl<V> Keyed<V> {
         }
     }
 
-    /// Values that may have this hash.
+    /// The entries that match this hash's prefix. The caller must compare the full hash.
     pub fn candidates(&self, hash: &BlobHash) -> impl Iterator<Item = (&ObjectKey, &V)> {
         self.candidate_slots(hash).filter_map(|slot| self.get(slot))
     }
 
-    /// Their slots.
+    /// The slots of the [`candidates`](Self::candidates).
     pub fn candidate_slots(&self, hash: &BlobHash) -> impl Iterator<Item = usize> + use<'_, V> {
         same_prefix(&self.by_hash, hash_prefix(hash))
     }
 
-    /// All from this slot on.
+    /// Iterates over the entries, starting at `slot`.
     pub fn iter_from(&self, slot: usize) -> impl Iterator<Item = (usize, &ObjectKey, &V)> {
         let rest = self.slots.iter().enumerate().skip(slot);
         rest.filter_map(|(slot, entry)| entry.as_ref().map(|(key, value)| (slot, key, value)))
@@ -120,10 +120,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_used_again_and_hashes_with_one_prefix_do_not_mix() {
+    fn slots_are_reused_and_colliding_hashes_are_candidates() {
         let key = |n: u32| ObjectKey::new(n.to_string()).unwrap();
         let hash = |n: u8| BlobHash::from_bytes(std::array::from_fn(|at| if at < 8 { 1 } else { n }));
-        let mut table = Keyed::default();
+        let mut table = ObjectTable::default();
         let slots: Vec<_> = (0..100).map(|n| table.insert(key(n), n)).collect();
         for (n, slot) in slots.iter().enumerate() {
             table.index(*slot, None, Some(hash(n as u8)));

@@ -1,4 +1,4 @@
-//! Objects in few bytes: a node may have to remember millions of them.
+//! A compact representation of object versions. A node may hold millions in memory.
 
 mod file_etag;
 
@@ -12,98 +12,97 @@ use crate::log::catalog::Put;
 use crate::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 use file_etag::FileEtag;
 
-/// What a catalog says about an object, without its key.
+/// One version of an object: a compact [`Put`] without its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     hash: BlobHash,
     size: u64,
     modified: u64,
-    etag: Tag,
-    labels: Labels,
+    etag: Etag,
+    attributes: PackedAttributes,
 }
 
 impl Known {
-    pub(super) fn new(put: &Put, pool: &mut Pool) -> Self {
+    pub(super) fn new(put: &Put, pool: &mut AttributePool) -> Self {
         Self {
             hash: put.hash,
             size: put.size,
             modified: put.modified,
-            etag: Tag::new(&put.etag),
-            labels: pool.share(&put.attributes),
+            etag: Etag::new(&put.etag),
+            attributes: pool.intern(&put.attributes),
         }
     }
 
-    /// The hash of its content.
+    /// The content hash.
     pub fn hash(&self) -> BlobHash {
         self.hash
     }
 
-    /// Bytes of content.
+    /// The size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// When the author's bucket had it written, in milliseconds since the Unix epoch.
+    /// The modification time in the author's bucket, in milliseconds since the Unix epoch.
     pub fn modified(&self) -> u64 {
         self.modified
     }
 
-    /// The author's bucket's name for this version.
+    /// The ETag in the author's bucket.
     pub fn etag(&self) -> Cow<'_, str> {
         match &self.etag {
-            Tag::Md5(bytes) => hex::encode(bytes).into(),
-            Tag::File(packed) => packed.unpack().into(),
-            Tag::Text(text) => (&**text).into(),
+            Etag::Md5(bytes) => hex::encode(bytes).into(),
+            Etag::File(packed) => packed.unpack().into(),
+            Etag::Text(text) => (&**text).into(),
         }
     }
 
-    /// What travels with it.
+    /// The replicated metadata and tags.
     pub fn attributes(&self) -> Attributes {
-        self.labels.unpack()
+        self.attributes.unpack()
     }
 
-    /// Whether a listing that says this means the same version.
+    /// Whether size, modification time and ETag all match.
     pub fn is_version(&self, size: u64, modified: u64, etag: &str) -> bool {
         self.modified == modified && self.is_version_at_any_time(size, etag)
     }
 
-    /// The same, whatever the time is.
+    /// Whether size and ETag match.
     pub fn is_version_at_any_time(&self, size: u64, etag: &str) -> bool {
         self.size == size && self.etag.is(etag)
     }
 
-    /// Whether a local bucket with an object of this size and version name has other content. Most servers call a version by
-    /// the MD5 of its content; where one of the two does not, nobody can tell by the name.
+    /// Whether a destination object with this size and ETag has different content. ETags are compared only if both have
+    /// the form of an MD5 sum, as they do on most servers.
     pub fn differs(&self, size: u64, etag: &str) -> bool {
         let other = match &self.etag {
-            Tag::Md5(own) => md5(etag).is_some_and(|sum| sum != *own),
-            Tag::File(_) | Tag::Text(_) => false,
+            Etag::Md5(own) => md5(etag).is_some_and(|sum| sum != *own),
+            Etag::File(_) | Etag::Text(_) => false,
         };
         self.size != size || other
     }
 
-    /// Whether it is the same object but for when and under which name for its version the author's bucket had it
-    /// written.
+    /// Whether content and attributes are equal, ignoring modification time and ETag.
     pub fn is_like(&self, other: &Self) -> bool {
-        self.hash == other.hash && self.size == other.size && self.labels == other.labels
+        self.hash == other.hash && self.size == other.size && self.attributes == other.attributes
     }
 
-    /// As it was said.
+    /// Reconstructs the catalog entry.
     pub fn put(&self, key: ObjectKey) -> Put {
         let (hash, size, modified) = (self.hash, self.size, self.modified);
         Put { key, hash, size, modified, etag: self.etag().into_owned(), attributes: self.attributes() }
     }
 }
 
-/// An ETag. Nearly all are MD5 sums in hex or those of files, which fit in without an allocation.
+/// A packed ETag. MD5 sums and the ETags of files, which are nearly all, need no allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Tag {
+pub(super) enum Etag {
     Md5([u8; 16]),
     File(FileEtag),
     Text(Box<str>),
 }
 
-impl Tag {
+impl Etag {
     pub fn new(text: &str) -> Self {
         let packed = md5(text).map(Self::Md5).or_else(|| FileEtag::pack(text).map(Self::File));
         packed.unwrap_or_else(|| Self::Text(text.into()))
@@ -119,7 +118,7 @@ impl Tag {
 }
 
 fn md5(text: &str) -> Option<[u8; 16]> {
-    // Upper case is another text.
+    // Upper case would not round-trip.
     if text.len() != 32 || text.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return None;
     }
@@ -128,10 +127,9 @@ fn md5(text: &str) -> Option<[u8; 16]> {
     Some(bytes)
 }
 
-/// Attributes as one text, `name \n value \n`…, which all objects with the same ones share. Neither names nor values
-/// have line ends.
+/// Attributes packed into one interned string, `name \n value \n`…. Names and values contain no line breaks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Labels {
+pub(super) struct PackedAttributes {
     /// A thin pointer, since there is one for each object.
     text: Arc<Box<str>>,
     /// The modification time in nanoseconds, whose value in `text` is then empty. It differs for each file, so a text
@@ -152,30 +150,30 @@ fn parse_mtime(text: &str) -> Option<NonZeroU64> {
     format!("{seconds}{fraction:0<9}").parse().ok().filter(|nanos| format_mtime(*nanos) == text)
 }
 
-impl Labels {
+impl PackedAttributes {
     fn unpack(&self) -> Attributes {
         let mut parts = self.text.split_terminator('\n').map(str::to_owned);
         let pairs = std::iter::from_fn(|| parts.next().zip(parts.next())).map(|(name, value)| {
             let mtime = self.mtime.filter(|_| name == MTIME_ATTRIBUTE);
             (name, mtime.map_or(value, format_mtime))
         });
-        // They were checked when they were packed: nothing is left out here.
+        // The attributes were validated before packing, so `keep` drops none.
         Attributes::keep(pairs)
     }
 }
 
-/// Every text of attributes that is in use, once.
+/// Interns the strings of packed attributes.
 #[derive(Debug, Default)]
-pub(super) struct Pool {
+pub(super) struct AttributePool {
     texts: BTreeSet<Arc<Box<str>>>,
     sweep_at: usize,
 }
 
-impl Pool {
-    /// Below this many a sweep is not worth it.
-    const FEW: usize = 1024;
+impl AttributePool {
+    /// The smallest pool that is swept for unused strings.
+    const MIN_SWEEP_LEN: usize = 1024;
 
-    pub fn share(&mut self, attributes: &Attributes) -> Labels {
+    pub fn intern(&mut self, attributes: &Attributes) -> PackedAttributes {
         let mtime = attributes.get(MTIME_ATTRIBUTE).and_then(parse_mtime);
         let mut text = String::new();
         for (name, value) in attributes.iter() {
@@ -184,15 +182,15 @@ impl Pool {
         }
         let text = text.into_boxed_str();
         if let Some(shared) = self.texts.get(&text) {
-            return Labels { text: Arc::clone(shared), mtime };
+            return PackedAttributes { text: Arc::clone(shared), mtime };
         }
-        if self.texts.len() >= self.sweep_at.max(Self::FEW) {
+        if self.texts.len() >= self.sweep_at.max(Self::MIN_SWEEP_LEN) {
             self.texts.retain(|text| Arc::strong_count(text) > 1);
             self.sweep_at = self.texts.len() * 2;
         }
         let text = Arc::new(text);
         self.texts.insert(Arc::clone(&text));
-        Labels { text, mtime }
+        PackedAttributes { text, mtime }
     }
 }
 
@@ -205,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_is_put_again_unchanged() {
+    fn puts_round_trip() {
         let etags =
             ["d41d8cd98f00b204e9800998ecf8427e", "D41D8CD98F00B204E9800998ECF8427E", "d41d-2", "1-2-3-4", "", "é"];
         let sets = [
@@ -213,7 +211,7 @@ mod tests {
             attributes(&[("content-type", "")]),
             attributes(&[("cache-control", ""), ("content-type", "a/b; c"), ("x-amz-meta-m", "")]),
         ];
-        let mut pool = Pool::default();
+        let mut pool = AttributePool::default();
         for (etag, attributes) in etags.iter().flat_map(|etag| sets.iter().map(move |set| (etag, set))) {
             let key = ObjectKey::new("k").unwrap();
             let hash = BlobHash::from_bytes([7; 32]);
@@ -229,28 +227,28 @@ mod tests {
 
     #[test]
     fn modification_times_round_trip_and_share_one_text() {
-        let mut pool = Pool::default();
-        let mut share = |time: &str| {
+        let mut pool = AttributePool::default();
+        let mut intern = |time: &str| {
             let attributes = attributes(&[("content-type", "a/b"), (MTIME_ATTRIBUTE, time)]);
-            let labels = pool.share(&attributes);
-            assert_eq!(labels.unpack(), attributes);
-            labels
+            let packed = pool.intern(&attributes);
+            assert_eq!(packed.unpack(), attributes);
+            packed
         };
-        let (first, second) = (share("1546300800"), share("1546300800.025"));
+        let (first, second) = (intern("1546300800"), intern("1546300800.025"));
         assert!(first != second && Arc::ptr_eq(&first.text, &second.text));
         for odd in ["", "0", "-0.25", "+1", "1.50", "1.", "01", "1.0123456789", "99999999999", "2019-01-01T00:00:00Z"] {
-            assert_eq!(share(odd).mtime, None, "{odd}");
+            assert_eq!(intern(odd).mtime, None, "{odd}");
         }
     }
 
     #[test]
-    fn attributes_that_nobody_has_any_more_are_forgotten() {
-        let mut pool = Pool::default();
-        let kept = pool.share(&attributes(&[("content-type", "kept")]));
-        for n in 0..Pool::FEW * 20 {
-            pool.share(&attributes(&[("content-type", &n.to_string())]));
+    fn unused_attributes_are_swept() {
+        let mut pool = AttributePool::default();
+        let kept = pool.intern(&attributes(&[("content-type", "kept")]));
+        for n in 0..AttributePool::MIN_SWEEP_LEN * 20 {
+            pool.intern(&attributes(&[("content-type", &n.to_string())]));
         }
-        assert!(pool.texts.len() <= Pool::FEW + 1, "{}", pool.texts.len());
-        assert!(Arc::ptr_eq(&pool.share(&attributes(&[("content-type", "kept")])).text, &kept.text));
+        assert!(pool.texts.len() <= AttributePool::MIN_SWEEP_LEN + 1, "{}", pool.texts.len());
+        assert!(Arc::ptr_eq(&pool.intern(&attributes(&[("content-type", "kept")])).text, &kept.text));
     }
 }

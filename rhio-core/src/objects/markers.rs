@@ -1,7 +1,8 @@
 //! Commit markers: objects whose presence tells readers that the data written before them is complete.
 //!
-//! The author logs a marker only after that data ([`Census`](super::publisher::scan::ScanScheduler)), and a subscriber stores it only after
-//! the entries before it ([`Plan`](super::subscriber::transfer_plan::TransferPlan)). Both consider only the marker's table: the folder that it commits.
+//! The author's [scheduler](super::publisher::scan::ScanScheduler) logs a marker only after that data, and a
+//! subscriber's [plan](super::subscriber::transfer_plan::TransferPlan) stores it only after the entries before it. Both
+//! consider only the marker's table: the folder that it commits.
 
 use std::fmt;
 use std::panic::RefUnwindSafe;

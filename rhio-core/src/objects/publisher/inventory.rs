@@ -13,8 +13,8 @@ use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::log::total::Total;
 use crate::object::ObjectKey;
-use crate::objects::index::Keyed;
-use crate::objects::known::{Known, Pool, Tag};
+use crate::objects::index::ObjectTable;
+use crate::objects::known::{AttributePool, Etag, Known};
 
 /// A log that has said this many entries is never worth a new epoch.
 const SMALL_LOG: u64 = 10_000;
@@ -60,7 +60,7 @@ struct Object {
 /// A version that was landed from elsewhere.
 #[derive(Debug)]
 struct Mark {
-    etag: Tag,
+    etag: Etag,
     /// Its time in listings, once known. An app that writes the same content again changes the time but not the ETag.
     modified: Option<u64>,
     seen: u32,
@@ -69,11 +69,11 @@ struct Mark {
 /// What a bucket's catalog has said by now.
 #[derive(Debug, Default)]
 pub struct Inventory {
-    objects: Keyed<Object>,
+    objects: ObjectTable<Object>,
     foreign: BTreeMap<ObjectKey, Mark>,
     /// Objects that are there and can't be read, with the last listing that found them.
     unread: BTreeMap<ObjectKey, u32>,
-    pool: Pool,
+    pool: AttributePool,
     bytes: u64,
     complete: bool,
     /// Deletes that the epoch began with. The next one would repeat them.
@@ -157,7 +157,7 @@ impl Inventory {
 
     /// The same, with the time that a listing gave for this version.
     pub(super) fn exclude_listed(&mut self, key: &ObjectKey, etag: &str, modified: Option<u64>) {
-        self.foreign.insert(key.clone(), Mark { etag: Tag::new(etag), modified, seen: self.generation });
+        self.foreign.insert(key.clone(), Mark { etag: Etag::new(etag), modified, seen: self.generation });
     }
 
     /// The object under this key has no foreign mark any more.

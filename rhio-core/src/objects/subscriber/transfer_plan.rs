@@ -24,8 +24,8 @@ use crate::id::BlobHash;
 use crate::log::catalog::Put;
 use crate::log::catalog::progress::Progress;
 use crate::object::{ObjectKey, is_side_file};
-use crate::objects::index::Keyed;
-use crate::objects::known::Pool;
+use crate::objects::index::ObjectTable;
+use crate::objects::known::AttributePool;
 use check::Check;
 #[doc(hidden)]
 pub use listing::LiveObject;
@@ -215,9 +215,9 @@ pub struct TransferPlan {
     screening: Screening,
     /// The scope of each epoch that has one.
     scopes: BTreeMap<u32, Box<str>>,
-    objects: Keyed<Object>,
+    objects: ObjectTable<Object>,
     nesting: Nesting,
-    pool: Pool,
+    pool: AttributePool,
     epoch: u32,
     /// The entry that comes next.
     next: u64,
@@ -274,9 +274,9 @@ impl TransferPlan {
             selection: Selection::default(),
             screening: Screening::default(),
             scopes: BTreeMap::new(),
-            objects: Keyed::default(),
+            objects: ObjectTable::default(),
             nesting: Nesting::default(),
-            pool: Pool::default(),
+            pool: AttributePool::default(),
             epoch: 0,
             next: 0,
             progress: Progress::default(),

@@ -11,7 +11,7 @@ use super::{ScanScheduler, ScannedObject};
 use crate::log::catalog::CatalogEntry;
 use crate::object::ObjectKey;
 use crate::objects::Known;
-use crate::objects::known::Pool;
+use crate::objects::known::AttributePool;
 use crate::objects::markers::{self, CommitMarkers, Rank};
 use crate::objects::publisher::inventory::{Inventory, Observed};
 
@@ -69,7 +69,7 @@ pub(super) struct Barriers {
     listing: Vec<Box<str>>,
     /// The logged data of those with a `_SUCCESS`, until the listing finds it.
     unlisted: BTreeSet<ObjectKey>,
-    pool: Pool,
+    pool: AttributePool,
 }
 
 impl Barriers {

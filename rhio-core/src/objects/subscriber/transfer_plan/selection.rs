@@ -16,7 +16,7 @@ use crate::log::catalog::CatalogEntry;
 use crate::log::catalog::progress::Progress;
 use crate::object::ObjectKey;
 use crate::objects::Known;
-use crate::objects::index::Keyed;
+use crate::objects::index::ObjectTable;
 
 /// Decides which keys a replica stores.
 #[doc(hidden)]
@@ -70,7 +70,7 @@ pub(super) struct Selection {
     selector: Option<Arc<dyn Selector>>,
     /// The selector's encoding.
     pub encoded: Bytes,
-    pub remote: Keyed<Remote>,
+    pub remote: ObjectTable<Remote>,
     /// The unselected entries whose objects are stored.
     pub stored: Progress,
     pub stock: Stock,
