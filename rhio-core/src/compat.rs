@@ -1,6 +1,8 @@
 //! The module paths and type names of earlier releases. The crate root re-exports them.
 #![allow(deprecated, missing_docs, reason = "each deprecation names the documented module")]
 
+mod objects;
+
 #[deprecated(note = "use `rhio_core::peers::address_book`")]
 pub mod address_book {
     pub use crate::peers::address_book::{

@@ -1,10 +1,10 @@
-//! The publisher's side of a bucket: what its catalog has said, compared with what listings find.
+//! The current state of a publisher's catalog, and its comparison with bucket listings.
 //!
-//! A listing takes time, and the bucket changes meanwhile. What is put into the catalog while a listing runs counts as
-//! seen by it, so that an object written behind the listing's back is never taken for a deleted one.
+//! Listings are not atomic. An object that is logged during a listing counts as listed, so one written after the
+//! listing has passed its key is never mistaken for deleted.
 //!
-//! An object takes about 190 bytes besides its key's text, measured with a million of them with MD5 ETags and the same
-//! content type; other ETags and attributes of an object's own come on top of it.
+//! An object takes about 190 bytes plus its key, measured on a million objects with MD5 ETags and one content type.
+//! Other ETags and unique attributes take more.
 
 use std::collections::BTreeMap;
 
@@ -16,91 +16,91 @@ use crate::object::ObjectKey;
 use crate::objects::index::ObjectTable;
 use crate::objects::known::{AttributePool, Etag, Known};
 
-/// A log that has said this many entries is never worth a new epoch.
-const SMALL_LOG: u64 = 10_000;
+/// Entries that a log may have beyond twice its live objects before a new epoch compacts it.
+const COMPACTION_SLACK: u64 = 10_000;
 
-/// What a listing's object is to the catalog.
+/// How a listed object compares with the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// The version that the catalog has.
+    /// The catalog has this version.
     Same,
-    /// Another version than the catalog has: to be imported.
+    /// The catalog has a different version. The object must be imported.
     Changed,
-    /// Not in the catalog: to be imported. It may be one that this node landed and does not know any more, so whoever
-    /// imports it looks for the mark of that first, and calls [`Inventory::exclude`].
+    /// The key is not in the catalog. The object may be an untracked copy from a peer, so the caller checks for rhio's
+    /// metadata first, and then either imports it or calls [`Inventory::exclude`].
     New,
-    /// The version that this node landed from elsewhere: not to be published.
+    /// This node replicated the version from a peer. It must not be published.
     Foreign,
-    /// As [`Observed::Foreign`], and the catalog still has what was there before: to be deleted from it.
+    /// Like [`Observed::Foreign`], but the catalog still has the replaced object and needs a delete.
     BecameForeign,
 }
 
-/// What follows from a listing.
+/// The outcome of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The listing was complete. These keys are in the catalog and were not found: to be deleted from it.
+    /// The listing was complete and lacked these catalog keys, which are to be deleted.
     Gone(Vec<ObjectKey>),
-    /// The listing was complete and empty although the catalog, or the one before it, has objects. That may be another bucket or a disk that
-    /// is not mounted, so nothing follows.
+    /// The listing was complete but empty, although this or an older epoch has objects. It may show the wrong bucket or
+    /// an unmounted disk, so nothing is deleted.
     Empty {
-        /// Objects in that catalog.
+        /// The number of objects that were expected.
         known: usize,
     },
-    /// Nothing follows.
+    /// The listing failed or never started, so nothing is deleted.
     Incomplete,
 }
 
 #[derive(Debug)]
 struct Object {
     known: Known,
-    /// The last listing that found it.
+    /// The generation of the last listing that contained the object.
     seen: u32,
 }
 
-/// A version that was landed from elsewhere.
+/// A version that was replicated from a peer.
 #[derive(Debug)]
-struct Mark {
+struct Exclusion {
     etag: Etag,
     /// Its time in listings, once known. An app that writes the same content again changes the time but not the ETag.
     modified: Option<u64>,
     seen: u32,
 }
 
-/// What a bucket's catalog has said by now.
+/// The objects that result from applying a catalog's entries.
 #[derive(Debug, Default)]
 pub struct Inventory {
     objects: ObjectTable<Object>,
-    foreign: BTreeMap<ObjectKey, Mark>,
-    /// Objects that are there and can't be read, with the last listing that found them.
+    foreign: BTreeMap<ObjectKey, Exclusion>,
+    /// Unreadable objects, each with the generation of the last listing that contained it.
     unread: BTreeMap<ObjectKey, u32>,
     pool: AttributePool,
     bytes: u64,
     complete: bool,
     /// Deletes that the epoch began with. The next one would repeat them.
     tombstones: u64,
-    /// Objects that older epochs knew, until this one has said everything.
+    /// The object count of older epochs, until this epoch is complete.
     expected: usize,
-    /// Number of the last listing that was begun; it wraps.
+    /// The wrapping sequence number of the latest listing.
     generation: u32,
-    /// Objects found by the listing that runs.
+    /// The object count of the listing in progress.
     listed: Option<u64>,
 }
 
 impl Inventory {
-    /// Nothing said.
+    /// Creates an empty inventory.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes in what the catalog says: when it is read from the log, and after each entry that was stored there.
+    /// Applies a durable entry, either replayed from the log or just appended.
     pub fn apply(&mut self, entry: &CatalogEntry) {
         match entry {
             CatalogEntry::Put(put) => {
                 self.unread.remove(&put.key);
                 let object = Object { known: Known::new(put, &mut self.pool), seen: self.generation };
                 self.bytes = self.bytes.saturating_add(put.size);
-                // Whoever published exactly this version found that it is not from elsewhere.
-                if self.foreign.get(&put.key).is_some_and(|mark| mark.etag.is(&put.etag)) {
+                // A version is published only after a check has shown that it is not foreign.
+                if self.foreign.get(&put.key).is_some_and(|exclusion| exclusion.etag.is(&put.etag)) {
                     self.foreign.remove(&put.key);
                 }
                 let before = match self.objects.slot(&put.key) {
@@ -142,59 +142,61 @@ impl Inventory {
         }
     }
 
-    /// Notes how many objects older epochs knew. Until this one has said everything, an empty listing is suspicious if
-    /// there were any: what this epoch leaves out is gone.
+    /// Sets the object count of older epochs. If it is not 0, empty listings are distrusted until this epoch is
+    /// complete, because completion deletes every omitted key.
     pub fn expect(&mut self, objects: usize) {
         if !self.complete {
             self.expected = objects;
         }
     }
 
-    /// Notes that this version of an object was landed from elsewhere. It is not published as long as it is there.
+    /// Records that this version was replicated from a peer, which excludes it from publication.
     pub fn exclude(&mut self, key: &ObjectKey, etag: &str) {
         self.exclude_listed(key, etag, None);
     }
 
-    /// The same, with the time that a listing gave for this version.
+    /// Like [`exclude`](Self::exclude), with the version's listed modification time.
     pub(super) fn exclude_listed(&mut self, key: &ObjectKey, etag: &str, modified: Option<u64>) {
-        self.foreign.insert(key.clone(), Mark { etag: Etag::new(etag), modified, seen: self.generation });
+        self.foreign.insert(key.clone(), Exclusion { etag: Etag::new(etag), modified, seen: self.generation });
     }
 
-    /// The object under this key has no foreign mark any more.
+    /// Stops treating the object under this key as foreign.
     pub(super) fn include(&mut self, key: &ObjectKey) {
         self.foreign.remove(key);
     }
 
-    /// A listing begins. One that had not ended counts as failed.
+    /// Starts a listing. An unfinished one counts as failed.
     pub fn begin_listing(&mut self) {
         self.generation = self.generation.wrapping_add(1);
         self.listed = Some(0);
     }
 
-    /// The number of the last listing that was begun.
+    /// The sequence number of the latest listing.
     pub fn listing(&self) -> u32 {
         self.generation
     }
 
-    /// The listing found an object; in any order. Only for listings: what is learned otherwise (from a notification, say)
-    /// goes to [`Inventory::is_current`], or an empty listing would not be known as one.
+    /// Records a listed object and compares it with the catalog. Objects may come in any order.
+    ///
+    /// For other sources, such as notifications, use [`Inventory::compare`] or [`Inventory::is_current`]. Counting
+    /// those objects would mask an empty listing.
     pub fn observe(&mut self, key: &ObjectKey, size: u64, modified: u64, etag: &str) -> Observed {
         self.listed = self.listed.map(|count| count.saturating_add(1));
-        let mark = self.foreign.get_mut(key).filter(|mark| mark.etag.is(etag));
-        if mark.is_some_and(|mark| *mark.modified.get_or_insert(modified) != modified) {
-            // It was written again: its metadata decides anew whose it is.
+        let exclusion = self.foreign.get_mut(key).filter(|exclusion| exclusion.etag.is(etag));
+        if exclusion.is_some_and(|exclusion| *exclusion.modified.get_or_insert(modified) != modified) {
+            // The object was rewritten, so its origin must be checked again.
             self.include(key);
         }
         self.compare(key, size, modified, etag)
     }
 
-    /// The same for an object that was found in another way than by a listing.
+    /// Like [`observe`](Self::observe), for an object that does not come from the listing in progress.
     pub fn compare(&mut self, key: &ObjectKey, size: u64, modified: u64, etag: &str) -> Observed {
         let generation = self.generation;
         let slot = self.objects.slot(key);
         let object = slot.and_then(|slot| self.objects.get_mut(slot));
-        let mark = self.foreign.get_mut(key).filter(|mark| mark.etag.is(etag));
-        let foreign = mark.map(|mark| mark.seen = generation).is_some();
+        let exclusion = self.foreign.get_mut(key).filter(|exclusion| exclusion.etag.is(etag));
+        let foreign = exclusion.map(|exclusion| exclusion.seen = generation).is_some();
         let unread = self.unread.get_mut(key).map(|seen| *seen = generation).is_some();
         match object {
             None if foreign && unread => Observed::BecameForeign,
@@ -211,7 +213,7 @@ impl Inventory {
         }
     }
 
-    /// The listing ended; `complete` when every page of it came.
+    /// Ends the listing. `complete` means that every page was received.
     pub fn end_listing(&mut self, complete: bool) -> Ended {
         let Some(listed) = self.listed.take().filter(|_| complete) else { return Ended::Incomplete };
         let known = (self.objects.len() + self.unread()).max(self.expected);
@@ -219,7 +221,7 @@ impl Inventory {
             return Ended::Empty { known };
         }
         let generation = self.generation;
-        self.foreign.retain(|_, mark| mark.seen == generation);
+        self.foreign.retain(|_, exclusion| exclusion.seen == generation);
         let unseen = self.objects.iter_from(0).filter(|(_, _, object)| object.seen != generation);
         let unread = self.unread.iter().filter(|(_, seen)| **seen != generation).map(|(key, _)| key);
         Ended::Gone(unseen.map(|(_, key, _)| key).chain(unread).cloned().collect())
@@ -230,13 +232,13 @@ impl Inventory {
         self.get(key).is_some_and(|known| known.is_version(size, modified, etag))
     }
 
-    /// Whether the catalog says exactly this of a version's content.
-    pub fn says(&self, put: &Put) -> bool {
+    /// Whether the catalog has this version with this content hash. Attributes are not compared.
+    pub fn has_put(&self, put: &Put) -> bool {
         let known = self.get(&put.key).filter(|known| known.is_version(put.size, put.modified, &put.etag));
         known.is_some_and(|known| known.hash() == put.hash)
     }
 
-    /// Whether the catalog says that there is an object under a key, readable or not.
+    /// Whether the catalog has an object under this key, readable or not.
     pub fn holds(&self, key: &ObjectKey) -> bool {
         self.objects.slot(key).is_some() || self.is_unread(key)
     }
@@ -252,42 +254,44 @@ impl Inventory {
         self.objects.iter_from(0).map(|(_, key, _)| key).chain(self.unread.keys())
     }
 
-    /// Whether the catalog says that an object is there which can't be read.
+    /// Whether the catalog has this key as unreadable.
     pub fn is_unread(&self, key: &ObjectKey) -> bool {
         self.unread.contains_key(key)
     }
 
-    /// The listing that runs has found that this is still so. Returns whether the catalog says it.
+    /// Marks an unreadable key as listed. Returns whether the catalog has it as unreadable.
     pub fn see_unread(&mut self, key: &ObjectKey) -> bool {
         let generation = self.generation;
         self.unread.get_mut(key).map(|seen| *seen = generation).is_some()
     }
 
-    /// How many of those there are. Names that hide what is behind them are not among them.
+    /// The number of unreadable objects, not counting inaccessible paths.
     pub fn unread(&self) -> usize {
         self.unread.keys().filter(|key| !key.as_str().ends_with('/')).count()
     }
 
-    /// What the catalog has under a key.
+    /// The logged version of a readable object.
     pub fn get(&self, key: &ObjectKey) -> Option<&Known> {
         self.objects.slot(key).and_then(|slot| self.objects.get(slot)).map(|(_, object)| &object.known)
     }
 
-    /// The objects with this content: any of them serves it.
+    /// The objects with this content hash. Any of them can serve the content.
     pub fn find(&self, hash: &BlobHash) -> impl Iterator<Item = (&ObjectKey, &Known)> {
         let same = self.objects.candidates(hash).filter(move |(_, object)| object.known.hash() == *hash);
         same.map(|(key, object)| (key, &object.known))
     }
 
-    /// What a new epoch begins with: every object, and the mark behind the last.
+    /// The initial entries of a new epoch: a put for each object, then [`CatalogEntry::Complete`].
     pub fn snapshot(&self) -> impl Iterator<Item = CatalogEntry> {
         let puts = self.objects.iter_from(0).map(|(_, key, object)| CatalogEntry::Put(object.known.put(key.clone())));
         puts.chain([CatalogEntry::Complete])
     }
 
-    /// The same in pages of at most `max` objects, so that the inventory may change between them: `from` is 0 first and
-    /// then what came with the page before; `None` after the last page. Every change meanwhile must be said in the new
-    /// log as well, and [`CatalogEntry::Complete`] after the last page.
+    /// Up to `max` puts of the [snapshot](Self::snapshot) and the next cursor, which is `None` after the last page. The
+    /// first cursor is 0.
+    ///
+    /// The inventory may change between pages. The caller must also append those changes to the new log, and
+    /// [`CatalogEntry::Complete`] after the last page.
     pub fn page(&self, from: usize, max: usize) -> (Vec<CatalogEntry>, Option<usize>) {
         let mut rest = self.objects.iter_from(from);
         let mut puts = Vec::new();
@@ -299,34 +303,35 @@ impl Inventory {
         (puts, rest.next().is_some().then_some(next))
     }
 
-    /// Objects in the catalog.
+    /// The number of readable objects.
     pub fn len(&self) -> usize {
         self.objects.len()
     }
 
-    /// Objects in the bucket that came from elsewhere, and are not in the catalog.
-    pub fn others(&self) -> usize {
+    /// The number of objects that were replicated from peers and are not published.
+    pub fn foreign_count(&self) -> usize {
         self.foreign.len()
     }
 
-    /// Whether the catalog has none.
+    /// Whether there are no readable objects.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Bytes of content of all of them.
+    /// The total size of the readable objects.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether the log has said [`CatalogEntry::Complete`], or [`ScopeMark::End`] in its place.
+    /// Whether [`CatalogEntry::Complete`] or [`ScopeMark::End`] has been applied.
     pub fn is_complete(&self) -> bool {
         self.complete
     }
 
-    /// Whether a log that has said so much is so much longer than what is left of it that a new one is worth while.
-    pub fn worth_new_epoch(&self, said: &Total) -> bool {
-        said.items.saturating_sub(self.tombstones) > (self.len() as u64).saturating_mul(2).saturating_add(SMALL_LOG)
+    /// Whether a log with these totals has enough obsolete entries to be compacted into a new epoch.
+    pub fn worth_new_epoch(&self, logged: &Total) -> bool {
+        logged.items.saturating_sub(self.tombstones)
+            > (self.len() as u64).saturating_mul(2).saturating_add(COMPACTION_SLACK)
     }
 }
 

@@ -1,6 +1,7 @@
-//! Which catalog an author goes on with: the newest when it is certain where that ends, else one of a new epoch, which
-//! says everything again. What older ones say is read all the same: hashes come from there where the bucket still has
-//! the same version, so that nothing need be read twice.
+//! Chooses the catalog that an author appends to after a restart.
+//!
+//! The newest catalog continues if its end is known for certain. Otherwise a new epoch starts with a full snapshot.
+//! Older epochs are replayed in either case, so that unchanged objects need not be hashed again.
 
 use super::inventory::Inventory;
 use crate::id::{LogId, PublicKey};
@@ -12,81 +13,81 @@ use crate::log::total::Total;
 
 /// The commits of one log, read in order.
 pub trait Commits {
-    /// Why they can't be read.
+    /// A failure to read a commit.
     type Error;
 
-    /// The sequence number of the next one in the state stream, and its operations; `None` behind the last.
+    /// The next commit's sequence number in the state stream, and its operations; `None` at the end.
     fn next(&mut self) -> impl Future<Output = Result<Option<(u64, Vec<Operation>)>, Self::Error>>;
 }
 
 /// An author's catalogs of one bucket, in its state stream.
 pub trait Catalogs {
-    /// Why it does not answer.
+    /// A failure to access the state stream.
     type Error;
-    /// Reads one of them.
+    /// A reader of one catalog.
     type Commits: Commits<Error = Self::Error>;
 
-    /// All that are known, oldest epoch first.
+    /// Lists the stored catalogs, oldest epoch first.
     fn known(&self) -> impl Future<Output = Result<Vec<LogDescriptor>, Self::Error>>;
 
-    /// Whether the very run of the NATS server that answers now has acknowledged all that a log holds.
+    /// Whether the current incarnation of the NATS server has acknowledged every commit of this log.
     fn is_certain(&self, log: LogId) -> impl Future<Output = Result<bool, Self::Error>>;
 
-    /// Begins to read a log.
+    /// Opens a log for reading.
     fn read(&self, log: &LogDescriptor) -> impl Future<Output = Result<Self::Commits, Self::Error>>;
 
-    /// Stores what a new log is about, and notes that the server that answers now has all of it.
+    /// Stores a new log's descriptor, and records that the current server incarnation has the whole log.
     fn begin(&self, log: &LogDescriptor) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
-/// Where a catalog ends.
+/// The end position of a catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CatalogEnd {
-    /// Its last operation.
+    /// The last operation.
     pub head: Option<Head>,
-    /// How much it says.
+    /// The cumulative entry count and content size.
     pub total: Total,
     /// Sequence number of its last commit in the state stream; 0 for none.
     pub state_seq: u64,
-    /// It [is complete](Inventory::is_complete).
+    /// Whether the snapshot [is complete](Inventory::is_complete).
     pub complete: bool,
 }
 
-/// What is to be written.
+/// The parameters of [`resume`].
 #[derive(Clone, Copy, Debug)]
 pub struct WantedCatalog<'a> {
     /// The author.
     pub author: PublicKey,
     /// The bucket.
     pub bucket: &'a str,
-    /// A reader has said that it knows more of the newest catalog than this node.
+    /// A subscriber has reported operations of the newest catalog that this node lacks.
     pub doubted: bool,
-    /// Milliseconds since the Unix epoch.
+    /// The current time, in milliseconds since the Unix epoch.
     pub now: u64,
 }
 
-/// A catalog to go on with.
+/// The catalog to append to, with its replayed state.
 #[derive(Debug)]
 pub struct Resumed {
-    /// What it is about.
+    /// Identifies the catalog.
     pub descriptor: LogDescriptor,
-    /// Where it ends.
+    /// The position to append at.
     pub end: CatalogEnd,
-    /// What it says.
+    /// The objects of this epoch.
     pub inventory: Inventory,
-    /// What older epochs say.
+    /// The objects of older epochs.
     pub remembered: Inventory,
-    /// Older epochs, which are dropped once this one has said everything.
+    /// Older epochs, to be dropped once this one is complete.
     pub older: Vec<LogDescriptor>,
-    /// It is new.
+    /// Whether a new epoch was started.
     pub begun: bool,
 }
 
-/// Finds the catalog to go on with, or begins one. One that has said much more than is left of it is followed by a new
-/// one, too; and so is one that the state stream does not have from its first operation on.
+/// Resumes the newest catalog. Starts a new epoch instead if there is no catalog, or if the newest has an uncertain
+/// end, is mostly obsolete or lacks operations.
 ///
 /// # Errors
-/// When the state stream does not answer.
+/// If the state stream cannot be accessed.
 pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Result<Resumed, C::Error> {
     let mut older = catalogs.known().await?;
     let last_epoch = older.last().map(|last| last.epoch);
@@ -103,8 +104,8 @@ pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Res
     if let Some(descriptor) = certain {
         let mut inventory = Inventory::default();
         let end = read(catalogs, &descriptor, &mut inventory).await?;
-        // The state stream may have been deleted or purged while it was read. Then the catalog looks shorter than it is, or
-        // unused, and its numbers would be signed again. The note has gone with it, so it is asked for once more.
+        // If the state stream was deleted or purged during the read, the catalog appears truncated or unused, and its
+        // sequence numbers would be signed twice. That also removes the record behind `is_certain`, so check it again.
         if let Some(end) = end
             && !(end.complete && inventory.worth_new_epoch(&end.total))
             && catalogs.is_certain(descriptor.id()).await?
@@ -124,7 +125,7 @@ pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Res
     Ok(Resumed { descriptor, end: CatalogEnd::default(), inventory, remembered, older, begun: true })
 }
 
-/// Takes in what a catalog says. Returns where it ends; `None` when operations are missing before that.
+/// Replays a catalog into `inventory`. Returns its end, or `None` if the chain is broken.
 async fn read<C: Catalogs>(
     catalogs: &C,
     log: &LogDescriptor,
@@ -132,17 +133,17 @@ async fn read<C: Catalogs>(
 ) -> Result<Option<CatalogEnd>, C::Error> {
     let mut commits = catalogs.read(log).await?;
     let mut end = CatalogEnd::default();
-    let (mut chain, mut is_whole) = (Chain::new(log.author, log.id(), log.kind()), true);
+    let (mut chain, mut is_intact) = (Chain::new(log.author, log.id(), log.kind()), true);
     while let Some((seq, operations)) = commits.next().await? {
         for operation in operations {
-            is_whole &= chain.accept(&operation).is_ok();
+            is_intact &= chain.accept(&operation).is_ok();
             operation.entries().iter().for_each(|entry| inventory.apply(entry));
             end.complete = inventory.is_complete();
             (end.total, end.head) = (operation.after(), Some(operation.head()));
         }
         end.state_seq = seq;
     }
-    Ok(is_whole.then_some(end))
+    Ok(is_intact.then_some(end))
 }
 
 #[cfg(test)]

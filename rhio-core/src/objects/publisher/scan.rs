@@ -1,13 +1,13 @@
-//! What the author of a catalog is to look at, and what it is to say. Listings, and looks at single objects, go in; looks
-//! that are to be taken, and entries in their order, come out.
+//! Schedules a publisher's bucket requests and catalog entries. The inputs are listings, notifications and request
+//! results. The outputs are further requests, and entries in log order.
 //!
-//! One object that can't be read holds up nothing: it is tried again with growing waits, and the catalog says that it is
-//! there and unread. An object is left alone until it has been still for a while, where that is wanted. What seems to be
-//! gone is believed only of a bucket that is there ([`missing`]).
+//! An unreadable object blocks no others: it is retried with backoff and logged as unreadable. With a quiet period, an
+//! object is read only after it has stopped changing. A delete is logged only once the bucket has proved to be
+//! available.
 //!
-//! **The mark.** [`CatalogEntry::Complete`] says that what an older epoch had and this one has not said is gone. So it
-//! waits for all that the first listing brought, and for every key of older epochs: gone for certain, or said again.
-//! What nobody can look at now is said again as it was.
+//! [`CatalogEntry::Complete`] deletes every key of older epochs that this one has not repeated. It therefore waits for
+//! all objects of the first listing, and until each older key is either logged again or confirmed deleted. A key that
+//! cannot be checked is logged with its previous version.
 
 mod barriers;
 mod failures;
@@ -25,64 +25,66 @@ use crate::object::{Attributes, ObjectKey};
 use crate::objects::Known;
 use barriers::Barriers;
 use failures::{Failure, Failures};
-use mismatches::{Oddities, STILL};
+use mismatches::{MTIME_STABLE_MS, Mismatches};
 use missing::{Missing, Next};
 use recent::Recent;
 pub use request::{ScanRequest, ScanResult, ScannedObject};
 use withdrawals::Withdrawals;
 
-/// Waits before an object that could not be read is read again, in milliseconds: the first, and the longest.
-const RETRY_MS: (u64, u64) = (2_000, 300_000);
-/// From so many failures on an object counts as unread: one may be a hiccup.
-const FAILURES: u32 = 2;
-/// The same for an object that is another one whenever it is read.
-const CHANGES: u32 = 8;
-/// What is said of that.
-const RESTLESS: &str = "it is written to all the time";
-/// What is said of an object that seems to be gone, as all others do, or that is listed again and again all the same.
-const AWAY: &str = "the bucket lacks what it has just listed";
+/// Bounds of the backoff after a failed request.
+const MIN_BACKOFF_MS: u64 = 2_000;
+const MAX_BACKOFF_MS: u64 = 300_000;
+/// Failures after which an object is logged as unreadable. A single failure may be transient.
+const MAX_FAILURES: u32 = 2;
+/// Attempts after which an object that keeps changing is logged as unreadable.
+const MAX_CHANGES: u32 = 8;
+/// The logged reason for an object that keeps changing.
+const REASON_CHANGING: &str = "it is written to all the time";
+/// The logged reason for a missing object that is still listed, or whose whole bucket appears empty.
+const REASON_ABSENT: &str = "the bucket lacks what it has just listed";
 
-/// What is said of a name that hides what is behind it.
-const BEHIND: &str = "its author can't look behind this name";
+/// The logged reason for an inaccessible path.
+const REASON_INACCESSIBLE: &str = "its author can't look behind this name";
 
-/// An object that has not been still for long enough.
+/// An object that is waiting out its quiet period.
 #[derive(Debug)]
-struct Young {
+struct Debounced {
     seen: ScannedObject,
-    /// When it may be read, if it stays as it is.
+    /// When the object may be read, unless it changes again.
     due: u64,
-    alarm: u64,
+    /// The deadline of its timer. Unlike `due`, it is not extended by changes.
+    timer: u64,
 }
 
-/// The author's side of one epoch.
+/// Schedules the requests and entries of one catalog epoch.
 #[derive(Debug, Default)]
 pub struct ScanScheduler {
-    /// How long an object must have been still, in milliseconds.
-    settle: u64,
-    /// The mark was said.
+    /// How long an object must be unchanged before it is read, in milliseconds.
+    quiet_period_ms: u64,
+    /// `Complete` has been queued or logged.
     complete: bool,
-    /// A listing that began in this epoch has come to its end.
+    /// A listing that started in this epoch has finished.
     listed: bool,
-    /// What older epochs knew, until this one is complete.
-    remembered: Inventory,
-    /// Keys that the mark waits for.
-    unsaid: BTreeSet<ObjectKey>,
+    /// The objects of older epochs, until this one is complete.
+    previous: Inventory,
+    /// Keys that must be resolved before `Complete` is logged.
+    unresolved: BTreeSet<ObjectKey>,
     waiting: VecDeque<CatalogEntry>,
     queue: VecDeque<ScanRequest>,
-    /// Keys that are in one of the above, or out, or being said: a listing does not bring them in again.
+    /// Keys with a request or an entry that is queued or in flight. Listings do not schedule them again.
     busy: BTreeSet<ObjectKey>,
-    /// Those of them to which something may have happened meanwhile.
+    /// Busy keys that got a hint, and need a HEAD afterwards.
     hinted: BTreeSet<ObjectKey>,
-    /// Those of them that are only looked at again: the catalog says already what is known of them.
-    again: BTreeSet<ObjectKey>,
+    /// Busy keys that are only being rechecked. They are already logged, so they do not count as pending.
+    rechecking: BTreeSet<ObjectKey>,
     failing: Failures,
-    /// Objects that have changed a moment ago.
-    young: BTreeMap<ObjectKey, Young>,
-    /// When to think of them again.
-    alarms: BTreeSet<(u64, ObjectKey)>,
+    /// Objects in their quiet period.
+    debounced: BTreeMap<ObjectKey, Debounced>,
+    /// The timers of `debounced`, by deadline.
+    timers: BTreeSet<(u64, ObjectKey)>,
     recent: Recent,
-    odd: Oddities,
-    /// All of these are busy.
+    mismatches: Mismatches,
+    /// Keys whose deletion awaits confirmation. They are busy.
     missing: Missing,
     /// Commit markers that wait for their data. They are busy too.
     barriers: Barriers,
@@ -91,113 +93,114 @@ pub struct ScanScheduler {
 }
 
 impl ScanScheduler {
-    /// Begins, with what older epochs knew; `complete`: this epoch has said its mark. An object is left alone until it has
-    /// been still for `settle` milliseconds.
-    pub fn new(remembered: Inventory, complete: bool, settle: u64) -> Self {
-        Self { settle, complete, remembered, ..Self::default() }
+    /// Creates a scheduler. `previous` holds the objects of older epochs, and `complete` is whether this epoch's
+    /// snapshot has ended. An object is read once it has been unchanged for `quiet_period_ms`.
+    pub fn new(previous: Inventory, complete: bool, quiet_period_ms: u64) -> Self {
+        Self { quiet_period_ms, complete, previous, ..Self::default() }
     }
 
-    /// What older epochs knew, until this one is complete.
+    /// The objects of older epochs, until this one is complete.
     pub fn remembered(&self) -> &Inventory {
-        &self.remembered
+        &self.previous
     }
 
-    /// A listing found an object. `held`: this node is writing it itself, and will [announce](Self::announce) it.
+    /// Records a listed object. `held` means that this node is writing it and will [announce](Self::announce) it.
     pub fn see(&mut self, inventory: &mut Inventory, seen: ScannedObject, held: bool, now_ms: u64) {
         let observed = inventory.observe(&seen.key, seen.size, seen.modified, &seen.etag);
-        self.missing.list(&seen.key);
+        self.missing.sample(&seen.key);
         if !held {
-            self.weigh(inventory, seen, observed, now_ms);
+            self.on_observed(inventory, seen, observed, now_ms);
         }
     }
 
-    /// A listing could not look behind a name. Readers of older epochs may have objects from there, of which this one knows
-    /// nothing: before the mark is said they are told that these are no more certain to be gone than to be there.
+    /// Records a path that the listing could not enter. Subscribers may hold objects below it from older epochs, so the
+    /// path is logged before `Complete`, which then does not delete them.
     pub fn hide(&mut self, inventory: &mut Inventory, name: &str) {
-        let Some(unread) = Unread::hidden(name, BEHIND) else { return };
+        let Some(unread) = Unread::hidden(name, REASON_INACCESSIBLE) else { return };
         if !inventory.see_unread(&unread.key) && !self.complete && !self.busy.contains(&unread.key) {
-            self.say(inventory, CatalogEntry::Unread(unread));
+            self.queue_entry(inventory, CatalogEntry::Unread(unread));
         }
     }
 
-    fn weigh(&mut self, inventory: &Inventory, seen: ScannedObject, observed: Observed, now_ms: u64) {
+    fn on_observed(&mut self, inventory: &Inventory, seen: ScannedObject, observed: Observed, now_ms: u64) {
         match observed {
             Observed::Same => {
-                self.odd.clear(&seen.key);
-                self.clear(&seen.key);
+                self.mismatches.clear(&seen.key);
+                self.resolve(&seen.key);
             }
             Observed::Foreign => {
-                self.unsaid.remove(&seen.key);
+                self.unresolved.remove(&seen.key);
             }
-            Observed::BecameForeign => self.say_gone(inventory, seen.key),
-            Observed::New | Observed::Changed => self.notice(inventory, seen, now_ms),
+            Observed::BecameForeign => self.queue_delete(inventory, seen.key),
+            Observed::New | Observed::Changed => self.on_new_version(inventory, seen, now_ms),
         }
     }
 
-    /// An object is there that the catalog does not tell of.
-    fn notice(&mut self, inventory: &Inventory, seen: ScannedObject, now_ms: u64) {
+    /// Schedules a version that is not in the catalog.
+    fn on_new_version(&mut self, inventory: &Inventory, seen: ScannedObject, now_ms: u64) {
         let key = &seen.key;
-        let waits = self.failing.get(key).is_some_and(|one| one.due > now_ms && one.seen.as_ref() == Some(&seen));
-        let is_odd = !inventory.is_unread(key) && self.odd.is_sure(&seen, now_ms);
-        if is_odd && !self.barriers.holds(key) {
-            // The catalog has it: the mark need not wait for it.
-            self.unsaid.remove(key);
+        let is_backing_off =
+            self.failing.get(key).is_some_and(|failure| failure.due > now_ms && failure.seen.as_ref() == Some(&seen));
+        let is_known_mismatch = !inventory.is_unread(key) && self.mismatches.explains(&seen, now_ms);
+        if is_known_mismatch && !self.barriers.holds(key) {
+            // The served version is logged, so `Complete` need not wait for the key.
+            self.unresolved.remove(key);
         }
-        if is_odd || waits || self.busy.contains(key) {
+        if is_known_mismatch || is_backing_off || self.busy.contains(key) {
             return;
         }
-        let known = self.remembered.get(key).filter(|known| known.is_version(seen.size, seen.modified, &seen.etag));
+        let known = self.previous.get(key).filter(|known| known.is_version(seen.size, seen.modified, &seen.etag));
         if let Some(put) = known.map(|known| known.put(key.clone())) {
-            return self.say(inventory, CatalogEntry::Put(put));
+            return self.queue_entry(inventory, CatalogEntry::Put(put));
         }
-        if self.is_still(inventory, &seen, now_ms) {
-            // What was given last time need not be read again, nor what the catalog has when the listing is behind it.
-            let is_behind = inventory.get(&seen.key).is_some_and(|known| seen.modified < known.modified());
-            let exact = self.settle > 0 || is_behind || self.odd.has(&seen.key);
+        if self.debounce(inventory, &seen, now_ms) {
+            // An exact read avoids rehashing the logged version if the listing is stale or has mismatched before.
+            let is_stale = inventory.get(&seen.key).is_some_and(|known| seen.modified < known.modified());
+            let exact = self.quiet_period_ms > 0 || is_stale || self.mismatches.has(&seen.key);
             self.enqueue(ScanRequest::Read { seen, exact });
         }
     }
 
-    /// What is known of an object that looks like this, whatever its time is.
+    /// The version of this or an older epoch, if its size and ETag match.
     fn known<'a>(&'a self, inventory: &'a Inventory, seen: &ScannedObject) -> Option<&'a Known> {
-        let known = inventory.get(&seen.key).or_else(|| self.remembered.get(&seen.key));
+        let known = inventory.get(&seen.key).or_else(|| self.previous.get(&seen.key));
         known.filter(|known| known.is_version_at_any_time(seen.size, &seen.etag))
     }
 
-    /// Whether an object has been still for long enough; one that was not is read in time.
-    fn is_still(&mut self, inventory: &Inventory, seen: &ScannedObject, now_ms: u64) -> bool {
+    /// Returns whether the object's quiet period is over. If not, a timer schedules the read.
+    fn debounce(&mut self, inventory: &Inventory, seen: &ScannedObject, now_ms: u64) -> bool {
         // The bucket's clock may be ahead of ours.
-        let mut due = seen.modified.min(now_ms).saturating_add(self.settle);
+        let mut due = seen.modified.min(now_ms).saturating_add(self.quiet_period_ms);
         if self.known(inventory, seen).is_some() {
-            // Only its time is another, which may be that of the answer.
-            due = due.max(now_ms.saturating_add(STILL));
+            // Only the mtime differs, and some servers report the response time as the mtime.
+            due = due.max(now_ms.saturating_add(MTIME_STABLE_MS));
         }
         if due <= now_ms {
-            self.ripen(&seen.key);
+            self.end_debounce(&seen.key);
             return true;
         }
-        match self.young.get_mut(&seen.key) {
-            Some(young) if young.seen.is_like(seen) => {}
-            // One that never is still is thought of all the same.
-            Some(young) => (young.seen, young.due) = (seen.clone(), due),
-            None => self.wait_for(seen.clone(), due),
+        match self.debounced.get_mut(&seen.key) {
+            Some(debounced) if debounced.seen.is_like(seen) => {}
+            // Keep the timer, so that an object that never stops changing is still reported.
+            Some(debounced) => (debounced.seen, debounced.due) = (seen.clone(), due),
+            None => self.start_debounce(seen.clone(), due),
         }
         false
     }
 
-    fn wait_for(&mut self, seen: ScannedObject, due: u64) {
-        self.alarms.insert((due, seen.key.clone()));
-        self.young.insert(seen.key.clone(), Young { seen, due, alarm: due });
+    fn start_debounce(&mut self, seen: ScannedObject, due: u64) {
+        self.timers.insert((due, seen.key.clone()));
+        self.debounced.insert(seen.key.clone(), Debounced { seen, due, timer: due });
     }
 
-    /// It does not wait to become still any more.
-    fn ripen(&mut self, key: &ObjectKey) -> Option<Young> {
-        let young = self.young.remove(key)?;
-        self.alarms.remove(&(young.alarm, key.clone()));
-        Some(young)
+    /// Removes an object from `debounced`, with its timer.
+    fn end_debounce(&mut self, key: &ObjectKey) -> Option<Debounced> {
+        let debounced = self.debounced.remove(key)?;
+        self.timers.remove(&(debounced.timer, key.clone()));
+        Some(debounced)
     }
 
-    /// Something may have happened to an object, perhaps to its attributes alone.
+    /// Schedules a HEAD for an object whose content or attributes may have changed.
     pub fn hint(&mut self, key: ObjectKey) {
         match self.busy.contains(&key) {
             true => drop(self.hinted.insert(key)),
@@ -205,24 +208,24 @@ impl ScanScheduler {
         }
     }
 
-    /// What the bucket gives as a version is not what the catalog says of it: one of the two was read wrongly. It is read
-    /// once more.
-    pub fn doubt(&mut self, inventory: &Inventory, key: &ObjectKey) {
+    /// Schedules another read of an object whose content did not match its logged hash. Either read may have been
+    /// corrupt. Does nothing if the key is unknown or already being processed.
+    pub fn rehash(&mut self, inventory: &Inventory, key: &ObjectKey) {
         let Some(known) = inventory.get(key).filter(|_| !self.busy.contains(key)) else { return };
         let (size, modified, etag) = (known.size(), known.modified(), known.etag().into_owned());
-        // One whose time is never the same would not be read.
-        let exact = !self.odd.has(key);
+        // An exact read never succeeds if the mtime differs in every response.
+        let exact = !self.mismatches.has(key);
         self.enqueue(ScanRequest::Read { seen: ScannedObject { key: key.clone(), size, modified, etag }, exact });
     }
 
-    /// Looks again at what was busy when something happened to it.
-    fn follow_hint(&mut self, key: &ObjectKey) {
+    /// Schedules the HEAD for a hint that arrived while the key was busy.
+    fn flush_hint(&mut self, key: &ObjectKey) {
         if !self.busy.contains(key) && self.hinted.remove(key) {
             self.enqueue(ScanRequest::Glance(key.clone()));
         }
     }
 
-    /// The listing ended; `complete` when every page of it came.
+    /// Ends the listing and schedules checks of the keys that it lacked. `complete` means that every page was received.
     pub fn end_listing(&mut self, inventory: &mut Inventory, complete: bool, now_ms: u64) -> Ended {
         let ended = inventory.end_listing(complete);
         self.missing.end_listing(matches!(ended, Ended::Gone(_)));
@@ -230,37 +233,37 @@ impl ScanScheduler {
         for key in gone {
             self.find(key.clone());
         }
-        self.follow_failures(inventory, now_ms);
+        self.retry_failures(inventory, now_ms);
         self.review_all(inventory);
         if !std::mem::replace(&mut self.listed, true) && !self.complete {
-            // What was read once and in vain is neither waiting to be read nor told of yet.
-            let unread = self.failing.iter().filter(|(_, failure)| failure.is_untold() && failure.seen.is_some());
+            // After its first failed read, an object is neither busy nor logged.
+            let unread = self.failing.iter().filter(|(_, failure)| failure.is_pending() && failure.seen.is_some());
             let unread = unread.map(|(key, _)| key);
-            self.unsaid = self.busy.iter().chain(self.young.keys()).chain(unread).cloned().collect();
-            let older: Vec<_> = self.remembered.keys().filter(|key| !inventory.holds(key)).cloned().collect();
+            self.unresolved = self.busy.iter().chain(self.debounced.keys()).chain(unread).cloned().collect();
+            let older: Vec<_> = self.previous.keys().filter(|key| !inventory.holds(key)).cloned().collect();
             for key in older {
-                // What was listed is on its way.
-                if !self.young.contains_key(&key) && self.failing.get(&key).is_none() {
+                // Listed keys are already scheduled.
+                if !self.debounced.contains_key(&key) && self.failing.get(&key).is_none() {
                     self.find(key.clone());
                 }
-                self.unsaid.insert(key);
+                self.unresolved.insert(key);
             }
         }
         ended
     }
 
-    /// One that could not be read and was not listed since may be gone, which would never be known otherwise.
-    fn follow_failures(&mut self, inventory: &Inventory, now_ms: u64) {
+    /// Rechecks failed objects whose backoff has expired. Otherwise their deletion would go unnoticed.
+    fn retry_failures(&mut self, inventory: &Inventory, now_ms: u64) {
         let listing = inventory.listing();
-        // The catalog's own are looked for when a listing lacks them.
+        // Keys that are logged as unreadable are checked when a listing lacks them.
         let is_due = |(key, failure): &(&ObjectKey, &Failure)| {
             failure.due <= now_ms && failure.vanished != Some(listing) && !inventory.is_unread(key)
         };
         let due = self.failing.iter().filter(is_due);
-        let due: Vec<_> = due.map(|(key, one)| (key.clone(), one.hinted, one.vanished.is_some())).collect();
+        let due: Vec<_> = due.map(|(key, failure)| (key.clone(), failure.hinted, failure.vanished.is_some())).collect();
         for (key, hinted, vanished) in due {
-            if vanished && !self.busy.contains(&key) && !self.is_missed(inventory, &key) {
-                self.clear(&key);
+            if vanished && !self.busy.contains(&key) && !self.is_tracked(inventory, &key) {
+                self.resolve(&key);
             } else if hinted && inventory.holds(&key) {
                 self.hint(key);
             } else {
@@ -269,9 +272,9 @@ impl ScanScheduler {
         }
     }
 
-    /// Whether somebody was told of it, or waits for it.
-    fn is_missed(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
-        inventory.holds(key) || self.unsaid.contains(key)
+    /// Whether the key is in the catalog or blocks `Complete`.
+    fn is_tracked(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
+        inventory.holds(key) || self.unresolved.contains(key)
     }
 
     fn find(&mut self, key: ObjectKey) {
@@ -280,361 +283,370 @@ impl ScanScheduler {
         }
     }
 
-    fn enqueue(&mut self, look: ScanRequest) {
-        self.occupy(look.key().clone());
-        self.queue.push_back(look);
+    fn enqueue(&mut self, request: ScanRequest) {
+        self.mark_busy(request.key().clone());
+        self.queue.push_back(request);
     }
 
-    fn occupy(&mut self, key: ObjectKey) {
-        if self.failing.get(&key).is_some_and(|failure| failure.told) {
-            self.again.insert(key.clone());
+    fn mark_busy(&mut self, key: ObjectKey) {
+        if self.failing.get(&key).is_some_and(|failure| failure.is_logged) {
+            self.rechecking.insert(key.clone());
         }
         self.busy.insert(key);
     }
 
-    fn free(&mut self, key: &ObjectKey) {
-        self.again.remove(key);
+    fn mark_idle(&mut self, key: &ObjectKey) {
+        self.rechecking.remove(key);
         self.busy.remove(key);
     }
 
-    /// What to look at next, if anything is due.
+    /// The next request to run, if one is due.
     pub fn next(&mut self, inventory: &Inventory, now_ms: u64) -> Option<ScanRequest> {
-        while let Some((_, key)) = self.alarms.first().filter(|(due, _)| *due <= now_ms).cloned() {
-            let Some(Young { seen, due, .. }) = self.ripen(&key) else { break };
+        while let Some((_, key)) = self.timers.first().filter(|(due, _)| *due <= now_ms).cloned() {
+            let Some(Debounced { seen, due, .. }) = self.end_debounce(&key) else { break };
             if due > now_ms {
-                let look = ScanRequest::Read { seen: seen.clone(), exact: true };
-                self.fail(inventory, &look, RESTLESS, (CHANGES, 0), now_ms);
-                self.wait_for(seen, due);
+                let request = ScanRequest::Read { seen: seen.clone(), exact: true };
+                self.fail(inventory, &request, REASON_CHANGING, (MAX_CHANGES, 0), now_ms);
+                self.start_debounce(seen, due);
             } else if !self.busy.contains(&key) {
                 self.enqueue(ScanRequest::Read { seen, exact: true });
             }
         }
         while let Some(key) = self.recent.take(now_ms) {
             if !self.busy.contains(&key) {
-                self.again.insert(key.clone());
+                self.rechecking.insert(key.clone());
             }
             self.hint(key);
         }
-        let look = self.queue.pop_front();
-        match &look {
-            Some(ScanRequest::Witness(_)) => self.missing.ask(),
-            Some(look) => self.withdrawals.begin_check(look.key()),
+        let request = self.queue.pop_front();
+        match &request {
+            Some(ScanRequest::Witness(_)) => self.missing.begin_witness(),
+            Some(request) => self.withdrawals.begin_check(request.key()),
             None => {}
         }
-        look
+        request
     }
 
-    /// When [`ScanScheduler::next`] has something that it has not now.
+    /// When the next timer expires, and [`ScanScheduler::next`] should be called again.
     pub fn next_due(&self) -> Option<u64> {
-        let alarm = self.alarms.first().map(|(due, _)| *due);
-        alarm.into_iter().chain(self.recent.next_due()).min()
+        let timer = self.timers.first().map(|(due, _)| *due);
+        timer.into_iter().chain(self.recent.next_due()).min()
     }
 
-    /// A look has ended now that was `begun` then, both in milliseconds since the Unix epoch.
-    pub fn found(
+    /// Handles a request's result. The start time and the current time are in milliseconds since the Unix epoch.
+    pub fn on_result(
         &mut self,
         inventory: &mut Inventory,
-        look: ScanRequest,
-        found: ScanResult,
-        (begun, now_ms): (u64, u64),
+        request: ScanRequest,
+        result: ScanResult,
+        (started_ms, now_ms): (u64, u64),
     ) {
-        if let ScanResult::Put(put) = &found {
-            self.recent.add(put, (begun, now_ms));
+        if let ScanResult::Put(put) = &result {
+            self.recent.add(put, (started_ms, now_ms));
         }
-        if let ScanRequest::Witness(_) = look {
-            let there = !matches!(found, ScanResult::Gone | ScanResult::Changed(None) | ScanResult::Failed(_));
-            self.queue.extend(self.missing.answer(there).into_iter().map(ScanRequest::Find));
+        if let ScanRequest::Witness(_) = request {
+            let exists = !matches!(result, ScanResult::Gone | ScanResult::Changed(None) | ScanResult::Failed(_));
+            self.queue.extend(self.missing.end_witness(exists).into_iter().map(ScanRequest::Find));
         } else {
-            let key = look.key().clone();
-            self.free(&key);
-            self.end_check(inventory, &key, &found);
-            self.conclude(inventory, look, found, now_ms);
-            self.follow_hint(&key);
+            let key = request.key().clone();
+            self.mark_idle(&key);
+            self.end_check(inventory, &key, &result);
+            self.apply_result(inventory, request, result, now_ms);
+            self.flush_hint(&key);
             self.review(inventory, &key, false);
         }
         match self.missing.next() {
             Next::Nothing => {}
-            Next::Ask(witness) => self.queue.push_back(ScanRequest::Witness(witness)),
+            Next::CheckWitness(witness) => self.queue.push_back(ScanRequest::Witness(witness)),
             Next::Unknown(keys) => {
                 for key in keys {
-                    self.free(&key);
-                    self.postpone(inventory, &ScanRequest::Find(key.clone()), AWAY, now_ms);
-                    self.follow_hint(&key);
+                    self.mark_idle(&key);
+                    self.back_off(inventory, &ScanRequest::Find(key.clone()), REASON_ABSENT, now_ms);
+                    self.flush_hint(&key);
                 }
             }
         }
     }
 
-    fn conclude(&mut self, inventory: &mut Inventory, look: ScanRequest, found: ScanResult, now_ms: u64) {
-        let key = look.key().clone();
-        if !matches!(found, ScanResult::Gone) {
+    fn apply_result(&mut self, inventory: &mut Inventory, request: ScanRequest, result: ScanResult, now_ms: u64) {
+        let key = request.key().clone();
+        if !matches!(result, ScanResult::Gone) {
             self.missing.remove(&key);
         }
-        match found {
+        match result {
             ScanResult::Put(put) => {
-                if let ScanRequest::Read { seen, .. } = &look {
-                    self.odd.compare(seen, (put.size, put.modified, &put.etag));
+                if let ScanRequest::Read { seen, .. } = &request {
+                    self.mismatches.compare(seen, (put.size, put.modified, &put.etag));
                 }
                 self.accept(inventory, put);
             }
             ScanResult::Foreign(etag) => {
-                let listed = match &look {
+                let listed = match &request {
                     ScanRequest::Read { seen, .. } if seen.etag == etag => Some(seen.modified),
                     _ => None,
                 };
                 inventory.exclude_listed(&key, &etag, listed);
-                self.clear(&key);
-                self.say_gone(inventory, key);
+                self.resolve(&key);
+                self.queue_delete(inventory, key);
             }
-            ScanResult::Gone => match &look {
+            ScanResult::Gone => match &request {
                 ScanRequest::Glance(_) => {}
-                ScanRequest::Read { seen, .. } => self.vanish(inventory, &look, seen, now_ms),
+                ScanRequest::Read { seen, .. } => self.on_vanished(inventory, &request, seen, now_ms),
                 ScanRequest::Find(_) | ScanRequest::Witness(_) => {
-                    if self.is_missed(inventory, &key) && !self.missing.add(key.clone()) {
-                        return self.occupy(key);
+                    if self.is_tracked(inventory, &key) && !self.missing.add(key.clone()) {
+                        return self.mark_busy(key);
                     }
-                    self.clear(&key);
-                    self.say_gone(inventory, key);
+                    self.resolve(&key);
+                    self.queue_delete(inventory, key);
                 }
             },
-            ScanResult::Described(seen, attributes) => match relabelled(inventory, &seen, attributes) {
+            ScanResult::Described(seen, attributes) => match attribute_update(inventory, &seen, attributes) {
                 Some(put) => {
-                    self.clear(&key);
-                    self.say(inventory, CatalogEntry::Put(put));
+                    self.resolve(&key);
+                    self.queue_entry(inventory, CatalogEntry::Put(put));
                 }
                 None => {
                     inventory.include(&key);
-                    self.conclude(inventory, look, ScanResult::There(seen), now_ms);
+                    self.apply_result(inventory, request, ScanResult::There(seen), now_ms);
                 }
             },
             ScanResult::There(seen) => {
                 let observed = inventory.compare(&key, seen.size, seen.modified, &seen.etag);
-                self.weigh(inventory, seen, observed, now_ms);
+                self.on_observed(inventory, seen, observed, now_ms);
             }
-            ScanResult::Changed(there) => self.differ(inventory, &look, there, now_ms),
+            ScanResult::Changed(current) => self.on_version_mismatch(inventory, &request, current, now_ms),
             ScanResult::Hidden(reason) => {
                 let size = inventory.get(&key).map_or(0, |known| known.size());
-                self.postpone(inventory, &look, &reason, now_ms);
-                if self.is_missed(inventory, &key) && !inventory.is_unread(&key) && !self.busy.contains(&key) {
-                    self.say(inventory, CatalogEntry::Unread(Unread::new(key, size, &reason)));
+                self.back_off(inventory, &request, &reason, now_ms);
+                if self.is_tracked(inventory, &key) && !inventory.is_unread(&key) && !self.busy.contains(&key) {
+                    self.queue_entry(inventory, CatalogEntry::Unread(Unread::new(key, size, &reason)));
                 }
             }
-            ScanResult::Failed(reason) => self.postpone(inventory, &look, &reason, now_ms),
+            ScanResult::Failed(reason) => self.back_off(inventory, &request, &reason, now_ms),
         }
     }
 
-    /// Another version is there than the one that was to be read.
-    fn differ(&mut self, inventory: &Inventory, look: &ScanRequest, there: Option<ScannedObject>, now_ms: u64) {
-        if let (ScanRequest::Read { seen, .. }, Some(there)) = (look, &there) {
-            let given = (there.size, there.modified, there.etag.as_str());
-            if inventory.is_current(&there.key, there.size, there.modified, &there.etag) {
-                // The catalog has what the bucket gives: only its listing tells of another version.
-                self.odd.compare(seen, given);
-                return self.clear(&there.key);
+    /// Handles a read that found a different version than requested.
+    fn on_version_mismatch(
+        &mut self,
+        inventory: &Inventory,
+        request: &ScanRequest,
+        current: Option<ScannedObject>,
+        now_ms: u64,
+    ) {
+        if let (ScanRequest::Read { seen, .. }, Some(current)) = (request, &current) {
+            let served = (current.size, current.modified, current.etag.as_str());
+            if inventory.is_current(&current.key, current.size, current.modified, &current.etag) {
+                // The served version is already logged; only the listing disagrees.
+                self.mismatches.compare(seen, served);
+                return self.resolve(&current.key);
             }
-            if seen.is_like(there) {
-                return match self.odd.compare(seen, given) {
-                    true => self.overlook_time(inventory, there),
-                    false => self.notice(inventory, there.clone(), now_ms),
+            if seen.is_like(current) {
+                return match self.mismatches.compare(seen, served) {
+                    true => self.on_unstable_mtime(inventory, current),
+                    false => self.on_new_version(inventory, current.clone(), now_ms),
                 };
             }
         }
-        self.fail(inventory, look, RESTLESS, (CHANGES, 0), now_ms);
-        if let Some(seen) = there {
-            self.notice(inventory, seen, now_ms);
+        self.fail(inventory, request, REASON_CHANGING, (MAX_CHANGES, 0), now_ms);
+        if let Some(seen) = current {
+            self.on_new_version(inventory, seen, now_ms);
         }
     }
 
-    /// The time of an object is another whenever it is looked at. So what else is known of it tells whether it need be read.
-    fn overlook_time(&mut self, inventory: &Inventory, there: &ScannedObject) {
-        match self.known(inventory, there).map(|known| known.put(there.key.clone())) {
+    /// Handles an object whose mtime differs in every response. Size and ETag alone decide whether it is read.
+    fn on_unstable_mtime(&mut self, inventory: &Inventory, current: &ScannedObject) {
+        match self.known(inventory, current).map(|known| known.put(current.key.clone())) {
             Some(put) => {
                 self.accept(inventory, put);
-                // Its attributes may be others all the same.
-                self.hint(there.key.clone());
+                // The attributes may still have changed.
+                self.hint(current.key.clone());
             }
             None => {
-                // Nothing of it is said yet, and reading may fail.
-                self.odd.clear(&there.key);
-                self.enqueue(ScanRequest::Read { seen: there.clone(), exact: false });
+                // The object is not logged yet, so a failed read must be retried.
+                self.mismatches.clear(&current.key);
+                self.enqueue(ScanRequest::Read { seen: current.clone(), exact: false });
             }
         }
     }
 
-    /// What could not be done is tried again, each time after a longer wait.
-    fn postpone(&mut self, inventory: &Inventory, look: &ScanRequest, reason: &str, now_ms: u64) {
-        let times = self.failing.get(look.key()).map_or(0, |failure| failure.times);
-        let wait = RETRY_MS.0.saturating_mul(1 << times.min(20)).min(RETRY_MS.1);
-        self.fail(inventory, look, reason, (FAILURES, wait), now_ms);
+    /// Records a failure, to be retried with exponential backoff.
+    fn back_off(&mut self, inventory: &Inventory, request: &ScanRequest, reason: &str, now_ms: u64) {
+        let attempts = self.failing.get(request.key()).map_or(0, |failure| failure.attempts);
+        let delay_ms = MIN_BACKOFF_MS.saturating_mul(1 << attempts.min(20)).min(MAX_BACKOFF_MS);
+        self.fail(inventory, request, reason, (MAX_FAILURES, delay_ms), now_ms);
     }
 
-    /// An object that was seen a moment ago is not there when it is to be read. It may have been deleted since. If it is seen
-    /// again as it was, the bucket tells of something that it does not have.
-    fn vanish(&mut self, inventory: &Inventory, look: &ScanRequest, seen: &ScannedObject, now_ms: u64) {
+    /// Handles a listed object that was absent when read. It may just have been deleted, so this counts as an error
+    /// only if the same version is listed again.
+    fn on_vanished(&mut self, inventory: &Inventory, request: &ScanRequest, seen: &ScannedObject, now_ms: u64) {
         let key = &seen.key;
         if inventory.is_unread(key) || self.failing.get(key).is_some_and(|failure| failure.has_vanished(seen)) {
-            return self.postpone(inventory, look, AWAY, now_ms);
+            return self.back_off(inventory, request, REASON_ABSENT, now_ms);
         }
-        if !self.remembered.holds(key) {
-            // Nobody has anything that the mark would take away.
-            self.unsaid.remove(key);
+        if !self.previous.holds(key) {
+            // No subscriber has a copy that `Complete` would delete.
+            self.unresolved.remove(key);
         }
-        self.failing.insert(key.clone(), Failure::vanished(seen, inventory.listing(), AWAY, now_ms));
+        self.failing.insert(key.clone(), Failure::vanished(seen, inventory.listing(), REASON_ABSENT, now_ms));
     }
 
-    /// An object of which the server keeps listing another version than it gives, and how many there are.
-    pub fn odd(&self) -> Option<(&ObjectKey, usize)> {
-        self.odd.first()
+    /// The first object whose listed version persistently differs from the served one, and the number of such objects.
+    pub fn version_mismatches(&self) -> Option<(&ObjectKey, usize)> {
+        self.mismatches.first()
     }
 
+    /// Records a failure and its retry delay. After `max_attempts`, logs the fallback entry.
     fn fail(
         &mut self,
         inventory: &Inventory,
-        look: &ScanRequest,
+        request: &ScanRequest,
         reason: &str,
-        (patience, wait): (u32, u64),
+        (max_attempts, delay_ms): (u32, u64),
         now_ms: u64,
     ) {
-        let key = look.key();
+        let key = request.key();
         let before = self.failing.remove(key);
-        let told = match (look, &before) {
-            // That another version was there does not tell of this one.
+        let is_logged = match (request, &before) {
+            // An entry for an earlier version does not cover this one.
             (ScanRequest::Read { .. }, before) => {
-                inventory.is_unread(key) || self.busy.contains(key) && before.as_ref().is_some_and(|one| one.told)
+                inventory.is_unread(key)
+                    || self.busy.contains(key) && before.as_ref().is_some_and(|failure| failure.is_logged)
             }
-            (_, Some(before)) => before.told,
+            (_, Some(before)) => before.is_logged,
             (_, None) => inventory.holds(key),
         };
-        let mut failure = before.filter(|before| told || !before.told).unwrap_or_default();
-        failure.told = told;
-        failure.times = failure.times.saturating_add(1);
-        failure.due = now_ms.saturating_add(wait);
+        let mut failure = before.filter(|before| is_logged || !before.is_logged).unwrap_or_default();
+        failure.is_logged = is_logged;
+        failure.attempts = failure.attempts.saturating_add(1);
+        failure.due = now_ms.saturating_add(delay_ms);
         reason.clone_into(&mut failure.reason);
-        failure.seen = if let ScanRequest::Read { seen, .. } = look { Some(seen.clone()) } else { None };
-        failure.hinted = matches!(look, ScanRequest::Glance(_));
+        failure.seen = if let ScanRequest::Read { seen, .. } = request { Some(seen.clone()) } else { None };
+        failure.hinted = matches!(request, ScanRequest::Glance(_));
         failure.vanished = None;
-        if !failure.told
-            && failure.times >= patience
-            && let Some(entry) = self.in_vain(look, reason)
+        if !failure.is_logged
+            && failure.attempts >= max_attempts
+            && let Some(entry) = self.fallback_entry(request, reason)
         {
-            failure.told = true;
+            failure.is_logged = true;
             self.submit(inventory, entry);
             self.busy.insert(key.clone());
         }
         self.failing.insert(key.clone(), failure);
     }
 
-    /// What the catalog is to say of an object that can't be read, or looked at.
-    fn in_vain(&self, look: &ScanRequest, reason: &str) -> Option<CatalogEntry> {
-        let key = look.key();
+    /// The entry to log for an object whose requests keep failing.
+    fn fallback_entry(&self, request: &ScanRequest, reason: &str) -> Option<CatalogEntry> {
+        let key = request.key();
         let unread = |size| CatalogEntry::Unread(Unread::new(key.clone(), size, reason));
-        match look {
+        match request {
             ScanRequest::Read { seen, .. } => Some(unread(seen.size)),
-            // Nobody knows whether it is still there: what was said of it holds.
-            ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => match self.remembered.get(key) {
+            // Existence is unknown, so repeat the older epoch's entry.
+            ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => match self.previous.get(key) {
                 Some(known) => Some(CatalogEntry::Put(known.put(key.clone()))),
-                None => self.remembered.is_unread(key).then(|| unread(0)),
+                None => self.previous.is_unread(key).then(|| unread(0)),
             },
         }
     }
 
     /// An object was read, and is logged unless the log has it.
     fn accept(&mut self, inventory: &Inventory, put: Put) {
-        let (key, was_unsaid) = (put.key.clone(), self.unsaid.contains(&put.key));
-        self.clear(&key);
-        if !inventory.says(&put) {
-            self.say(inventory, CatalogEntry::Put(put));
+        let (key, was_unresolved) = (put.key.clone(), self.unresolved.contains(&put.key));
+        self.resolve(&key);
+        if !inventory.has_put(&put) {
+            self.queue_entry(inventory, CatalogEntry::Put(put));
         }
-        // The mark must not overtake a held marker: subscribers would delete it.
-        if was_unsaid && self.barriers.holds(&key) {
-            self.unsaid.insert(key);
+        // `Complete` must not overtake a held marker: subscribers would delete it.
+        if was_unresolved && self.barriers.holds(&key) {
+            self.unresolved.insert(key);
         }
     }
 
-    /// An object is as it should be.
-    fn clear(&mut self, key: &ObjectKey) {
-        self.unsaid.remove(key);
+    /// Clears a key's failures and stops it from blocking `Complete`.
+    fn resolve(&mut self, key: &ObjectKey) {
+        self.unresolved.remove(key);
         self.failing.remove(key);
     }
 
-    /// Objects that could not be read again and again, and why.
+    /// The objects whose requests have failed repeatedly, each with the last error.
     pub fn unread(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
-        let lasting = self.failing.iter().filter(|(_, failure)| failure.told && failure.times >= FAILURES);
-        lasting.map(|(key, failure)| (key, failure.reason.as_str()))
+        let persistent =
+            self.failing.iter().filter(|(_, failure)| failure.is_logged && failure.attempts >= MAX_FAILURES);
+        persistent.map(|(key, failure)| (key, failure.reason.as_str()))
     }
 
-    fn say(&mut self, inventory: &Inventory, entry: CatalogEntry) {
+    fn queue_entry(&mut self, inventory: &Inventory, entry: CatalogEntry) {
         if let Some(key) = entry.key() {
-            self.occupy(key.clone());
+            self.mark_busy(key.clone());
         }
         self.submit(inventory, entry);
     }
 
-    /// Says that an object is gone, if the catalog has it.
-    fn say_gone(&mut self, inventory: &Inventory, key: ObjectKey) {
-        self.ripen(&key);
-        self.odd.clear(&key);
+    /// Queues a delete if the catalog has the key.
+    fn queue_delete(&mut self, inventory: &Inventory, key: ObjectKey) {
+        self.end_debounce(&key);
+        self.mismatches.clear(&key);
         if !inventory.holds(&key) {
-            self.unsaid.remove(&key);
+            self.unresolved.remove(&key);
         } else if !self.busy.contains(&key) {
-            self.say(inventory, CatalogEntry::Delete(key));
+            self.queue_entry(inventory, CatalogEntry::Delete(key));
         }
     }
 
-    /// This node has put an object itself. Returns how many entries wait with it.
+    /// Queues the entry for an object that this node wrote itself. Returns the number of queued entries.
     pub fn announce(&mut self, put: Put) -> usize {
         if self.busy.contains(&put.key) {
             self.withdrawals.discard(&put.key);
         }
-        self.occupy(put.key.clone());
+        self.mark_busy(put.key.clone());
         self.waiting.push_back(CatalogEntry::Put(put));
         self.waiting.len()
     }
 
-    /// What the next operation says; `None` when there is nothing to say. Not while an earlier one is being stored.
+    /// Takes the entries for the next operation, if any. Must not be called while an earlier operation is being stored.
     pub fn take(&mut self) -> Option<Catalog> {
-        if !self.complete && self.listed && self.unsaid.is_empty() {
+        if !self.complete && self.listed && self.unresolved.is_empty() {
             self.complete = true;
             self.waiting.push_back(CatalogEntry::Complete);
         }
         Catalog::take(&mut self.waiting)
     }
 
-    /// Entries are durable. Returns whether the mark was among them.
-    pub fn said(&mut self, inventory: &mut Inventory, entries: &[CatalogEntry]) -> bool {
+    /// Applies entries that have become durable. Returns whether they include [`CatalogEntry::Complete`].
+    pub fn on_committed(&mut self, inventory: &mut Inventory, entries: &[CatalogEntry]) -> bool {
         for entry in entries {
             inventory.apply(entry);
             if self.withdrawals.confirm(entry) {
                 continue;
             }
             if let Some(key) = entry.key() {
-                self.free(key);
-                self.unsaid.remove(key);
-                if matches!(entry, CatalogEntry::Put(_)) && self.remembered.holds(key) {
+                self.mark_idle(key);
+                self.unresolved.remove(key);
+                if matches!(entry, CatalogEntry::Put(_)) && self.previous.holds(key) {
                     // Otherwise a new epoch would hold every object twice.
-                    self.remembered.apply(&CatalogEntry::Delete(key.clone()));
+                    self.previous.apply(&CatalogEntry::Delete(key.clone()));
                 }
-                self.follow_hint(key);
+                self.flush_hint(key);
                 self.review(inventory, key, true);
             }
         }
         let complete = entries.contains(&CatalogEntry::Complete);
         if complete {
-            self.remembered = Inventory::default();
+            self.previous = Inventory::default();
         }
         complete
     }
 
-    /// How much is known and not said; `None` before the first listing has ended.
+    /// The number of detected changes that are not logged yet; `None` until the first listing ends.
     pub fn pending(&self) -> Option<u64> {
-        let known = self.busy.len() - self.again.len() + self.young.len() + self.failing.untold();
+        let known = self.busy.len() - self.rechecking.len() + self.debounced.len() + self.failing.pending();
         self.listed.then_some(known as u64)
     }
 }
 
-/// What the catalog is to say of an object that is the version that it has, with other attributes. Whether its time is another
-/// is looked at when that is listed.
-fn relabelled(inventory: &Inventory, seen: &ScannedObject, attributes: Attributes) -> Option<Put> {
+/// The put to log if size and ETag match the catalog but the attributes differ. A changed mtime is left to the next
+/// listing.
+fn attribute_update(inventory: &Inventory, seen: &ScannedObject, attributes: Attributes) -> Option<Put> {
     let known = inventory.get(&seen.key).filter(|known| known.is_version_at_any_time(seen.size, &seen.etag))?;
     let put = known.put(seen.key.clone());
     (put.attributes != attributes).then_some(Put { attributes, ..put })

@@ -36,7 +36,7 @@ fn found<'a>(inventory: &'a Inventory, version: u8) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_listing_tells_what_is_new_changed_and_gone() {
+fn listing_detects_new_changed_and_deleted_objects() {
     let mut inventory = of(&[put("a", 1), put("b", 1), put("c", 1)]);
     inventory.begin_listing();
     assert_eq!(observe(&mut inventory, "d", 1), Observed::New);
@@ -51,7 +51,7 @@ fn a_listing_tells_what_is_new_changed_and_gone() {
 }
 
 #[test]
-fn size_time_and_etag_each_make_another_version() {
+fn size_mtime_and_etag_each_distinguish_versions() {
     let mut inventory = of(&[put("a", 1)]);
     for (size, modified, etag) in [(12, 100, "e1"), (11, 101, "e1"), (11, 100, "e2")] {
         assert_eq!(inventory.observe(&key("a"), size, modified, etag), Observed::Changed);
@@ -62,16 +62,16 @@ fn size_time_and_etag_each_make_another_version() {
 }
 
 #[test]
-fn a_listing_that_failed_or_found_nothing_concludes_nothing() {
+fn failed_or_empty_listing_deletes_nothing() {
     let mut inventory = of(&[put("a", 1), put("b", 1)]);
-    assert_eq!(inventory.end_listing(true), Ended::Incomplete, "none was begun");
+    assert_eq!(inventory.end_listing(true), Ended::Incomplete, "no listing was started");
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
     assert_eq!(inventory.end_listing(false), Ended::Incomplete);
-    assert_eq!(inventory.end_listing(true), Ended::Incomplete, "it has ended");
+    assert_eq!(inventory.end_listing(true), Ended::Incomplete, "the listing has already ended");
     inventory.begin_listing();
     assert_eq!(inventory.end_listing(true), Ended::Empty { known: 2 });
-    // One that is begun anew does not count what the one before it saw.
+    // A restarted listing does not count the objects of the abandoned one.
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
     inventory.begin_listing();
@@ -82,7 +82,7 @@ fn a_listing_that_failed_or_found_nothing_concludes_nothing() {
 }
 
 #[test]
-fn what_is_published_while_a_listing_runs_is_not_gone() {
+fn object_published_during_a_listing_is_not_deleted() {
     let mut inventory = of(&[put("a", 1)]);
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
@@ -94,7 +94,7 @@ fn what_is_published_while_a_listing_runs_is_not_gone() {
 }
 
 #[test]
-fn what_came_from_elsewhere_is_not_published() {
+fn foreign_objects_are_not_published() {
     let mut inventory = of(&[put("a", 1)]);
     inventory.exclude(&key("f"), "e7");
     inventory.begin_listing();
@@ -103,12 +103,12 @@ fn what_came_from_elsewhere_is_not_published() {
     assert_eq!(inventory.end_listing(true), Ended::Gone(vec![]));
     assert_eq!(inventory.len(), 1);
 
-    // Overwritten here, and published.
+    // A local overwrite is published.
     assert_eq!(observe(&mut inventory, "f", 8), Observed::New);
     inventory.apply(&put("f", 8));
     assert_eq!(observe(&mut inventory, "f", 8), Observed::Same);
 
-    // A published one is replaced from elsewhere: it leaves the catalog.
+    // A published object that is replaced by a peer's leaves the catalog.
     inventory.exclude(&key("a"), "e9");
     assert_eq!(observe(&mut inventory, "a", 9), Observed::BecameForeign);
     inventory.apply(&CatalogEntry::Delete(key("a")));
@@ -116,25 +116,25 @@ fn what_came_from_elsewhere_is_not_published() {
 }
 
 #[test]
-fn a_foreign_mark_ends_with_its_version_and_not_before() {
+fn exclusion_lasts_as_long_as_its_version() {
     let mut inventory = of(&[put("a", 1)]);
     inventory.exclude(&key("f"), "e7");
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
-    // Landed behind the listing's back.
+    // Replicated after the listing has passed its key.
     inventory.exclude(&key("g"), "e7");
     observe(&mut inventory, "f", 7);
     inventory.end_listing(true);
     assert_eq!(observe(&mut inventory, "g", 7), Observed::Foreign);
 
-    // An import that was under way when the key was landed: the catalog's entry comes late, the mark stays.
+    // The late entry of an import that raced with replication does not end the exclusion.
     inventory.apply(&put("f", 3));
     assert_eq!(observe(&mut inventory, "f", 7), Observed::BecameForeign);
-    // Somebody looked and found that it is not from elsewhere.
+    // Publishing the excluded version itself does.
     inventory.apply(&put("f", 7));
     assert_eq!(observe(&mut inventory, "f", 7), Observed::Same);
 
-    // Neither a failed listing nor an empty one forgets a mark; one without it does.
+    // An exclusion survives failed and empty listings, but not a valid listing that lacks the key.
     for complete in [false, true] {
         inventory.begin_listing();
         inventory.end_listing(complete);
@@ -147,7 +147,7 @@ fn a_foreign_mark_ends_with_its_version_and_not_before() {
 }
 
 #[test]
-fn contents_are_found_under_every_key_that_has_them() {
+fn find_returns_every_key_with_the_hash() {
     let mut inventory = of(&[put("a", 1), put("b", 1), put("c", 2), put("b", 2)]);
     assert_eq!((found(&inventory, 1), found(&inventory, 2)), (vec!["a"], vec!["b", "c"]));
     inventory.apply(&CatalogEntry::Delete(key("c")));
@@ -157,37 +157,37 @@ fn contents_are_found_under_every_key_that_has_them() {
 }
 
 #[test]
-fn a_new_epoch_begins_with_everything() {
+fn snapshot_contains_all_live_objects() {
     let mut inventory = of(&[put("a", 1), put("b", 1), put("c", 2), CatalogEntry::Delete(key("a")), put("b", 3)]);
-    let said: Vec<_> = inventory.snapshot().collect();
-    assert_eq!(said.last(), Some(&CatalogEntry::Complete));
-    let again = of(&said);
+    let logged: Vec<_> = inventory.snapshot().collect();
+    assert_eq!(logged.last(), Some(&CatalogEntry::Complete));
+    let again = of(&logged);
     assert_eq!((again.len(), again.bytes(), again.is_complete()), (2, 25, true));
     assert_eq!(again.get(&key("b")), inventory.get(&key("b")));
 
     let (first, from) = inventory.page(0, 1);
-    assert_eq!(first, said[..1]);
-    // What comes between two pages is said on its own, and may be said twice.
+    assert_eq!(first, logged[..1]);
+    // A change between pages is logged separately, and may be logged twice.
     inventory.apply(&put("z", 1));
     let (second, from) = inventory.page(from.unwrap(), 9);
-    assert_eq!((&second[..], from), (&said[1..2], None));
+    assert_eq!((&second[..], from), (&logged[1..2], None));
     assert_eq!(Inventory::new().page(0, 5), (vec![], None));
 }
 
 #[test]
-fn a_log_that_is_mostly_outdated_is_worth_a_new_one() {
+fn mostly_obsolete_log_needs_a_new_epoch() {
     let inventory = of(&[put("a", 1)]);
     assert!(!inventory.worth_new_epoch(&Total { items: 10_002, bytes: 0 }));
     assert!(inventory.worth_new_epoch(&Total { items: 10_003, bytes: 0 }));
 }
 
 #[test]
-fn an_object_takes_few_bytes() {
+fn object_size_is_bounded() {
     assert!(size_of::<Option<(ObjectKey, Object)>>() <= 112);
 }
 
 #[test]
-fn an_empty_listing_proves_nothing_in_an_epoch_that_has_not_said_what_the_one_before_knew() {
+fn empty_listing_is_distrusted_until_the_epoch_is_complete() {
     let list = |inventory: &mut Inventory| {
         inventory.begin_listing();
         inventory.end_listing(true)
@@ -202,5 +202,5 @@ fn an_empty_listing_proves_nothing_in_an_epoch_that_has_not_said_what_the_one_be
     inventory.apply(&CatalogEntry::Complete);
     assert_eq!(list(&mut inventory), Ended::Gone(vec![]));
     inventory.expect(2);
-    assert_eq!(list(&mut inventory), Ended::Gone(vec![]), "everything was said before");
+    assert_eq!(list(&mut inventory), Ended::Gone(vec![]), "the epoch is already complete");
 }

@@ -14,12 +14,12 @@ fn log(epoch: u64) -> LogDescriptor {
     LogDescriptor::bucket(author(), epoch, "b")
 }
 
-/// A state stream with catalogs, each an operation a list of entries.
+/// An in-memory state stream with catalogs.
 #[derive(Default)]
 struct Node {
     logs: RefCell<Vec<(LogDescriptor, Vec<Operation>)>>,
     certain: RefCell<Vec<LogId>>,
-    /// It is deleted and created again just before a catalog is read.
+    /// Simulates a stream that is recreated just before a catalog is read.
     vanishes: bool,
 }
 
@@ -45,7 +45,7 @@ impl Node {
         let wanted = WantedCatalog { author: author(), bucket: "b", doubted, now: 5 };
         match pin!(resume(self, wanted)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(found)) => found,
-            Poll::Pending => panic!("nothing is waited for"),
+            Poll::Pending => panic!("the fake never blocks"),
         }
     }
 }
@@ -94,7 +94,7 @@ fn epochs(logs: &[LogDescriptor]) -> Vec<u64> {
 }
 
 #[test]
-fn a_catalog_whose_end_is_certain_is_continued_with_what_older_ones_say_until_it_is_complete() {
+fn catalog_with_certain_end_resumes_with_older_epochs() {
     let node = Node::default()
         .with(2, &[&[put_entry("a"), put_entry("b")], &[CatalogEntry::Complete]])
         .with(3, &[&[put_entry("a")]])
@@ -108,43 +108,43 @@ fn a_catalog_whose_end_is_certain_is_continued_with_what_older_ones_say_until_it
 }
 
 #[test]
-fn a_catalog_in_doubt_is_followed_by_a_new_epoch_in_which_an_empty_bucket_proves_nothing() {
-    let said: &[&[CatalogEntry]] = &[&[put_entry("a")], &[CatalogEntry::Complete]];
-    let restarted = Node::default().with(2, said).with(9, said);
-    let doubted = Node::default().with(2, said).with(9, said).certain();
+fn uncertain_end_starts_an_epoch_that_distrusts_empty_listings() {
+    let logged: &[&[CatalogEntry]] = &[&[put_entry("a")], &[CatalogEntry::Complete]];
+    let restarted = Node::default().with(2, logged).with(9, logged);
+    let doubted = Node::default().with(2, logged).with(9, logged).certain();
     for mut found in [restarted.resume(false), doubted.resume(true)] {
         assert_eq!((found.descriptor.epoch, found.begun, epochs(&found.older)), (10, true, vec![2, 9]));
         assert_eq!((found.end, found.inventory.len(), found.remembered.len()), (CatalogEnd::default(), 0, 1));
         found.inventory.begin_listing();
         assert_eq!(found.inventory.end_listing(true), Ended::Empty { known: 1 });
     }
-    assert_eq!(restarted.logs.borrow().len(), 3, "the new one is stored");
+    assert_eq!(restarted.logs.borrow().len(), 3, "the new descriptor is stored");
     let first = Node::default().resume(false);
     assert_eq!((first.descriptor.epoch, first.begun), (5, true));
 }
 
 #[test]
-fn a_catalog_that_is_mostly_outdated_is_followed_by_a_new_epoch() {
+fn mostly_obsolete_catalog_starts_a_new_epoch() {
     let many = vec![put_entry("a"); 1000];
     let mut operations: Vec<&[CatalogEntry]> = vec![&many; 11];
     operations.push(&[CatalogEntry::Complete]);
     let found = Node::default().with(2, &operations).certain().resume(false);
     assert_eq!((found.begun, epochs(&found.older), found.remembered.len()), (true, vec![2], 1));
-    // Not before it has said everything.
+    // An incomplete catalog is not compacted.
     operations.pop();
     assert!(!Node::default().with(2, &operations).certain().resume(false).begun);
 }
 
 #[test]
-fn a_catalog_that_is_gone_when_it_is_read_is_not_taken_for_an_unused_one() {
+fn catalog_purged_during_replay_starts_a_new_epoch() {
     let node = Node { vanishes: true, ..Node::default().with(9, &[&[put_entry("a")]]).certain() };
     let found = node.resume(false);
     assert_eq!((found.descriptor.epoch, found.begun), (10, true));
-    assert!(!Node::default().with(9, &[]).certain().resume(false).begun, "this one is unused");
+    assert!(!Node::default().with(9, &[]).certain().resume(false).begun, "an unused catalog is resumed");
 }
 
 #[test]
-fn a_catalog_that_lacks_operations_is_followed_by_a_new_epoch() {
+fn missing_operations_start_a_new_epoch() {
     for lacking in [0, 1] {
         let node = Node::default().with(2, &[&[put_entry("a")], &[put_entry("b")], &[put_entry("c")]]).certain();
         node.logs.borrow_mut()[0].1.remove(lacking);

@@ -208,7 +208,7 @@ impl ScanScheduler {
             }
         }
         let key = seen.key.clone();
-        self.weigh(inventory, seen, observed, now_ms);
+        self.on_observed(inventory, seen, observed, now_ms);
         self.review(inventory, &key, false);
     }
 
@@ -239,8 +239,8 @@ impl ScanScheduler {
             return;
         }
         let is_pending = self.busy.contains(key)
-            || self.young.contains_key(key)
-            || self.failing.get(key).is_some_and(|failure| failure.is_untold());
+            || self.debounced.contains_key(key)
+            || self.failing.get(key).is_some_and(|failure| failure.is_pending());
         if is_pending && !is_logged {
             return;
         }
@@ -262,7 +262,7 @@ impl ScanScheduler {
         }
     }
 
-    /// The same for all keys, because a listing can dismiss a failed one without a request.
+    /// Reviews all awaited keys, because a listing can dismiss a failed one without a request.
     pub(super) fn review_all(&mut self, inventory: &Inventory) {
         let rounds = self.barriers.tables.values().filter_map(|table| table.round.as_ref());
         let keys: Vec<_> = rounds.flat_map(|round| round.awaited.keys()).cloned().collect();

@@ -1,51 +1,51 @@
-//! Objects that could not be read, or looked at.
+//! Retry state for objects whose read or HEAD failed.
 
 use std::collections::BTreeMap;
 
 use super::ScannedObject;
 use crate::object::ObjectKey;
 
-/// One of them.
+/// The retry state of one object.
 #[derive(Debug, Default)]
 pub(super) struct Failure {
-    pub times: u32,
-    /// When it is tried again.
+    pub attempts: u32,
+    /// When the backoff expires.
     pub due: u64,
-    /// What was to be read; another version is worth another try at once.
+    /// The version whose read failed. A different version is tried without backoff.
     pub seen: Option<ScannedObject>,
-    /// Something may have happened to it that no listing tells of.
+    /// The failed request followed a hint, so there may be a change that listings do not show.
     pub hinted: bool,
-    /// The catalog tells of it.
-    pub told: bool,
-    /// It was not there when it was to be read; this listing was the last to have begun by then. It may have been deleted
-    /// since it was seen, so that nobody misses it before another listing has it again.
+    /// The catalog has an entry that covers this failure.
+    pub is_logged: bool,
+    /// The latest listing's generation, if the object was absent when read. It may have been deleted, so it is not
+    /// pending until it is listed again.
     pub vanished: Option<u32>,
     pub reason: String,
 }
 
 impl Failure {
-    /// Whether somebody waits for it who does not know why.
-    pub fn is_untold(&self) -> bool {
-        !self.told && self.vanished.is_none()
+    /// Whether the object still needs a catalog entry.
+    pub fn is_pending(&self) -> bool {
+        !self.is_logged && self.vanished.is_none()
     }
 
-    /// One of an object that was not there when it was to be read.
+    /// The state of a listed object that was absent when read.
     pub fn vanished(seen: &ScannedObject, listing: u32, reason: &str, now_ms: u64) -> Self {
         let (seen, reason) = (Some(seen.clone()), reason.to_owned());
-        Self { times: 1, due: now_ms, seen, vanished: Some(listing), reason, ..Self::default() }
+        Self { attempts: 1, due: now_ms, seen, vanished: Some(listing), reason, ..Self::default() }
     }
 
-    /// Whether this version was not there when it was to be read.
+    /// Whether this version was absent when read.
     pub fn has_vanished(&self, seen: &ScannedObject) -> bool {
         self.vanished.is_some() && self.seen.as_ref() == Some(seen)
     }
 }
 
-/// All of a bucket.
+/// The failing objects of one bucket.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     all: BTreeMap<ObjectKey, Failure>,
-    untold: usize,
+    pending: usize,
 }
 
 impl Failures {
@@ -57,21 +57,21 @@ impl Failures {
         self.all.iter()
     }
 
-    /// How many are [untold](Failure::is_untold).
-    pub fn untold(&self) -> usize {
-        self.untold
+    /// The number of [pending](Failure::is_pending) failures.
+    pub fn pending(&self) -> usize {
+        self.pending
     }
 
     pub fn insert(&mut self, key: ObjectKey, failure: Failure) {
-        self.untold += usize::from(failure.is_untold());
+        self.pending += usize::from(failure.is_pending());
         if let Some(before) = self.all.insert(key, failure) {
-            self.untold -= usize::from(before.is_untold());
+            self.pending -= usize::from(before.is_pending());
         }
     }
 
     pub fn remove(&mut self, key: &ObjectKey) -> Option<Failure> {
         let failure = self.all.remove(key)?;
-        self.untold -= usize::from(failure.is_untold());
+        self.pending -= usize::from(failure.is_pending());
         Some(failure)
     }
 }

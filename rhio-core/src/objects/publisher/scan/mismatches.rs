@@ -1,79 +1,82 @@
-//! Objects of which a bucket lists another version than it gives. Each is read once; who reads it whenever it is listed would
-//! read it for ever.
+//! Tracks objects whose listed version differs from the one that the server returns, so that they are read once instead
+//! of after every listing.
 //!
-//! So would who believes every time. Only its time tells that an object was written again with the same content, perhaps with
-//! other attributes. But some servers give the time of each answer as the object's. So such a time counts when it stands still.
+//! Only the mtime reveals a rewrite with the same content, which may have changed the attributes. But some servers
+//! report the response time as the mtime, so a new mtime counts only once it is stable.
 
 use std::collections::BTreeMap;
 
 use super::ScannedObject;
 use crate::object::ObjectKey;
 
-/// How long a time stands still until it counts, in milliseconds: S3 tells whole seconds.
-pub(super) const STILL: u64 = 2_000;
+/// How long an mtime must stay the same to be trusted. S3 reports whole seconds.
+pub(super) const MTIME_STABLE_MS: u64 = 2_000;
 
-/// One of them.
+/// A difference between an object's listed and served versions.
 #[derive(Debug)]
-struct Odd {
+struct Mismatch {
     listed: ScannedObject,
-    /// What was given instead; `None` when only its time was another.
-    given: Option<String>,
-    /// It was so twice: no change in between.
-    sure: bool,
-    /// The last time that was told, and since when.
-    time: (u64, u64),
+    /// The served version; `None` if only its mtime differed.
+    served: Option<String>,
+    /// The same mismatch occurred twice, which rules out a concurrent write.
+    confirmed: bool,
+    /// The last listed mtime, and when it was first seen.
+    mtime: (u64, u64),
 }
 
-/// All of a bucket.
+/// The mismatches of one bucket.
 #[derive(Debug, Default)]
-pub(super) struct Oddities(BTreeMap<ObjectKey, Odd>);
+pub(super) struct Mismatches(BTreeMap<ObjectKey, Mismatch>);
 
-impl Oddities {
-    /// Compares what was listed with what is given: size, time and name of the version. Returns whether they differ for
-    /// certain.
+impl Mismatches {
+    /// Compares a listed version with the served size, mtime and ETag. Returns whether that confirms a mismatch.
     pub fn compare(&mut self, listed: &ScannedObject, (size, modified, etag): (u64, u64, &str)) -> bool {
         if (listed.size, listed.modified, listed.etag.as_str()) == (size, modified, etag) {
             self.0.remove(&listed.key);
             return false;
         }
         let is_like = (listed.size, listed.etag.as_str()) == (size, etag);
-        let given = (!is_like).then(|| format!("{size} {modified} {etag}"));
-        let is_again =
-            |odd: &Odd| odd.given == given && (odd.listed == *listed || (is_like && odd.listed.is_like(listed)));
-        let sure = self.0.get(&listed.key).is_some_and(is_again);
-        self.0.insert(listed.key.clone(), Odd { listed: listed.clone(), given, sure, time: (listed.modified, 0) });
-        sure
+        let served = (!is_like).then(|| format!("{size} {modified} {etag}"));
+        let is_repeat = |mismatch: &Mismatch| {
+            mismatch.served == served && (mismatch.listed == *listed || (is_like && mismatch.listed.is_like(listed)))
+        };
+        let confirmed = self.0.get(&listed.key).is_some_and(is_repeat);
+        self.0.insert(
+            listed.key.clone(),
+            Mismatch { listed: listed.clone(), served, confirmed, mtime: (listed.modified, 0) },
+        );
+        confirmed
     }
 
-    /// Whether something was odd about an object when it was looked at last.
+    /// Whether the object's last comparison found a mismatch.
     pub fn has(&self, key: &ObjectKey) -> bool {
         self.0.contains_key(key)
     }
 
-    /// Whether there is no point in reading what was listed.
-    pub fn is_sure(&mut self, listed: &ScannedObject, now_ms: u64) -> bool {
-        let Some(odd) = self.0.get_mut(&listed.key).filter(|odd| odd.sure) else { return false };
-        if odd.listed == *listed {
+    /// Whether a confirmed mismatch accounts for this listed version, so that it need not be read.
+    pub fn explains(&mut self, listed: &ScannedObject, now_ms: u64) -> bool {
+        let Some(mismatch) = self.0.get_mut(&listed.key).filter(|mismatch| mismatch.confirmed) else { return false };
+        if mismatch.listed == *listed {
             return true;
         }
-        if odd.given.is_some() || !odd.listed.is_like(listed) {
+        if mismatch.served.is_some() || !mismatch.listed.is_like(listed) {
             return false;
         }
-        if odd.time.0 != listed.modified {
-            odd.time = (listed.modified, now_ms);
+        if mismatch.mtime.0 != listed.modified {
+            mismatch.mtime = (listed.modified, now_ms);
         }
-        now_ms < odd.time.1.saturating_add(STILL)
+        now_ms < mismatch.mtime.1.saturating_add(MTIME_STABLE_MS)
     }
 
-    /// It is listed as it is, or gone.
+    /// Forgets the mismatch of a key.
     pub fn clear(&mut self, key: &ObjectKey) {
         self.0.remove(key);
     }
 
-    /// One that is odd for certain, and how many there are.
+    /// The first key with a confirmed mismatch, and the number of such keys.
     pub fn first(&self) -> Option<(&ObjectKey, usize)> {
-        let mut sure = self.0.iter().filter(|(_, odd)| odd.sure);
-        let (first, _) = sure.next()?;
-        Some((first, 1 + sure.count()))
+        let mut confirmed = self.0.iter().filter(|(_, mismatch)| mismatch.confirmed);
+        let (first, _) = confirmed.next()?;
+        Some((first, 1 + confirmed.count()))
     }
 }

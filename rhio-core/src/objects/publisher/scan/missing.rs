@@ -1,45 +1,44 @@
-//! Objects that a bucket says it lacks, until it is certain that the bucket itself is there.
+//! Confirms that missing objects were deleted, and that the bucket is not just unavailable.
 //!
-//! A bucket whose disk is not mounted any more, or whose server has lost its store for a while, answers like an empty one.
-//! Should that begin while it is being listed, or right behind that, all the rest would look deleted. So an object is gone
-//! only if it was absent, a witness was there *after* that, and it was absent once more after that. A witness is any
-//! object that the last listing brought.
+//! A bucket with an unmounted disk or a lost backend responds like an empty one. If that starts during or just after a
+//! listing, all remaining objects appear deleted. So a delete needs three results in order: the object is absent, a
+//! witness exists, and the object is still absent. A witness is any object from the last listing.
 
 use std::collections::BTreeSet;
 
 use crate::object::ObjectKey;
 
-/// What is to be done about objects that are absent.
+/// The next step in confirming deletes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Nothing, or nothing yet.
+    /// No request is needed now.
     Nothing,
-    /// This object is to be looked for.
-    Ask(ObjectKey),
-    /// There is no witness left: whether these objects are gone can't be known now.
+    /// Check that this witness exists.
+    CheckWitness(ObjectKey),
+    /// No witness is left, so these deletes cannot be confirmed now.
     Unknown(BTreeSet<ObjectKey>),
 }
 
-/// Objects that seem to be gone.
+/// Objects whose deletion is not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct Missing {
-    /// Absent, and no witness was asked since.
+    /// Absent keys that await a witness request.
     absent: BTreeSet<ObjectKey>,
-    /// Absent before the witness that is being asked was.
-    asked: BTreeSet<ObjectKey>,
-    /// Absent once, and a witness was there after that.
-    doubted: BTreeSet<ObjectKey>,
-    /// A witness is to be asked.
-    waiting: bool,
-    /// Objects of the last listing, spread over it.
+    /// Absent keys that the witness request in flight covers.
+    in_flight: BTreeSet<ObjectKey>,
+    /// Keys that were absent before a witness was found, and await their second check.
+    witnessed: BTreeSet<ObjectKey>,
+    /// A witness request is queued.
+    is_witness_queued: bool,
+    /// A sample of the last listing's keys.
     witnesses: Vec<ObjectKey>,
-    /// The same of the listing that runs, and how many objects it has brought.
+    /// The sample and object count of the listing in progress.
     listing: (Vec<ObjectKey>, u64),
 }
 
 impl Missing {
-    /// A listing brought an object.
-    pub fn list(&mut self, key: &ObjectKey) {
+    /// Offers a listed key as a witness.
+    pub fn sample(&mut self, key: &ObjectKey) {
         let (sample, count) = &mut self.listing;
         *count = count.saturating_add(1);
         if count.is_power_of_two() {
@@ -47,7 +46,7 @@ impl Missing {
         }
     }
 
-    /// The listing has ended; `useful` when every page of it came, and there was something in them.
+    /// Ends the listing. Its sample replaces the witnesses if it is `useful`: complete, and not unexpectedly empty.
     pub fn end_listing(&mut self, useful: bool) {
         let (sample, _) = std::mem::take(&mut self.listing);
         if useful {
@@ -55,50 +54,50 @@ impl Missing {
         }
     }
 
-    /// An object is absent. Returns whether that is certain by now.
+    /// Records that an object is absent. Returns whether that confirms its deletion.
     pub fn add(&mut self, key: ObjectKey) -> bool {
-        let certain = self.doubted.remove(&key);
-        if !certain {
+        let is_confirmed = self.witnessed.remove(&key);
+        if !is_confirmed {
             self.absent.insert(key);
         }
-        certain
+        is_confirmed
     }
 
-    /// The object was found after all, or can't be looked at.
+    /// Cancels the confirmation, because the object exists or its check failed.
     pub fn remove(&mut self, key: &ObjectKey) {
-        self.doubted.remove(key);
+        self.witnessed.remove(key);
     }
 
-    /// What is to be done now. Each answer is given once.
+    /// The next step. Each step is returned once.
     pub fn next(&mut self) -> Next {
-        if self.waiting || !self.asked.is_empty() || self.absent.is_empty() {
+        if self.is_witness_queued || !self.in_flight.is_empty() || self.absent.is_empty() {
             return Next::Nothing;
         }
         while let Some(witness) = self.witnesses.last() {
             if !self.absent.contains(witness) {
-                self.waiting = true;
-                return Next::Ask(witness.clone());
+                self.is_witness_queued = true;
+                return Next::CheckWitness(witness.clone());
             }
             self.witnesses.pop();
         }
         Next::Unknown(std::mem::take(&mut self.absent))
     }
 
-    /// The witness is asked now: it speaks for what was absent before.
-    pub fn ask(&mut self) {
-        self.waiting = false;
-        self.asked = std::mem::take(&mut self.absent);
+    /// Starts the witness request, which covers the keys that were absent so far.
+    pub fn begin_witness(&mut self) {
+        self.is_witness_queued = false;
+        self.in_flight = std::mem::take(&mut self.absent);
     }
 
-    /// What the witness proves: these are to be looked for once more if it is there, none if it is not.
-    pub fn answer(&mut self, there: bool) -> BTreeSet<ObjectKey> {
-        let mut asked = std::mem::take(&mut self.asked);
-        if there {
-            self.doubted.extend(asked.iter().cloned());
-            return asked;
+    /// Ends the witness request. Returns the keys to check again, or none if the witness was not found.
+    pub fn end_witness(&mut self, exists: bool) -> BTreeSet<ObjectKey> {
+        let mut in_flight = std::mem::take(&mut self.in_flight);
+        if exists {
+            self.witnessed.extend(in_flight.iter().cloned());
+            return in_flight;
         }
         self.witnesses.pop();
-        self.absent.append(&mut asked);
+        self.absent.append(&mut in_flight);
         BTreeSet::new()
     }
 }

@@ -1,29 +1,30 @@
-//! Objects that were read right after they were written.
+//! Rechecks objects that were read right after they were written.
 //!
-//! S3 tells times in whole seconds. Where an object is written over within one, with the same content and other attributes, no
-//! listing shows it. So each of these is looked at once more, when its second is over.
+//! S3 reports mtimes in whole seconds, so listings miss an overwrite within the same second that changes only
+//! attributes. Such objects get one more HEAD after that second.
 
 use std::collections::BTreeSet;
 
 use crate::log::catalog::Put;
 use crate::object::ObjectKey;
 
-/// After so long a second is over, in milliseconds, also for a bucket whose clock is not quite ours.
-const OVER: u64 = 2_000;
+/// One second, plus a margin for clock skew.
+const RECHECK_DELAY_MS: u64 = 2_000;
 
-/// All of a bucket, by when they are looked at.
+/// The scheduled rechecks of one bucket, by due time.
 #[derive(Debug, Default)]
 pub(super) struct Recent(BTreeSet<(u64, ObjectKey)>);
 
 impl Recent {
-    /// An object was read, which may have taken hours. Its attributes are from when that was `begun`.
-    pub fn add(&mut self, put: &Put, (begun, now_ms): (u64, u64)) {
-        if put.modified.is_multiple_of(1000) && begun < put.modified.saturating_add(OVER) {
-            self.0.insert((now_ms.saturating_add(OVER), put.key.clone()));
+    /// Schedules a recheck if the read started close to the mtime. A read may take hours, but gets the attributes at
+    /// its start.
+    pub fn add(&mut self, put: &Put, (started_ms, now_ms): (u64, u64)) {
+        if put.modified.is_multiple_of(1000) && started_ms < put.modified.saturating_add(RECHECK_DELAY_MS) {
+            self.0.insert((now_ms.saturating_add(RECHECK_DELAY_MS), put.key.clone()));
         }
     }
 
-    /// One that is to be looked at now.
+    /// Pops a key whose recheck is due.
     pub fn take(&mut self, now_ms: u64) -> Option<ObjectKey> {
         if self.next_due()? > now_ms {
             return None;
@@ -31,7 +32,7 @@ impl Recent {
         self.0.pop_first().map(|(_, key)| key)
     }
 
-    /// When the next one is.
+    /// When the next recheck is due.
     pub fn next_due(&self) -> Option<u64> {
         self.0.first().map(|(due, _)| *due)
     }

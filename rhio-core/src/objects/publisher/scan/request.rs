@@ -1,49 +1,51 @@
-//! The requests that the census asks for, and their results.
+//! The scan scheduler's requests and their results.
 
 use crate::log::catalog::Put;
 use crate::object::{Attributes, ObjectKey};
 
-/// An object as its bucket tells of it.
+/// An object as a listing or a HEAD reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScannedObject {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Bytes of content.
+    /// The size in bytes.
     pub size: u64,
-    /// When it was written, in milliseconds since the Unix epoch.
+    /// The modification time, in milliseconds since the Unix epoch.
     pub modified: u64,
-    /// The bucket's name for this version.
+    /// The ETag.
     pub etag: String,
 }
 
 impl ScannedObject {
-    /// Whether another look at the same object has shown the same, but perhaps for its time.
+    /// Whether size and ETag are equal, ignoring the mtime.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         self.size == other.size && self.etag == other.etag
     }
 }
 
-/// Something to look at. Whoever does it ends with [`Census::found`](super::ScanScheduler::found).
+/// A request to run against the bucket. The caller must pass its result to
+/// [`ScanScheduler::on_result`](super::ScanScheduler::on_result).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScanRequest {
-    /// The object is to be read, which gives its hash.
+    /// Read and hash the object.
     Read {
-        /// What is known of it.
+        /// The expected version.
         seen: ScannedObject,
-        /// Only this very version: another one has not been still for long enough.
+        /// Read only that version. Another one may still be in its quiet period.
         exact: bool,
     },
-    /// Nobody knows whether there is an object.
+    /// Check whether the object exists.
     Find(ObjectKey),
-    /// Something may have happened to it. That nothing is there proves nothing: a whole bucket may have gone away.
+    /// Fetch the version and attributes after a hint. Absence does not prove a delete, as the whole bucket may be
+    /// unavailable.
     Glance(ObjectKey),
-    /// The bucket listed this object a moment ago and lacks others: is the bucket still there? If it can't be asked for this
-    /// one, whatever it lists tells as much.
+    /// Check a recently listed object, to prove that the bucket is available. If the HEAD fails, any listed object will
+    /// do.
     Witness(ObjectKey),
 }
 
 impl ScanRequest {
-    /// The key that it is about.
+    /// The requested key.
     pub fn key(&self) -> &ObjectKey {
         match self {
             Self::Read { seen, .. } => &seen.key,
@@ -52,24 +54,23 @@ impl ScanRequest {
     }
 }
 
-/// What a look has found.
+/// The result of a [`ScanRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScanResult {
-    /// The object is there and was read.
+    /// The object was read and hashed.
     Put(Put),
-    /// This node brought it here from elsewhere, as this version.
+    /// This node replicated the object from a peer. Holds its ETag.
     Foreign(String),
-    /// It is there.
+    /// The object exists.
     There(ScannedObject),
-    /// The same, with all that travels with it.
+    /// The object exists and has these attributes.
     Described(ScannedObject, Attributes),
-    /// It changed while it was read, or is not the version that was to be read; with what is there now, where that is
-    /// known.
+    /// The object changed during the read, or is not the requested version. Holds the current version, if known.
     Changed(Option<ScannedObject>),
-    /// The bucket says for certain that it is not there.
+    /// The bucket reports that the object does not exist.
     Gone,
-    /// Something is in the way, so that nobody can say whether there is an object behind it.
+    /// The path is inaccessible for this reason, so the object may or may not exist.
     Hidden(String),
-    /// It can't be read, or looked at, for this reason.
+    /// The request failed with this error.
     Failed(String),
 }

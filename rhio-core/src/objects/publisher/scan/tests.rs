@@ -6,7 +6,7 @@ use crate::object::Attributes;
 
 mod barriers;
 
-const SETTLE: u64 = 2_000;
+const QUIET_PERIOD_MS: u64 = 2_000;
 
 fn key(name: &str) -> ObjectKey {
     ObjectKey::new(name).unwrap()
@@ -23,85 +23,86 @@ fn put(seen: &ScannedObject) -> Put {
     Put { key, hash, size, modified, etag, attributes: Attributes::default() }
 }
 
-/// An author that says everything at once.
+/// An author whose entries are durable immediately.
 struct Author {
-    census: ScanScheduler,
+    scheduler: ScanScheduler,
     inventory: Inventory,
     now: u64,
 }
 
 impl Author {
-    fn new(remembered: &[CatalogEntry], settle: u64) -> Self {
+    fn new(previous: &[CatalogEntry], quiet_period_ms: u64) -> Self {
         let mut older = Inventory::new();
-        remembered.iter().for_each(|entry| older.apply(entry));
-        Self { census: ScanScheduler::new(older, false, settle), inventory: Inventory::new(), now: 100_000 }
+        previous.iter().for_each(|entry| older.apply(entry));
+        Self { scheduler: ScanScheduler::new(older, false, quiet_period_ms), inventory: Inventory::new(), now: 100_000 }
     }
 
-    /// Lists these objects, takes all looks that are due, and says what there is to say.
-    fn list(&mut self, objects: &[ScannedObject], look: impl Fn(&ScanRequest) -> ScanResult) -> Vec<CatalogEntry> {
+    /// Lists these objects, runs all due requests, and returns the logged entries.
+    fn list(&mut self, objects: &[ScannedObject], respond: impl Fn(&ScanRequest) -> ScanResult) -> Vec<CatalogEntry> {
         self.inventory.begin_listing();
         for seen in objects {
-            self.census.see(&mut self.inventory, seen.clone(), false, self.now);
+            self.scheduler.see(&mut self.inventory, seen.clone(), false, self.now);
         }
-        self.census.end_listing(&mut self.inventory, true, self.now);
-        self.work(look)
+        self.scheduler.end_listing(&mut self.inventory, true, self.now);
+        self.work(respond)
     }
 
-    fn work(&mut self, found: impl Fn(&ScanRequest) -> ScanResult) -> Vec<CatalogEntry> {
-        while let Some(look) = self.census.next(&self.inventory, self.now) {
-            let what = found(&look);
-            self.census.found(&mut self.inventory, look, what, (self.now, self.now));
+    fn work(&mut self, respond: impl Fn(&ScanRequest) -> ScanResult) -> Vec<CatalogEntry> {
+        while let Some(request) = self.scheduler.next(&self.inventory, self.now) {
+            let result = respond(&request);
+            self.scheduler.on_result(&mut self.inventory, request, result, (self.now, self.now));
         }
-        let mut said = Vec::new();
-        while let Some(catalog) = self.census.take() {
-            self.census.said(&mut self.inventory, catalog.entries());
-            said.extend_from_slice(catalog.entries());
+        let mut logged = Vec::new();
+        while let Some(catalog) = self.scheduler.take() {
+            self.scheduler.on_committed(&mut self.inventory, catalog.entries());
+            logged.extend_from_slice(catalog.entries());
         }
-        said
+        logged
     }
 
-    /// Lets time pass, and lists one object every five seconds. `there`: how it is listed, and how it is given, at each time.
-    fn pass(
+    /// Advances the clock and lists one object every five seconds. `present` maps a time to its listed and served
+    /// versions.
+    fn run_for(
         &mut self,
         seconds: u64,
         reads: &Cell<u32>,
-        there: impl Fn(u64) -> (ScannedObject, ScannedObject),
+        present: impl Fn(u64) -> (ScannedObject, ScannedObject),
     ) -> Vec<CatalogEntry> {
-        let mut said = Vec::new();
+        let mut logged = Vec::new();
         for second in 0..seconds {
             self.now += 1_000;
-            let (listed, given) = there(self.now);
-            let look = |look: &ScanRequest| {
-                let found = healthy(std::slice::from_ref(&given))(look);
-                reads.set(reads.get() + u32::from(matches!(found, ScanResult::Put(_))));
-                found
+            let (listed, served) = present(self.now);
+            let respond = |request: &ScanRequest| {
+                let result = healthy(std::slice::from_ref(&served))(request);
+                reads.set(reads.get() + u32::from(matches!(result, ScanResult::Put(_))));
+                result
             };
-            said.extend(if second % 5 == 0 { self.list(&[listed], look) } else { self.work(look) });
+            logged.extend(if second % 5 == 0 { self.list(&[listed], respond) } else { self.work(respond) });
         }
-        said
+        logged
     }
 }
 
-/// What a healthy bucket answers that has these objects.
+/// Responds like a healthy bucket with these objects.
 fn healthy(objects: &[ScannedObject]) -> impl Fn(&ScanRequest) -> ScanResult {
     let objects = objects.to_vec();
-    move |look| {
-        let there = objects.iter().find(|seen| seen.key == *look.key()).cloned();
-        match (look, there) {
+    move |request| {
+        let present = objects.iter().find(|seen| seen.key == *request.key()).cloned();
+        match (request, present) {
             (_, None) => ScanResult::Gone,
-            (ScanRequest::Read { seen, exact: true }, Some(there)) if there != *seen => {
-                ScanResult::Changed(Some(there))
+            (ScanRequest::Read { seen, exact: true }, Some(present)) if present != *seen => {
+                ScanResult::Changed(Some(present))
             }
-            (ScanRequest::Read { .. }, Some(there)) => ScanResult::Put(put(&there)),
-            (_, Some(there)) => ScanResult::There(there),
+            (ScanRequest::Read { .. }, Some(present)) => ScanResult::Put(put(&present)),
+            (_, Some(present)) => ScanResult::There(present),
         }
     }
 }
 
-/// The same, but of one object that can't be read.
-fn frozen(name: &'static str, objects: &[ScannedObject]) -> impl Fn(&ScanRequest) -> ScanResult {
+/// Like [`healthy`], but requests for `name` fail.
+fn failing(name: &'static str, objects: &[ScannedObject]) -> impl Fn(&ScanRequest) -> ScanResult {
     let rest = healthy(objects);
-    move |look| if look.key().as_str() == name { ScanResult::Failed("frozen".to_owned()) } else { rest(look) }
+    move |request| if request.key().as_str() == name { ScanResult::Failed("frozen".to_owned()) } else { rest(request) }
 }
 
 fn unread(name: &str) -> CatalogEntry {
@@ -109,438 +110,458 @@ fn unread(name: &str) -> CatalogEntry {
 }
 
 #[test]
-fn an_object_that_cant_be_read_is_told_of_and_holds_up_nothing() {
-    // "x" went while nobody looked.
+fn unreadable_object_is_logged_and_blocks_nothing() {
+    // "x" was deleted between the epochs.
     let mut author = Author::new(&[CatalogEntry::Put(put(&seen("x", 1))), CatalogEntry::Put(put(&seen("y", 1)))], 0);
-    let there = [seen("ice", 1), seen("y", 1)];
-    let look = frozen("ice", &there);
-    assert_eq!(author.list(&there, &look), [CatalogEntry::Put(put(&there[1]))]);
-    assert_eq!((author.census.pending(), author.census.unread().count()), (Some(1), 0), "it may be a hiccup");
-    author.now += RETRY_MS.0;
-    assert_eq!(author.list(&there, &look), [unread("ice"), CatalogEntry::Complete]);
-    assert_eq!(author.list(&there, &look), [], "once");
-    assert_eq!(author.census.unread().collect::<Vec<_>>(), [(&key("ice"), "frozen")]);
+    let present = [seen("ice", 1), seen("y", 1)];
+    let respond = failing("ice", &present);
+    assert_eq!(author.list(&present, &respond), [CatalogEntry::Put(put(&present[1]))]);
     assert_eq!(
-        (author.census.pending(), author.inventory.unread(), author.inventory.is_complete()),
+        (author.scheduler.pending(), author.scheduler.unread().count()),
+        (Some(1), 0),
+        "one failure may be transient"
+    );
+    author.now += MIN_BACKOFF_MS;
+    assert_eq!(author.list(&present, &respond), [unread("ice"), CatalogEntry::Complete]);
+    assert_eq!(author.list(&present, &respond), [], "logged only once");
+    assert_eq!(author.scheduler.unread().collect::<Vec<_>>(), [(&key("ice"), "frozen")]);
+    assert_eq!(
+        (author.scheduler.pending(), author.inventory.unread(), author.inventory.is_complete()),
         (Some(0), 1, true)
     );
-    // It thaws.
-    author.now += RETRY_MS.1;
-    assert_eq!(author.list(&there, healthy(&there)), [CatalogEntry::Put(put(&there[0]))]);
-    assert_eq!((author.inventory.unread(), author.census.unread().count()), (0, 0));
+    // The object becomes readable.
+    author.now += MAX_BACKOFF_MS;
+    assert_eq!(author.list(&present, healthy(&present)), [CatalogEntry::Put(put(&present[0]))]);
+    assert_eq!((author.inventory.unread(), author.scheduler.unread().count()), (0, 0));
 }
 
 #[test]
-fn one_that_was_read_in_vain_before_the_first_listing_ended_holds_back_the_mark() {
+fn failed_read_during_first_listing_delays_complete() {
     let mut author = Author::new(&[], 0);
-    let there = [seen("ice", 1)];
+    let present = [seen("ice", 1)];
     author.inventory.begin_listing();
-    author.census.see(&mut author.inventory, there[0].clone(), false, author.now);
-    assert_eq!(author.work(frozen("ice", &there)), []);
-    author.census.end_listing(&mut author.inventory, true, author.now);
-    // Followers would take it for deleted.
-    assert_eq!(author.work(healthy(&there)), []);
-    author.now += RETRY_MS.0;
-    assert_eq!(author.list(&there, healthy(&there)), [CatalogEntry::Put(put(&there[0])), CatalogEntry::Complete]);
+    author.scheduler.see(&mut author.inventory, present[0].clone(), false, author.now);
+    assert_eq!(author.work(failing("ice", &present)), []);
+    author.scheduler.end_listing(&mut author.inventory, true, author.now);
+    // `Complete` would make subscribers delete the object.
+    assert_eq!(author.work(healthy(&present)), []);
+    author.now += MIN_BACKOFF_MS;
+    assert_eq!(author.list(&present, healthy(&present)), [CatalogEntry::Put(put(&present[0])), CatalogEntry::Complete]);
 }
 
 #[test]
-fn another_version_is_tried_at_once() {
+fn new_version_skips_the_backoff() {
     let mut author = Author::new(&[], 0);
     let (old, new) = ([seen("k", 1)], [seen("k", 2)]);
-    author.list(&old, frozen("k", &old));
-    assert_eq!(author.list(&old, healthy(&old)), [], "it is not due");
+    author.list(&old, failing("k", &old));
+    assert_eq!(author.list(&old, healthy(&old)), [], "the backoff has not expired");
     assert_eq!(author.list(&new, healthy(&new)), [CatalogEntry::Put(put(&new[0])), CatalogEntry::Complete]);
 }
 
 #[test]
-fn what_nobody_can_look_at_is_said_again_as_it_was() {
+fn inaccessible_object_keeps_its_previous_entry() {
     let old = [seen("hidden/a", 1), seen("gone", 1), seen("left-out", 1)];
     let entries: Vec<_> = old.iter().map(|seen| CatalogEntry::Put(put(seen))).collect();
     let mut author = Author::new(&entries, 0);
-    let there = [seen("left-out", 1), seen("new", 1)];
-    // The folder can't be read: neither listed nor looked at. And the listing leaves one out.
-    let look = frozen("hidden/a", &there);
-    let said = author.list(&there[1..], &look);
-    assert_eq!(said, [CatalogEntry::Put(put(&there[1])), CatalogEntry::Put(put(&there[0]))]);
-    author.now += RETRY_MS.0;
-    let said = author.list(&there, &look);
-    assert_eq!(said, [entries[0].clone(), CatalogEntry::Complete], "of the old ones only 'gone' is gone");
+    let present = [seen("left-out", 1), seen("new", 1)];
+    // Listing and HEAD both fail for the folder. The listing also omits an existing key.
+    let respond = failing("hidden/a", &present);
+    let logged = author.list(&present[1..], &respond);
+    assert_eq!(logged, [CatalogEntry::Put(put(&present[1])), CatalogEntry::Put(put(&present[0]))]);
+    author.now += MIN_BACKOFF_MS;
+    let logged = author.list(&present, &respond);
+    assert_eq!(logged, [entries[0].clone(), CatalogEntry::Complete], "only 'gone' is omitted");
 }
 
 #[test]
-fn an_object_is_left_alone_until_it_has_been_still() {
-    let mut author = Author::new(&[], SETTLE);
+fn read_waits_for_the_quiet_period() {
+    let mut author = Author::new(&[], QUIET_PERIOD_MS);
     let (old, first) = (seen("old", 1), seen("new", author.now - 500));
-    let there = [old.clone(), first.clone()];
-    assert_eq!(author.list(&there, healthy(&there)), [CatalogEntry::Put(put(&old))]);
-    assert_eq!((author.census.pending(), author.census.next_due()), (Some(1), Some(author.now + 1_500)));
-    // Written to once more, and nobody has listed it since.
+    let present = [old.clone(), first.clone()];
+    assert_eq!(author.list(&present, healthy(&present)), [CatalogEntry::Put(put(&old))]);
+    assert_eq!((author.scheduler.pending(), author.scheduler.next_due()), (Some(1), Some(author.now + 1_500)));
+    // The object changes again, without a new listing.
     author.now += 1_500;
-    let there = [old.clone(), seen("new", author.now - 100)];
-    assert_eq!(author.work(healthy(&there)), []);
-    assert_eq!(author.census.next_due(), Some(author.now + 1_900));
+    let present = [old.clone(), seen("new", author.now - 100)];
+    assert_eq!(author.work(healthy(&present)), []);
+    assert_eq!(author.scheduler.next_due(), Some(author.now + 1_900));
     author.now += 1_900;
-    assert_eq!(author.work(healthy(&there)), [CatalogEntry::Put(put(&there[1])), CatalogEntry::Complete]);
-    // A clock that is ahead.
-    let there = [old, there[1].clone(), seen("ahead", author.now + 3_600_000)];
-    assert_eq!(author.list(&there, healthy(&there)), []);
-    author.now += SETTLE;
-    assert_eq!(author.work(healthy(&there)), [CatalogEntry::Put(put(&there[2]))]);
+    assert_eq!(author.work(healthy(&present)), [CatalogEntry::Put(put(&present[1])), CatalogEntry::Complete]);
+    // The bucket's clock is ahead.
+    let present = [old, present[1].clone(), seen("ahead", author.now + 3_600_000)];
+    assert_eq!(author.list(&present, healthy(&present)), []);
+    author.now += QUIET_PERIOD_MS;
+    assert_eq!(author.work(healthy(&present)), [CatalogEntry::Put(put(&present[2]))]);
 }
 
 #[test]
-fn one_that_is_never_still_is_told_of() {
-    let mut author = Author::new(&[], SETTLE);
-    let mut said = Vec::new();
+fn constantly_changing_object_is_logged_as_unreadable() {
+    let mut author = Author::new(&[], QUIET_PERIOD_MS);
+    let mut logged = Vec::new();
     for _ in 0..200 {
         author.now += 200;
-        let there = [seen("log", author.now)];
-        author.census.hint(key("log"));
-        said.extend(author.list(&there, healthy(&there)));
+        let present = [seen("log", author.now)];
+        author.scheduler.hint(key("log"));
+        logged.extend(author.list(&present, healthy(&present)));
     }
-    assert_eq!(said, [CatalogEntry::Unread(Unread::new(key("log"), 1, RESTLESS)), CatalogEntry::Complete]);
-    let there = [seen("log", author.now)];
-    author.now += SETTLE;
-    assert_eq!(author.list(&there, healthy(&there)), [CatalogEntry::Put(put(&there[0]))]);
+    assert_eq!(logged, [CatalogEntry::Unread(Unread::new(key("log"), 1, REASON_CHANGING)), CatalogEntry::Complete]);
+    let present = [seen("log", author.now)];
+    author.now += QUIET_PERIOD_MS;
+    assert_eq!(author.list(&present, healthy(&present)), [CatalogEntry::Put(put(&present[0]))]);
 }
 
 #[test]
-fn a_version_that_is_listed_and_never_given_is_read_once() {
-    for settle in [0, SETTLE] {
-        let mut author = Author::new(&[], settle);
-        let (listed, given) = ([seen("k", 1)], [seen("k", 2)]);
+fn listed_version_that_is_never_served_is_read_once() {
+    for quiet_period_ms in [0, QUIET_PERIOD_MS] {
+        let mut author = Author::new(&[], quiet_period_ms);
+        let (listed, served) = ([seen("k", 1)], [seen("k", 2)]);
         let reads = std::cell::Cell::new(0);
-        let look = |look: &ScanRequest| {
-            let found = healthy(&given)(look);
-            reads.set(reads.get() + u32::from(matches!(found, ScanResult::Put(_))));
-            found
+        let respond = |request: &ScanRequest| {
+            let result = healthy(&served)(request);
+            reads.set(reads.get() + u32::from(matches!(result, ScanResult::Put(_))));
+            result
         };
-        assert_eq!(author.list(&listed, look), [CatalogEntry::Put(put(&given[0])), CatalogEntry::Complete]);
+        assert_eq!(author.list(&listed, respond), [CatalogEntry::Put(put(&served[0])), CatalogEntry::Complete]);
         for _ in 0..2 {
-            assert_eq!(author.list(&listed, look), []);
+            assert_eq!(author.list(&listed, respond), []);
         }
-        assert_eq!((reads.get(), author.census.odd()), (1, Some((&key("k"), 1))), "settle: {settle}");
-        assert_eq!(author.list(&listed, |look| panic!("{look:?}")), []);
-        assert_eq!((author.census.pending(), author.census.unread().count()), (Some(0), 0));
+        assert_eq!(
+            (reads.get(), author.scheduler.version_mismatches()),
+            (1, Some((&key("k"), 1))),
+            "quiet period: {quiet_period_ms}"
+        );
+        assert_eq!(author.list(&listed, |request| panic!("{request:?}")), []);
+        assert_eq!((author.scheduler.pending(), author.scheduler.unread().count()), (Some(0), 0));
         // It is overwritten.
         let new = [seen("k", 3)];
         assert_eq!(
-            (author.list(&new, healthy(&new)), author.census.odd()),
+            (author.list(&new, healthy(&new)), author.scheduler.version_mismatches()),
             (vec![CatalogEntry::Put(put(&new[0]))], None)
         );
     }
 }
 
-/// Where it is listed, where it is given, or in both.
+/// The mtime drifts in listings, in reads, or in both.
 #[test]
-fn an_object_that_has_the_time_of_each_answer_is_read_once() {
-    for (is_listed_so, is_given_so) in [(true, true), (true, false), (false, true)] {
-        for settle in [0, SETTLE] {
-            let (mut author, reads) = (Author::new(&[], settle), Cell::new(0));
+fn object_with_response_time_as_mtime_is_read_once() {
+    for (listed_drifts, served_drifts) in [(true, true), (true, false), (false, true)] {
+        for quiet_period_ms in [0, QUIET_PERIOD_MS] {
+            let (mut author, reads) = (Author::new(&[], quiet_period_ms), Cell::new(0));
             let at =
-                |now: u64, is_so: bool| ScannedObject { modified: if is_so { now } else { 50_000 }, ..seen("k", 1) };
-            let said = author.pass(60, &reads, |now| (at(now, is_listed_so), at(now, is_given_so)));
-            assert!(matches!(&said[..], [CatalogEntry::Put(_), CatalogEntry::Complete]), "{said:?}");
-            assert_eq!((reads.get(), author.census.odd()), (1, Some((&key("k"), 1))), "{is_listed_so} {settle}");
-            assert_eq!((author.census.pending(), author.census.unread().count()), (Some(0), 0));
-            // Another content is seen all the same.
+                |now: u64, drifts: bool| ScannedObject { modified: if drifts { now } else { 50_000 }, ..seen("k", 1) };
+            let logged = author.run_for(60, &reads, |now| (at(now, listed_drifts), at(now, served_drifts)));
+            assert!(matches!(&logged[..], [CatalogEntry::Put(_), CatalogEntry::Complete]), "{logged:?}");
+            assert_eq!(
+                (reads.get(), author.scheduler.version_mismatches()),
+                (1, Some((&key("k"), 1))),
+                "{listed_drifts} {quiet_period_ms}"
+            );
+            assert_eq!((author.scheduler.pending(), author.scheduler.unread().count()), (Some(0), 0));
+            // New content is still detected.
             let new = |now: u64| ScannedObject { modified: now, ..seen("k", 2) };
-            let said = author.pass(5, &reads, |now| (new(now), new(now)));
-            assert!(matches!(&said[..], [CatalogEntry::Put(put)] if put.etag == "e2"), "{said:?}");
-            // So is the same with other attributes, once its time stands still.
-            author.pass(30, &reads, |now| (new(now), new(now)));
+            let logged = author.run_for(5, &reads, |now| (new(now), new(now)));
+            assert!(matches!(&logged[..], [CatalogEntry::Put(put)] if put.etag == "e2"), "{logged:?}");
+            // So is a rewrite with the same content, once its mtime is stable.
+            author.run_for(30, &reads, |now| (new(now), new(now)));
             let (still, before) = (new(author.now), reads.get());
-            let said = author.pass(30, &reads, |_| (still.clone(), still.clone()));
-            assert_eq!((said, reads.get()), (vec![CatalogEntry::Put(put(&still))], before + 1));
-            assert_eq!(author.census.odd(), None);
+            let logged = author.run_for(30, &reads, |_| (still.clone(), still.clone()));
+            assert_eq!((logged, reads.get()), (vec![CatalogEntry::Put(put(&still))], before + 1));
+            assert_eq!(author.scheduler.version_mismatches(), None);
         }
     }
 }
 
-/// Perhaps it has other attributes, which no listing tells.
+/// The attributes may have changed, which listings do not show.
 #[test]
-fn what_is_written_again_with_the_same_content_is_said_again() {
+fn rewrite_with_same_content_is_logged_again() {
     let mut author = Author::new(&[], 0);
     let first = seen("k", 1);
     let again = [ScannedObject { modified: 90_000, ..first.clone() }];
     author.list(std::slice::from_ref(&first), healthy(std::slice::from_ref(&first)));
-    assert_eq!(author.list(&again, healthy(&again)), [], "the time may be that of the answer");
-    author.now = author.census.next_due().unwrap();
+    assert_eq!(author.list(&again, healthy(&again)), [], "the mtime may be the response time");
+    author.now = author.scheduler.next_due().unwrap();
     assert_eq!(author.work(healthy(&again)), [CatalogEntry::Put(put(&again[0]))]);
-    assert_eq!(author.list(&again, |look| panic!("{look:?}")), []);
+    assert_eq!(author.list(&again, |request| panic!("{request:?}")), []);
 }
 
-/// As where one of several servers behind an address is late.
+/// Models a lagging server behind a load balancer.
 #[test]
-fn what_the_catalog_has_is_not_read_again_for_listings_that_are_behind_now_and_then() {
+fn intermittently_stale_listings_cause_no_reread() {
     let mut author = Author::new(&[], 0);
     let (old, new) = ([seen("k", 1)], [seen("k", 2)]);
     let reads = std::cell::Cell::new(0);
-    let look = |look: &ScanRequest| {
-        let found = healthy(&new)(look);
-        reads.set(reads.get() + u32::from(matches!(found, ScanResult::Put(_))));
-        found
+    let respond = |request: &ScanRequest| {
+        let result = healthy(&new)(request);
+        reads.set(reads.get() + u32::from(matches!(result, ScanResult::Put(_))));
+        result
     };
-    assert_eq!(author.list(&new, look), [CatalogEntry::Put(put(&new[0])), CatalogEntry::Complete]);
+    assert_eq!(author.list(&new, respond), [CatalogEntry::Put(put(&new[0])), CatalogEntry::Complete]);
     for _ in 0..5 {
-        assert_eq!(author.list(&old, look), []);
-        assert_eq!(author.list(&new, look), []);
+        assert_eq!(author.list(&old, respond), []);
+        assert_eq!(author.list(&new, respond), []);
     }
-    assert_eq!((reads.get(), author.census.odd()), (1, None));
+    assert_eq!((reads.get(), author.scheduler.version_mismatches()), (1, None));
 }
 
 fn lost(name: &str) -> CatalogEntry {
-    CatalogEntry::Unread(Unread::new(key(name), 1, AWAY))
+    CatalogEntry::Unread(Unread::new(key(name), 1, REASON_ABSENT))
 }
 
 #[test]
-fn an_object_that_is_listed_and_never_there_is_told_of_and_asked_for_rarely() {
+fn listed_but_absent_object_is_logged_and_retried_with_backoff() {
     let mut author = Author::new(&[], 0);
-    let (listed, there) = ([seen("ghost", 1), seen("y", 1)], [seen("y", 1)]);
-    assert_eq!(author.list(&listed, healthy(&there)), [CatalogEntry::Put(put(&there[0])), CatalogEntry::Complete]);
-    assert_eq!(author.census.pending(), Some(0), "it may have been deleted since");
-    assert_eq!(author.list(&listed, healthy(&there)), [lost("ghost")]);
-    assert_eq!(author.census.unread().collect::<Vec<_>>(), [(&key("ghost"), AWAY)]);
-    assert_eq!(author.list(&listed, |look| panic!("{look:?}")), [], "it is not due");
-    let mut looks = 0;
+    let (listed, present) = ([seen("ghost", 1), seen("y", 1)], [seen("y", 1)]);
+    assert_eq!(author.list(&listed, healthy(&present)), [CatalogEntry::Put(put(&present[0])), CatalogEntry::Complete]);
+    assert_eq!(author.scheduler.pending(), Some(0), "it may have been deleted since");
+    assert_eq!(author.list(&listed, healthy(&present)), [lost("ghost")]);
+    assert_eq!(author.scheduler.unread().collect::<Vec<_>>(), [(&key("ghost"), REASON_ABSENT)]);
+    assert_eq!(author.list(&listed, |request| panic!("{request:?}")), [], "the backoff has not expired");
+    let mut requests = 0;
     for _ in 0..720 {
         author.now += 5_000;
         let asked = std::cell::Cell::new(0);
-        let look = |look: &ScanRequest| {
+        let respond = |request: &ScanRequest| {
             asked.set(asked.get() + 1);
-            healthy(&there)(look)
+            healthy(&present)(request)
         };
-        assert_eq!(author.list(&listed, look), []);
-        looks += asked.get();
+        assert_eq!(author.list(&listed, respond), []);
+        requests += asked.get();
     }
-    assert!(looks < 20, "{looks} in an hour");
-    assert_eq!((author.census.pending(), author.inventory.unread()), (Some(0), 1));
-    assert_eq!(author.list(&there, healthy(&there)), [CatalogEntry::Delete(key("ghost"))]);
-    assert_eq!(author.census.unread().count(), 0);
+    assert!(requests < 20, "{requests} in an hour");
+    assert_eq!((author.scheduler.pending(), author.inventory.unread()), (Some(0), 1));
+    assert_eq!(author.list(&present, healthy(&present)), [CatalogEntry::Delete(key("ghost"))]);
+    assert_eq!(author.scheduler.unread().count(), 0);
 }
 
-/// Objects are read while the next pages come, and what was to be tried again later may be due by the last one.
+/// Reads overlap with the listing, so a backoff may expire before the last page.
 #[test]
-fn the_same_in_the_middle_of_long_listings() {
+fn listed_but_absent_object_is_logged_during_long_listings() {
     let mut author = Author::new(&[], 0);
     let (ghost, y) = (seen("ghost", 1), seen("y", 1));
-    let there = [y.clone()];
-    let mut said = Vec::new();
+    let present = [y.clone()];
+    let mut logged = Vec::new();
     for _ in 0..4 {
         author.inventory.begin_listing();
-        author.census.see(&mut author.inventory, ghost.clone(), false, author.now);
-        said.extend(author.work(healthy(&there)));
+        author.scheduler.see(&mut author.inventory, ghost.clone(), false, author.now);
+        logged.extend(author.work(healthy(&present)));
         author.now += 20_000;
-        author.census.see(&mut author.inventory, y.clone(), false, author.now);
-        author.census.end_listing(&mut author.inventory, true, author.now);
-        said.extend(author.work(healthy(&there)));
+        author.scheduler.see(&mut author.inventory, y.clone(), false, author.now);
+        author.scheduler.end_listing(&mut author.inventory, true, author.now);
+        logged.extend(author.work(healthy(&present)));
     }
-    assert_eq!(said, [CatalogEntry::Put(put(&y)), CatalogEntry::Complete, lost("ghost")]);
+    assert_eq!(logged, [CatalogEntry::Put(put(&y)), CatalogEntry::Complete, lost("ghost")]);
 }
 
 #[test]
-fn what_is_deleted_before_it_is_read_is_not_missed() {
+fn object_deleted_before_its_read_is_not_reported() {
     let mut author = Author::new(&[], 0);
-    let there = [seen("y", 1)];
+    let present = [seen("y", 1)];
     for version in 0..5 {
-        // Something else each time, under a key of its own and under the same.
-        let listed = [seen(&format!("short{version}"), 1), seen("same", version), there[0].clone()];
-        let said = author.list(&listed, healthy(&there));
-        assert!(said.iter().all(|entry| !matches!(entry, CatalogEntry::Unread(_))), "{said:?}");
-        assert_eq!((author.census.pending(), author.census.unread().count()), (Some(0), 0));
+        // Short-lived objects, under a new key and under a reused one.
+        let listed = [seen(&format!("short{version}"), 1), seen("same", version), present[0].clone()];
+        let logged = author.list(&listed, healthy(&present));
+        assert!(logged.iter().all(|entry| !matches!(entry, CatalogEntry::Unread(_))), "{logged:?}");
+        assert_eq!((author.scheduler.pending(), author.scheduler.unread().count()), (Some(0), 0));
     }
-    assert_eq!(author.list(&there, |look| panic!("{look:?}")), []);
+    assert_eq!(author.list(&present, |request| panic!("{request:?}")), []);
 }
 
-/// Readers must not delete what they have of it.
+/// Subscribers must keep their copy of the old version.
 #[test]
-fn a_new_version_that_is_not_there_does_not_mean_that_the_object_was_deleted() {
+fn absent_new_version_is_not_a_delete() {
     let (old, new, y) = (seen("k", 1), seen("k", 2), seen("y", 1));
-    // Whether the bucket shows what it can't give, or not even that.
+    // Whether a HEAD finds the version that cannot be read.
     for shown in [false, true] {
-        let look = |look: &ScanRequest| match look {
+        let respond = |request: &ScanRequest| match request {
             ScanRequest::Read { seen, .. } if seen.key == new.key => ScanResult::Gone,
-            look if shown => healthy(&[new.clone(), y.clone()])(look),
-            look => healthy(std::slice::from_ref(&y))(look),
+            request if shown => healthy(&[new.clone(), y.clone()])(request),
+            request => healthy(std::slice::from_ref(&y))(request),
         };
         let mut author = Author::new(&[], 0);
         author.list(&[old.clone(), y.clone()], healthy(&[old.clone(), y.clone()]));
-        assert_eq!(author.list(&[new.clone(), y.clone()], look), []);
-        assert_eq!(author.list(&[new.clone(), y.clone()], look), [lost("k")]);
+        assert_eq!(author.list(&[new.clone(), y.clone()], respond), []);
+        assert_eq!(author.list(&[new.clone(), y.clone()], respond), [lost("k")]);
         // The same after a restart, with a new epoch.
         let mut author = Author::new(&[CatalogEntry::Put(put(&old)), CatalogEntry::Put(put(&y))], 0);
-        assert_eq!(author.list(&[new.clone(), y.clone()], look), [CatalogEntry::Put(put(&y))]);
-        assert_eq!(author.list(&[new.clone(), y.clone()], look), [lost("k"), CatalogEntry::Complete]);
-        // It was deleted indeed.
+        assert_eq!(author.list(&[new.clone(), y.clone()], respond), [CatalogEntry::Put(put(&y))]);
+        assert_eq!(author.list(&[new.clone(), y.clone()], respond), [lost("k"), CatalogEntry::Complete]);
+        // The object really was deleted.
         let mut author = Author::new(&[CatalogEntry::Put(put(&old)), CatalogEntry::Put(put(&y))], 0);
-        assert_eq!(author.list(&[new.clone(), y.clone()], look), [CatalogEntry::Put(put(&y))]);
+        assert_eq!(author.list(&[new.clone(), y.clone()], respond), [CatalogEntry::Put(put(&y))]);
         assert_eq!(author.list(std::slice::from_ref(&y), healthy(std::slice::from_ref(&y))), [CatalogEntry::Complete]);
     }
 }
 
 #[test]
-fn that_an_older_version_was_readable_hides_no_trouble_with_a_new_one() {
+fn readable_old_version_does_not_mask_an_unreadable_new_one() {
     let mut author = Author::new(&[], 0);
     let (old, new) = ([seen("k", 1)], [seen("k", 2)]);
     author.list(&old, healthy(&old));
-    author.census.hint(key("k"));
-    assert_eq!(author.work(frozen("k", &new)), []);
-    author.now += RETRY_MS.0;
-    assert_eq!(author.list(&new, frozen("k", &new)), [], "it may be a hiccup");
-    author.now += RETRY_MS.1;
-    assert_eq!(author.list(&new, frozen("k", &new)), [unread("k")]);
+    author.scheduler.hint(key("k"));
+    assert_eq!(author.work(failing("k", &new)), []);
+    author.now += MIN_BACKOFF_MS;
+    assert_eq!(author.list(&new, failing("k", &new)), [], "one failure may be transient");
+    author.now += MAX_BACKOFF_MS;
+    assert_eq!(author.list(&new, failing("k", &new)), [unread("k")]);
 }
 
 #[test]
-fn a_glance_finds_what_is_new_and_concludes_nothing_from_what_is_gone() {
+fn hint_detects_changes_but_not_deletes() {
     let mut author = Author::new(&[], 0);
-    let there = [seen("a", 1), seen("b", 1)];
-    author.list(&there, healthy(&there));
+    let present = [seen("a", 1), seen("b", 1)];
+    author.list(&present, healthy(&present));
     let now = [seen("a", 2)];
-    author.census.hint(key("a"));
-    author.census.hint(key("b"));
+    author.scheduler.hint(key("a"));
+    author.scheduler.hint(key("b"));
     assert_eq!(author.work(healthy(&now)), [CatalogEntry::Put(put(&now[0]))]);
     assert_eq!(author.list(&now, healthy(&now)), [CatalogEntry::Delete(key("b"))]);
 }
 
-/// Somebody tags an object, which no listing tells of.
+/// Listings do not show changed tags.
 #[test]
-fn other_attributes_of_the_same_version_are_said_with_its_hash() {
+fn attribute_change_is_logged_without_rehashing() {
     let mut author = Author::new(&[], 0);
     let (a, b) = (seen("a", 1), seen("b", 1));
     let objects = [a.clone(), b.clone()];
     author.list(&objects, healthy(&objects));
     let red = Attributes::keep([("x-amz-tagging".to_owned(), "colour=red".to_owned())]);
-    let tagged = |look: &ScanRequest| match look {
+    let tagged = |request: &ScanRequest| match request {
         ScanRequest::Glance(key) => {
-            let there = objects.iter().find(|seen| seen.key == *key).cloned().unwrap();
-            ScanResult::Described(there, if key.as_str() == "a" { red.clone() } else { Attributes::default() })
+            let present = objects.iter().find(|seen| seen.key == *key).cloned().unwrap();
+            ScanResult::Described(present, if key.as_str() == "a" { red.clone() } else { Attributes::default() })
         }
-        look => healthy(&objects)(look),
+        request => healthy(&objects)(request),
     };
-    author.census.hint(key("a"));
-    author.census.hint(key("b"));
+    author.scheduler.hint(key("a"));
+    author.scheduler.hint(key("b"));
     let expected = CatalogEntry::Put(Put { attributes: red.clone(), ..put(&a) });
     assert_eq!(author.work(tagged), [expected]);
-    author.census.hint(key("a"));
+    author.scheduler.hint(key("a"));
     assert_eq!(author.work(tagged), []);
 }
 
-/// A listing that tells whole seconds shows nothing of that.
+/// Listings with whole-second mtimes do not show this change.
 #[test]
-fn other_attributes_that_are_written_within_the_same_second_are_said() {
+fn attribute_change_within_the_same_second_is_logged() {
     let mut author = Author::new(&[], 0);
-    let there = [seen("a", author.now), seen("old", author.now - 2_000)];
-    let first = [CatalogEntry::Put(put(&there[0])), CatalogEntry::Put(put(&there[1])), CatalogEntry::Complete];
-    assert_eq!(author.list(&there, healthy(&there)), first);
-    assert_eq!(author.list(&there, |look| panic!("{look:?}")), []);
-    author.now = author.census.next_due().unwrap();
+    let present = [seen("a", author.now), seen("old", author.now - 2_000)];
+    let first = [CatalogEntry::Put(put(&present[0])), CatalogEntry::Put(put(&present[1])), CatalogEntry::Complete];
+    assert_eq!(author.list(&present, healthy(&present)), first);
+    assert_eq!(author.list(&present, |request| panic!("{request:?}")), []);
+    author.now = author.scheduler.next_due().unwrap();
     let red = Attributes::keep([("x-amz-meta-colour".to_owned(), "red".to_owned())]);
-    let said = author.work(|look| match look {
-        ScanRequest::Glance(key) if *key == there[0].key => ScanResult::Described(there[0].clone(), red.clone()),
-        look => panic!("{look:?}"),
+    let logged = author.work(|request| match request {
+        ScanRequest::Glance(key) if *key == present[0].key => ScanResult::Described(present[0].clone(), red.clone()),
+        request => panic!("{request:?}"),
     });
-    assert_eq!(said, [CatalogEntry::Put(Put { attributes: red.clone(), ..put(&there[0]) })]);
-    assert_eq!((author.census.next_due(), author.census.pending()), (None, Some(0)));
+    assert_eq!(logged, [CatalogEntry::Put(Put { attributes: red.clone(), ..put(&present[0]) })]);
+    assert_eq!((author.scheduler.next_due(), author.scheduler.pending()), (None, Some(0)));
 }
 
-/// Its attributes are as old as if it had taken no time.
+/// A read gets the attributes at its start.
 #[test]
-fn an_object_that_was_begun_to_be_read_within_its_second_is_looked_at_again_however_long_that_took() {
+fn slow_read_started_in_the_write_second_is_rechecked() {
     let mut author = Author::new(&[], 0);
-    let there = [seen("a", author.now)];
+    let present = [seen("a", author.now)];
     author.inventory.begin_listing();
-    author.census.see(&mut author.inventory, there[0].clone(), false, author.now);
-    let look = author.census.next(&author.inventory, author.now).unwrap();
-    let begun = author.now;
+    author.scheduler.see(&mut author.inventory, present[0].clone(), false, author.now);
+    let request = author.scheduler.next(&author.inventory, author.now).unwrap();
+    let started_ms = author.now;
     author.now += 60_000;
-    author.census.found(&mut author.inventory, look, ScanResult::Put(put(&there[0])), (begun, author.now));
-    assert_eq!(author.work(healthy(&there)), [CatalogEntry::Put(put(&there[0]))]);
-    author.now = author.census.next_due().unwrap();
-    assert_eq!(author.census.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
+    author.scheduler.on_result(
+        &mut author.inventory,
+        request,
+        ScanResult::Put(put(&present[0])),
+        (started_ms, author.now),
+    );
+    assert_eq!(author.work(healthy(&present)), [CatalogEntry::Put(put(&present[0]))]);
+    author.now = author.scheduler.next_due().unwrap();
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
 }
 
 #[test]
-fn what_happens_to_an_object_while_it_is_looked_at_is_looked_at_again() {
+fn hint_during_a_request_schedules_a_head() {
     let mut author = Author::new(&[], 0);
     let a = seen("a", 1);
     author.inventory.begin_listing();
-    author.census.see(&mut author.inventory, a.clone(), false, author.now);
-    let look = author.census.next(&author.inventory, author.now).unwrap();
-    author.census.hint(key("a"));
-    author.census.found(&mut author.inventory, look, ScanResult::Put(put(&a)), (author.now, author.now));
-    assert_eq!(author.census.next(&author.inventory, author.now), None, "it is about to be said");
-    let catalog = author.census.take().unwrap();
-    author.census.said(&mut author.inventory, catalog.entries());
-    assert_eq!(author.census.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
-    // And as long as nobody could look.
+    author.scheduler.see(&mut author.inventory, a.clone(), false, author.now);
+    let request = author.scheduler.next(&author.inventory, author.now).unwrap();
+    author.scheduler.hint(key("a"));
+    author.scheduler.on_result(&mut author.inventory, request, ScanResult::Put(put(&a)), (author.now, author.now));
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), None, "the entry is not durable yet");
+    let catalog = author.scheduler.take().unwrap();
+    author.scheduler.on_committed(&mut author.inventory, catalog.entries());
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
+    // A failed HEAD is retried.
     let failed = ScanResult::Failed("no answer".into());
-    author.census.found(&mut author.inventory, ScanRequest::Glance(key("a")), failed, (author.now, author.now));
+    author.scheduler.on_result(&mut author.inventory, ScanRequest::Glance(key("a")), failed, (author.now, author.now));
     author.now += 10_000;
-    author.census.end_listing(&mut author.inventory, true, author.now);
-    assert_eq!(author.census.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
+    author.scheduler.end_listing(&mut author.inventory, true, author.now);
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
 }
 
 #[test]
-fn names_that_hide_what_is_behind_them_are_told_before_the_mark() {
+fn inaccessible_paths_are_logged_before_complete() {
     let mut author = Author::new(&[], 0);
     let list = |author: &mut Author, hidden: &[&str]| {
         author.inventory.begin_listing();
-        author.census.see(&mut author.inventory, seen("a", 1), false, author.now);
-        hidden.iter().for_each(|name| author.census.hide(&mut author.inventory, name));
-        author.census.end_listing(&mut author.inventory, true, author.now);
+        author.scheduler.see(&mut author.inventory, seen("a", 1), false, author.now);
+        hidden.iter().for_each(|name| author.scheduler.hide(&mut author.inventory, name));
+        author.scheduler.end_listing(&mut author.inventory, true, author.now);
         author.work(healthy(&[seen("a", 1)]))
     };
-    let behind = CatalogEntry::Unread(Unread::hidden("dir", BEHIND).unwrap());
+    let behind = CatalogEntry::Unread(Unread::hidden("dir", REASON_INACCESSIBLE).unwrap());
     assert_eq!(list(&mut author, &["dir"]), [behind, CatalogEntry::Put(put(&seen("a", 1))), CatalogEntry::Complete]);
     assert_eq!(author.inventory.unread(), 0);
-    // Whoever followed from the beginning knows what was there.
+    // After `Complete`, a newly inaccessible path needs no entry.
     assert_eq!(list(&mut author, &["dir", "other"]), []);
     assert_eq!(list(&mut author, &[]), [CatalogEntry::Delete(key("dir/"))]);
 }
 
 #[test]
-fn what_is_behind_a_link_now_counts_as_unread() {
+fn object_hidden_by_a_link_becomes_unreadable() {
     let mut author = Author::new(&[], 0);
-    author.list(&[seen("a", 1), seen("b", 1)], |look| match look {
+    author.list(&[seen("a", 1), seen("b", 1)], |request| match request {
         ScanRequest::Read { seen, .. } => ScanResult::Put(put(seen)),
         _ => ScanResult::Gone,
     });
-    let said = author.list(&[seen("b", 1)], |_| ScanResult::Hidden("a link".to_owned()));
-    assert_eq!(said, [CatalogEntry::Unread(Unread::new(key("a"), 1, "a link"))]);
+    let logged = author.list(&[seen("b", 1)], |_| ScanResult::Hidden("a link".to_owned()));
+    assert_eq!(logged, [CatalogEntry::Unread(Unread::new(key("a"), 1, "a link"))]);
     assert_eq!(author.list(&[seen("b", 1)], |_| ScanResult::Hidden("a link".to_owned())), []);
-    assert_eq!(author.census.unread().collect::<Vec<_>>(), [(&key("a"), "a link")]);
+    assert_eq!(author.scheduler.unread().collect::<Vec<_>>(), [(&key("a"), "a link")]);
 }
 
 #[test]
-fn what_was_read_wrongly_is_said_again_as_it_is() {
+fn rehash_corrects_a_wrong_hash() {
     let mut author = Author::new(&[], 0);
-    let there = [seen("x", 1), seen("y", 1)];
-    let wrong = Put { hash: BlobHash::from_bytes([9; 32]), ..put(&there[0]) };
+    let present = [seen("x", 1), seen("y", 1)];
+    let wrong = Put { hash: BlobHash::from_bytes([9; 32]), ..put(&present[0]) };
     let mistaken = wrong.clone();
-    let said = author.list(&there[..1], move |look| match look {
+    let logged = author.list(&present[..1], move |request| match request {
         ScanRequest::Read { .. } => ScanResult::Put(mistaken.clone()),
-        look => panic!("{look:?}"),
+        request => panic!("{request:?}"),
     });
-    assert_eq!(said, [CatalogEntry::Put(wrong), CatalogEntry::Complete]);
-    assert_eq!(author.list(&there[..1], healthy(&there)), [], "its version is the same");
-    for expected in [vec![CatalogEntry::Put(put(&there[0]))], vec![]] {
-        author.census.doubt(&author.inventory, &there[0].key);
-        assert_eq!(author.work(healthy(&there)), expected);
+    assert_eq!(logged, [CatalogEntry::Put(wrong), CatalogEntry::Complete]);
+    assert_eq!(author.list(&present[..1], healthy(&present)), [], "its version is the same");
+    for expected in [vec![CatalogEntry::Put(put(&present[0]))], vec![]] {
+        author.scheduler.rehash(&author.inventory, &present[0].key);
+        assert_eq!(author.work(healthy(&present)), expected);
     }
-    author.census.doubt(&author.inventory, &there[1].key);
-    assert_eq!(author.work(|look| panic!("nobody was told of it: {look:?}")), []);
+    author.scheduler.rehash(&author.inventory, &present[1].key);
+    assert_eq!(author.work(|request| panic!("request for an unpublished key: {request:?}")), []);
 }
 
 #[test]
-fn a_foreign_object_that_an_app_writes_again_with_the_same_content_is_published() {
+fn foreign_object_rewritten_with_same_content_is_published() {
     let mut author = Author::new(&[], 0);
-    let landed = seen("blob", 1);
+    let replicated = seen("blob", 1);
     let foreign = |_: &ScanRequest| ScanResult::Foreign("e1".to_owned());
-    assert_eq!(author.list(std::slice::from_ref(&landed), foreign), [CatalogEntry::Complete]);
-    assert_eq!(author.list(std::slice::from_ref(&landed), |look| panic!("{look:?} of an unchanged object")), []);
-    let rewritten = ScannedObject { modified: 2, ..landed };
-    let said = author.list(std::slice::from_ref(&rewritten), |_| ScanResult::Put(put(&rewritten)));
-    assert_eq!(said, [CatalogEntry::Put(put(&rewritten))]);
+    assert_eq!(author.list(std::slice::from_ref(&replicated), foreign), [CatalogEntry::Complete]);
+    assert_eq!(
+        author.list(std::slice::from_ref(&replicated), |request| panic!("{request:?} of an unchanged object")),
+        []
+    );
+    let rewritten = ScannedObject { modified: 2, ..replicated };
+    let logged = author.list(std::slice::from_ref(&rewritten), |_| ScanResult::Put(put(&rewritten)));
+    assert_eq!(logged, [CatalogEntry::Put(put(&rewritten))]);
 }

@@ -1,4 +1,4 @@
-//! Takes a folder's `_SUCCESS` out of the log before the changes that replace the folder.
+//! Logs the delete of a folder's `_SUCCESS` before the changes that replace the folder.
 //!
 //! A job may delete a folder and write it again between two listings, and changes are detected in any order. So a change below
 //! a logged marker waits for a request for that marker that starts after the change was seen. If the marker is gone or was
@@ -84,13 +84,13 @@ impl ScanScheduler {
     }
 
     /// A request for this key has ended.
-    pub(super) fn end_check(&mut self, inventory: &Inventory, key: &ObjectKey, found: &ScanResult) {
+    pub(super) fn end_check(&mut self, inventory: &Inventory, key: &ObjectKey, result: &ScanResult) {
         let Some(waiting) = self.withdrawals.waiting.get_mut(key) else { return };
         let is_logged = |size, modified, etag: &str| {
             let known = inventory.get(key).filter(|known| known.is_version_at_any_time(size, etag));
-            known.is_some_and(|known| known.modified() == modified || self.odd.has(key))
+            known.is_some_and(|known| known.modified() == modified || self.mismatches.has(key))
         };
-        let stands = match found {
+        let is_unchanged = match result {
             ScanResult::Put(put) => is_logged(put.size, put.modified, &put.etag),
             ScanResult::There(seen) | ScanResult::Described(seen, _) | ScanResult::Changed(Some(seen)) => {
                 is_logged(seen.size, seen.modified, &seen.etag)
@@ -99,7 +99,7 @@ impl ScanScheduler {
             // A marker that cannot be requested must not stop its folder.
             ScanResult::Hidden(_) | ScanResult::Failed(_) => true,
         };
-        if !stands || inventory.get(key).is_none() {
+        if !is_unchanged || inventory.get(key).is_none() {
             return self.withdraw(inventory, key);
         }
         let entries = waiting.entries.drain(..std::mem::take(&mut waiting.covered)).collect();

@@ -3,9 +3,9 @@
 use super::*;
 use crate::objects::markers::CommitMarkers;
 
-fn author(remembered: &[CatalogEntry]) -> Author {
-    let mut author = Author::new(remembered, 0);
-    author.census.set_markers(CommitMarkers::standard());
+fn author(previous: &[CatalogEntry]) -> Author {
+    let mut author = Author::new(previous, 0);
+    author.scheduler.set_markers(CommitMarkers::standard());
     author
 }
 
@@ -16,16 +16,16 @@ fn names(entries: &[CatalogEntry]) -> Vec<&str> {
 impl Author {
     /// Runs the listing that held markers need, and returns its prefix.
     fn list_table(&mut self, objects: &[ScannedObject]) -> String {
-        let prefix = self.census.begin_table_listing(&self.inventory).unwrap();
+        let prefix = self.scheduler.begin_table_listing(&self.inventory).unwrap();
         for seen in objects.iter().filter(|seen| seen.key.as_str().starts_with(&prefix)) {
-            self.census.see_in_table(&mut self.inventory, seen.clone(), self.now);
+            self.scheduler.see_in_table(&mut self.inventory, seen.clone(), self.now);
         }
-        self.census.end_table_listing();
+        self.scheduler.end_table_listing();
         prefix
     }
 
     fn notify(&mut self, name: &str, objects: &[ScannedObject]) -> Vec<CatalogEntry> {
-        self.census.hint(key(name));
+        self.scheduler.hint(key(name));
         self.work(healthy(objects))
     }
 }
@@ -34,12 +34,15 @@ impl Author {
 fn a_marker_follows_data_that_the_listing_had_passed() {
     let objects = [seen("t/_SUCCESS", 2), seen("t/a", 1)];
     // In a new epoch the marker needs no read.
-    for remembered in [vec![], vec![CatalogEntry::Put(put(&objects[0]))]] {
-        let mut author = author(&remembered);
+    for previous in [vec![], vec![CatalogEntry::Put(put(&objects[0]))]] {
+        let mut author = author(&previous);
         assert_eq!(author.list(&objects[..1], healthy(&objects)), []);
         assert_eq!(author.list_table(&objects), "t/");
         assert_eq!(names(&author.work(healthy(&objects))), ["t/a", "t/_SUCCESS", "complete"]);
-        assert_eq!((author.census.pending(), author.census.begin_table_listing(&author.inventory)), (Some(0), None));
+        assert_eq!(
+            (author.scheduler.pending(), author.scheduler.begin_table_listing(&author.inventory)),
+            (Some(0), None)
+        );
     }
 }
 
@@ -55,8 +58,8 @@ fn commits_are_logged_in_order_whatever_is_notified_first_and_new_ones_starve_no
     assert_eq!(names(&author.work(healthy(&objects))), ["t/a"]);
     objects.push(commit(3));
     author.list_table(&objects);
-    let said = author.work(healthy(&objects));
-    assert_eq!(names(&said), ["t/_delta_log/1.json", "t/_delta_log/2.json", "t/_delta_log/_last_checkpoint"]);
+    let logged = author.work(healthy(&objects));
+    assert_eq!(names(&logged), ["t/_delta_log/1.json", "t/_delta_log/2.json", "t/_delta_log/_last_checkpoint"]);
 }
 
 #[test]
@@ -65,12 +68,12 @@ fn slow_data_holds_only_the_markers_above_it_and_an_older_version_does_not_count
     let mut author = author(&[]);
     author.list(&[], healthy(&[]));
     let old = seen("t/p/a", 1);
-    author.census.see(&mut author.inventory, old.clone(), false, author.now);
-    let slow = author.census.next(&author.inventory, author.now).unwrap();
+    author.scheduler.see(&mut author.inventory, old.clone(), false, author.now);
+    let slow = author.scheduler.next(&author.inventory, author.now).unwrap();
     assert_eq!(author.list(&objects, healthy(&objects)), []);
     assert_eq!(author.list_table(&objects), "");
     assert_eq!(names(&author.work(healthy(&objects))), ["u/_SUCCESS"]);
-    author.census.found(&mut author.inventory, slow, ScanResult::Put(put(&old)), (0, author.now));
+    author.scheduler.on_result(&mut author.inventory, slow, ScanResult::Put(put(&old)), (0, author.now));
     assert_eq!(author.work(healthy(&objects)), [CatalogEntry::Put(put(&old))]);
     assert_eq!(names(&author.work(healthy(&objects))), ["t/p/a", "t/p/_SUCCESS", "t/_SUCCESS"]);
 }
@@ -78,18 +81,18 @@ fn slow_data_holds_only_the_markers_above_it_and_an_older_version_does_not_count
 #[test]
 fn a_marker_follows_the_entry_of_data_that_cannot_be_read() {
     let objects = [seen("t/_SUCCESS", 2), seen("t/a", 1)];
-    let look = |look: &ScanRequest| match look.key().as_str() {
+    let respond = |request: &ScanRequest| match request.key().as_str() {
         "t/a" => ScanResult::Failed("archived".into()),
-        _ => healthy(&objects)(look),
+        _ => healthy(&objects)(request),
     };
     let mut author = author(&[]);
-    author.list(&objects, look);
+    author.list(&objects, respond);
     author.list_table(&objects);
-    assert_eq!(author.work(look), []);
+    assert_eq!(author.work(respond), []);
     author.now += 10_000;
-    let said = author.list(&objects, look);
-    assert_eq!(names(&said), ["t/a", "t/_SUCCESS", "complete"]);
-    assert!(matches!(said[0], CatalogEntry::Unread(_)));
+    let logged = author.list(&objects, respond);
+    assert_eq!(names(&logged), ["t/a", "t/_SUCCESS", "complete"]);
+    assert!(matches!(logged[0], CatalogEntry::Unread(_)));
 }
 
 /// An author that has logged these objects.
@@ -108,12 +111,15 @@ fn a_replaced_folder_loses_its_marker_first_and_gets_it_last_whatever_is_notifie
     let new = [&new[..], &old[3..]].concat();
     for notified in ["t/new", "t/_SUCCESS"] {
         let mut author = author_of(&old);
-        let mut said = author.notify(notified, &new);
+        let mut logged = author.notify(notified, &new);
         author.list_table(&new);
-        said.extend(author.work(healthy(&new)));
-        assert_eq!(names(&said), ["t/_SUCCESS", "t/new", "t/old", "t/_SUCCESS"]);
-        assert_eq!([&said[0], &said[3]], [&CatalogEntry::Delete(key("t/_SUCCESS")), &CatalogEntry::Put(put(&new[0]))]);
-        assert_eq!((author.list(&new, healthy(&new)), author.census.pending()), (vec![], Some(0)));
+        logged.extend(author.work(healthy(&new)));
+        assert_eq!(names(&logged), ["t/_SUCCESS", "t/new", "t/old", "t/_SUCCESS"]);
+        assert_eq!(
+            [&logged[0], &logged[3]],
+            [&CatalogEntry::Delete(key("t/_SUCCESS")), &CatalogEntry::Put(put(&new[0]))]
+        );
+        assert_eq!((author.list(&new, healthy(&new)), author.scheduler.pending()), (vec![], Some(0)));
     }
 }
 
@@ -122,8 +128,8 @@ fn a_withdrawn_marker_returns_after_a_restart() {
     let new = [seen("t/_SUCCESS", 4), seen("t/new", 3)];
     let mut author = author_of(&[seen("t/_SUCCESS", 2)]);
     assert_eq!(names(&author.notify("t/new", &new)), ["t/_SUCCESS", "t/new"]);
-    author.census = ScanScheduler::new(Inventory::new(), true, 0);
-    author.census.set_markers(CommitMarkers::standard());
+    author.scheduler = ScanScheduler::new(Inventory::new(), true, 0);
+    author.scheduler.set_markers(CommitMarkers::standard());
     author.list(&new, healthy(&new));
     author.list_table(&new);
     assert_eq!(author.work(healthy(&new)), [CatalogEntry::Put(put(&new[0]))]);
