@@ -1,9 +1,12 @@
 //! The method names of earlier releases, for the types in [`crate::objects`].
 
+use std::time::Duration;
+
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
 use crate::objects::publisher::inventory::Inventory;
 use crate::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler};
+use crate::objects::subscriber::concurrency::ConcurrencyLimit;
 
 impl Inventory {
     #[deprecated(note = "use `has_put`")]
@@ -36,5 +39,17 @@ impl ScanScheduler {
     #[deprecated(note = "use `on_committed`")]
     pub fn said(&mut self, inventory: &mut Inventory, entries: &[CatalogEntry]) -> bool {
         self.on_committed(inventory, entries)
+    }
+}
+
+impl ConcurrencyLimit {
+    #[deprecated(note = "use `limit`")]
+    pub fn most(&self) -> usize {
+        self.limit()
+    }
+
+    #[deprecated(note = "use `on_stored`")]
+    pub fn landed(&mut self, round_trip: Duration, now: Duration) {
+        self.on_stored(round_trip, now);
     }
 }

@@ -1,51 +1,50 @@
-//! How many objects are worth having under way at once.
+//! An adaptive limit on concurrent object transfers.
 //!
-//! A small object is asked for and takes a trip there and back, however fast the link is. With a fixed number at once a long
-//! way would carry that many a trip and stand idle else. So there are twice as many under way as have landed in the last
-//! trip: their number doubles with each trip until more of them bring nothing more, because the link, the author or the local
-//! bucket does not do more. Where the trip is short, or little arrives, it stays at the least.
+//! A small object takes one round trip at any bandwidth, so a fixed limit would leave a high-latency link idle. The
+//! limit is twice the number of objects stored in the last RTT. It doubles each RTT until the link, the author or the
+//! destination is saturated. With a low RTT or little traffic, it stays at the minimum.
 
 use std::time::Duration;
 
-/// Objects that may always be under way.
+/// The initial and minimum limit.
 pub const LEAST: usize = 64;
-/// Most of them, however long the way is.
+/// The maximum limit.
 pub const MOST: usize = 384;
-/// The shortest time that is counted over: what lands in less says nothing about a rate.
-const STEP: Duration = Duration::from_millis(50);
+/// The shortest interval that gives a meaningful rate.
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// For one subscription.
+/// The limit on one subscription's transfers in flight.
 #[derive(Clone, Copy, Debug)]
 pub struct ConcurrencyLimit {
-    most: usize,
-    /// Since when objects are counted, and how many have landed.
-    counted: (Duration, u32),
+    limit: usize,
+    /// The start of the current interval, and the objects stored since.
+    sample: (Duration, u32),
 }
 
 impl Default for ConcurrencyLimit {
     fn default() -> Self {
-        Self { most: LEAST, counted: (Duration::ZERO, 0) }
+        Self { limit: LEAST, sample: (Duration::ZERO, 0) }
     }
 }
 
 impl ConcurrencyLimit {
-    /// How many objects may be under way now, from [`LEAST`] to [`MOST`].
-    pub fn most(&self) -> usize {
-        self.most
+    /// The current limit, from [`LEAST`] to [`MOST`].
+    pub fn limit(&self) -> usize {
+        self.limit
     }
 
-    /// A small object has landed, `now` by any clock that does not go back. It came from where the trip there and back takes so
-    /// long.
-    pub fn landed(&mut self, round_trip: Duration, now: Duration) {
-        let (since, landed) = (self.counted.0, self.counted.1.saturating_add(1));
+    /// Records that a small object was stored. `round_trip` is the RTT to its provider, and `now` is from any monotonic
+    /// clock.
+    pub fn on_stored(&mut self, round_trip: Duration, now: Duration) {
+        let (since, stored) = (self.sample.0, self.sample.1.saturating_add(1));
         let elapsed = now.saturating_sub(since);
-        if elapsed < round_trip.max(STEP) {
-            self.counted.1 = landed;
+        if elapsed < round_trip.max(MIN_SAMPLE_INTERVAL) {
+            self.sample.1 = stored;
             return;
         }
-        let in_a_trip = f64::from(landed) * round_trip.as_secs_f64() / elapsed.as_secs_f64();
-        self.most = ((2.0 * in_a_trip) as usize).clamp(LEAST, MOST);
-        self.counted = (now, 0);
+        let per_rtt = f64::from(stored) * round_trip.as_secs_f64() / elapsed.as_secs_f64();
+        self.limit = ((2.0 * per_rtt) as usize).clamp(LEAST, MOST);
+        self.sample = (now, 0);
     }
 }
 
@@ -55,44 +54,45 @@ mod tests {
 
     use super::*;
 
-    /// Has objects land for some seconds: each so long after it was asked for, and no more in a second than may be.
-    fn run(round_trip: u64, at_most: u64, seconds: u64) -> (ConcurrencyLimit, u64) {
-        let (mut depth, mut under_way, mut all) = (ConcurrencyLimit::default(), VecDeque::new(), 0);
-        let mut room = 0;
+    /// Simulates transfers that take `round_trip` ms each, at up to `max_rate` per second. Also returns how many
+    /// finished.
+    fn run(round_trip: u64, max_rate: u64, seconds: u64) -> (ConcurrencyLimit, u64) {
+        let (mut concurrency, mut in_flight, mut total) = (ConcurrencyLimit::default(), VecDeque::new(), 0);
+        let mut tokens = 0;
         for now in 1_000_000..1_000_000 + seconds * 1000 {
-            room = (room + at_most).min(1000 * at_most.div_ceil(1000));
-            while room >= 1000 && under_way.front().is_some_and(|due| *due <= now) {
-                under_way.pop_front();
-                (room, all) = (room - 1000, all + 1);
-                depth.landed(Duration::from_millis(round_trip), Duration::from_millis(now));
+            tokens = (tokens + max_rate).min(1000 * max_rate.div_ceil(1000));
+            while tokens >= 1000 && in_flight.front().is_some_and(|due| *due <= now) {
+                in_flight.pop_front();
+                (tokens, total) = (tokens - 1000, total + 1);
+                concurrency.on_stored(Duration::from_millis(round_trip), Duration::from_millis(now));
             }
-            while under_way.len() < depth.most() {
-                under_way.push_back(now + round_trip);
+            while in_flight.len() < concurrency.limit() {
+                in_flight.push_back(now + round_trip);
             }
         }
-        (depth, all)
+        (concurrency, total)
     }
 
     #[test]
-    fn a_long_way_has_as_many_under_way_as_it_needs() {
-        // 64 at once would be 320 a second.
-        let (depth, landed) = run(200, 1000, 10);
-        assert!(landed > 8000, "{landed} of 10,000 have landed, with up to {} at once", depth.most());
-        assert_eq!(run(600, 100_000, 10).0.most(), MOST);
+    fn high_rtt_raises_the_limit() {
+        // A fixed limit of 64 would allow 320 per second.
+        let (concurrency, stored) = run(200, 1000, 10);
+        assert!(stored > 8000, "stored {stored} of 10,000 with a limit of {}", concurrency.limit());
+        assert_eq!(run(600, 100_000, 10).0.limit(), MOST);
     }
 
     #[test]
-    fn a_short_way_and_a_thin_one_have_the_least() {
-        for (round_trip, at_most) in [(0, 5000), (1, 5000), (10, 2000), (600, 20)] {
-            assert_eq!(run(round_trip, at_most, 10).0.most(), LEAST, "{round_trip} ms, {at_most} a second");
+    fn low_rtt_or_low_rate_keeps_the_minimum() {
+        for (round_trip, max_rate) in [(0, 5000), (1, 5000), (10, 2000), (600, 20)] {
+            assert_eq!(run(round_trip, max_rate, 10).0.limit(), LEAST, "{round_trip} ms, {max_rate} a second");
         }
     }
 
     #[test]
-    fn after_a_pause_it_begins_again() {
-        let mut depth = run(200, 2000, 10).0;
-        assert!(depth.most() > LEAST);
-        depth.landed(Duration::from_millis(200), Duration::from_secs(2000));
-        assert_eq!(depth.most(), LEAST);
+    fn idle_period_resets_the_limit() {
+        let mut concurrency = run(200, 2000, 10).0;
+        assert!(concurrency.limit() > LEAST);
+        concurrency.on_stored(Duration::from_millis(200), Duration::from_secs(2000));
+        assert_eq!(concurrency.limit(), LEAST);
     }
 }
