@@ -1,4 +1,4 @@
-//! The author: a bucket, its listings, and the logs that come of them.
+//! The model of an author: its bucket, listings and catalogs.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use rhio_core::objects::publisher::inventory::{Ended, Inventory, Observed};
 
 use crate::random::Random;
 
-/// Few enough keys that histories cross, and enough for the brake on deletes.
+/// Few enough keys for changes to collide, and enough to trigger the mass delete guard.
 const KEYS: u64 = 24;
-/// Always there, so that the bucket is never really empty.
+/// Never deleted, so that the bucket is never really empty.
 const ANCHOR: &str = "anchor";
 
 /// An object in the author's bucket.
@@ -20,7 +20,7 @@ pub struct Object {
     pub content: u8,
     pub kind: u8,
     modified: u64,
-    /// This node landed it from elsewhere.
+    /// Replicated from a peer.
     foreign: bool,
 }
 
@@ -39,9 +39,9 @@ impl Object {
     }
 }
 
-/// What the contents and kinds of the model are in a catalog.
+/// The hash and attributes for a model object's content and kind.
 pub fn identity(content: u8, kind: u8) -> (BlobHash, Attributes) {
-    // All hashes begin alike, so that an index by their beginning must tell them apart.
+    // All hashes share a prefix, to exercise collisions in the hash index.
     let hash = BlobHash::from_bytes(std::array::from_fn(|at| if at < 8 { 0 } else { content }));
     (hash, Attributes::keep([("content-type".to_owned(), kind.to_string())]))
 }
@@ -81,21 +81,21 @@ impl Author {
             author.change(random);
         }
         author.list(random, false);
-        author.seal(CatalogEntry::Complete);
+        author.append(CatalogEntry::Complete);
         author
     }
 
-    /// What the last log says in the end.
-    pub fn said(&self) -> BTreeMap<ObjectKey, Put> {
-        let mut said = BTreeMap::new();
+    /// The live objects of the latest epoch.
+    pub fn live_objects(&self) -> BTreeMap<ObjectKey, Put> {
+        let mut logged = BTreeMap::new();
         for entry in &self.logs[self.logs.len() - 1].entries {
             match entry {
-                CatalogEntry::Put(put) => drop(said.insert(put.key.clone(), put.clone())),
-                CatalogEntry::Delete(key) => drop(said.remove(key)),
+                CatalogEntry::Put(put) => drop(logged.insert(put.key.clone(), put.clone())),
+                CatalogEntry::Delete(key) => drop(logged.remove(key)),
                 CatalogEntry::Complete | CatalogEntry::Unread(_) => {}
             }
         }
-        said
+        logged
     }
 
     pub fn step(&mut self, random: &mut Random) {
@@ -111,14 +111,14 @@ impl Author {
         }
     }
 
-    /// Lists until the log says what is there.
-    pub fn settle(&mut self, random: &mut Random) {
+    /// Lists until the catalog matches the bucket, and asserts that it does.
+    pub fn converge(&mut self, random: &mut Random) {
         for _ in 0..3 {
             self.list(random, false);
         }
         let ours = self.bucket.iter().filter(|(_, object)| !object.foreign);
         let ours: BTreeMap<_, _> = ours.map(|(key, object)| (key.clone(), object.put(key))).collect();
-        assert_eq!(self.said(), ours, "the log and the bucket differ");
+        assert_eq!(self.live_objects(), ours, "the log and the bucket differ");
         assert_eq!(self.inventory.len(), ours.len());
         assert_eq!(self.inventory.bytes(), ours.values().map(|put| put.size).sum::<u64>());
         for put in ours.values() {
@@ -144,50 +144,50 @@ impl Author {
         }
     }
 
-    /// Most objects go at once.
+    /// Sometimes deletes most objects at once.
     fn clear(&mut self, random: &mut Random) {
         if random.one_in(3) {
             self.bucket.retain(|key, _| key.as_str() == ANCHOR || random.one_in(8));
         }
     }
 
-    fn seal(&mut self, entry: CatalogEntry) {
+    fn append(&mut self, entry: CatalogEntry) {
         if let CatalogEntry::Delete(key) = &entry {
-            let there = self.bucket.get(key);
-            assert!(there.is_none_or(|object| object.foreign), "{key} is deleted and there");
+            let existing = self.bucket.get(key);
+            assert!(existing.is_none_or(|object| object.foreign), "logged a delete of {key}, which exists");
         }
         let last = self.logs.len() - 1;
         self.logs[last].entries.push(entry.clone());
         self.inventory.apply(&entry);
     }
 
-    /// An object is read and published, unless it has gone or turns out to be from elsewhere.
+    /// Publishes an object, unless it is deleted or foreign.
     fn publish(&mut self, key: &ObjectKey) {
         match self.bucket.get(key) {
             Some(object) if object.foreign => self.inventory.exclude(key, &object.etag()),
             Some(object) => {
                 let put = object.put(key);
-                self.seal(CatalogEntry::Put(put));
+                self.append(CatalogEntry::Put(put));
             }
             None => {}
         }
     }
 
-    /// An object is written and published by this node, whatever listing may run.
+    /// Writes and publishes an object, independently of any listing.
     fn import(&mut self, random: &mut Random) {
         let key = random_key(random);
         self.put(key.clone(), random.below(4) as u8, false);
         self.publish(&key);
     }
 
-    /// Takes a page's worth of what is there now.
+    /// Processes one page of a listing.
     fn observe(&mut self, keys: &[ObjectKey]) {
         for key in keys {
             let Some(object) = self.bucket.get(key).cloned() else { continue };
             let current = self.inventory.is_current(key, object.size(), object.modified, &object.etag());
             match self.inventory.observe(key, object.size(), object.modified, &object.etag()) {
                 Observed::New | Observed::Changed => self.publish(key),
-                Observed::BecameForeign => self.seal(CatalogEntry::Delete(key.clone())),
+                Observed::BecameForeign => self.append(CatalogEntry::Delete(key.clone())),
                 Observed::Same => assert!(current && !object.foreign),
                 Observed::Foreign => assert!(object.foreign),
             }
@@ -195,7 +195,7 @@ impl Author {
     }
 
     fn pages(&self, random: &mut Random) -> Vec<ObjectKey> {
-        // Keys that are not there yet have their place, too.
+        // Include keys that may be created during the listing.
         let mut keys: Vec<_> = (0..KEYS).map(key).chain(self.bucket.keys().cloned()).collect();
         keys.sort();
         keys.dedup();
@@ -212,11 +212,11 @@ impl Author {
                 if random.one_in(2) { self.change(random) } else { self.import(random) }
             }
         }
-        let Ended::Gone(gone) = self.inventory.end_listing(true) else { panic!("a listing that was complete") };
+        let Ended::Gone(gone) = self.inventory.end_listing(true) else { panic!("expected a complete listing") };
         for key in gone {
-            // It may be back by now.
+            // The object may have been recreated.
             if self.bucket.get(&key).is_none_or(|object| object.foreign) {
-                self.seal(CatalogEntry::Delete(key));
+                self.append(CatalogEntry::Delete(key));
             }
         }
     }
@@ -229,7 +229,7 @@ impl Author {
         assert_eq!(self.inventory.end_listing(false), Ended::Incomplete);
     }
 
-    /// The server answers as if there were nothing.
+    /// The server wrongly returns an empty listing.
     fn empty_listing(&mut self) {
         self.inventory.begin_listing();
         let known = self.inventory.len();
@@ -242,28 +242,28 @@ impl Author {
         while let Some(slot) = from {
             let (puts, next) = self.inventory.page(slot, 3);
             for put in puts {
-                self.seal(put);
+                self.append(put);
             }
             from = next;
             if random.one_in(3) {
                 self.import(random);
             }
             if random.one_in(30) {
-                // What the new log says by now counts, and the rest comes again.
+                // The entries logged so far remain, and the snapshot restarts.
                 self.crash();
                 from = Some(0);
             }
         }
-        self.seal(CatalogEntry::Complete);
+        self.append(CatalogEntry::Complete);
         let last = self.logs.len() - 1;
         let mut again = Inventory::new();
         self.logs[last].entries.iter().for_each(|entry| again.apply(entry));
         let sorted = |inventory: &Inventory| {
-            let mut said: Vec<_> = inventory.snapshot().collect();
-            said.sort_by_key(|entry| if let CatalogEntry::Put(put) = entry { Some(put.key.clone()) } else { None });
-            said
+            let mut logged: Vec<_> = inventory.snapshot().collect();
+            logged.sort_by_key(|entry| if let CatalogEntry::Put(put) = entry { Some(put.key.clone()) } else { None });
+            logged
         };
-        assert_eq!(sorted(&again), sorted(&self.inventory), "a log that does not stand alone");
+        assert_eq!(sorted(&again), sorted(&self.inventory), "the new epoch is not self-contained");
     }
 
     fn crash(&mut self) {

@@ -1,7 +1,7 @@
-//! Both machines of a bucket together, through random histories: an author whose bucket changes while it is listed, and
-//! a subscriber whose tasks fail, come late, and are cut off by crashes and power cuts.
+//! A randomized model test of `Inventory` and `TransferPlan`. The author's bucket changes during listings. The
+//! subscriber's tasks fail, finish late, and are interrupted by crashes and power cuts.
 //!
-//! `RHIO_BUCKETS_SEED=<n>` plays only that one; `RHIO_BUCKETS_SEEDS=<count>` plays so many.
+//! `RHIO_BUCKETS_SEED=<n>` runs one seed; `RHIO_BUCKETS_SEEDS=<count>` sets the number of seeds.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,10 +28,10 @@ const SEEDS: u64 = 4000;
 const STEPS: u64 = 120;
 
 fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
 }
 
-fn play(seed: u64) -> Count {
+fn run_seed(seed: u64) -> Count {
     let mut random = Random::new(seed);
     let deletes = if random.one_in(2) { Deletes::Keep } else { Deletes::Follow };
     let mut author = Author::new(&mut random);
@@ -44,7 +44,7 @@ fn play(seed: u64) -> Count {
             subscriber.step(&mut random, &author);
         }
     }
-    author.settle(&mut random);
+    author.converge(&mut random);
     subscriber.finish(&mut random, &author);
     Count { tasks: subscriber.tasks, crashes: subscriber.crashes + author.crashes, epochs: author.logs.len() as u64 }
 }
@@ -57,26 +57,26 @@ struct Count {
 }
 
 #[test]
-fn every_history_ends_with_the_same_objects_on_both_sides() {
+fn random_histories_converge() {
     if let Some(seed) = number("RHIO_BUCKETS_SEED") {
-        println!("{:?}", play(seed));
+        println!("{:?}", run_seed(seed));
         return;
     }
     let mut sum = Count::default();
     for seed in 0..number("RHIO_BUCKETS_SEEDS").unwrap_or(SEEDS) {
-        match catch_unwind(AssertUnwindSafe(|| play(seed))) {
+        match catch_unwind(AssertUnwindSafe(|| run_seed(seed))) {
             Ok(count) => {
                 sum.tasks += count.tasks;
                 sum.crashes += count.crashes;
                 sum.epochs += count.epochs;
             }
             Err(panic) => {
-                eprintln!("RHIO_BUCKETS_SEED={seed} plays this again");
+                eprintln!("reproduce with RHIO_BUCKETS_SEED={seed}");
                 resume_unwind(panic);
             }
         }
     }
     println!("{sum:?}");
-    // A model in which nothing happens would find nothing.
+    // Guard against a model that exercises nothing.
     assert!(sum.tasks > 10_000 && sum.crashes > 1_000 && sum.epochs > 5_000 || number("RHIO_BUCKETS_SEEDS").is_some());
 }

@@ -1,4 +1,4 @@
-//! The same numbers for the same seed.
+//! A seeded, deterministic random number generator.
 
 pub struct Random(u64);
 

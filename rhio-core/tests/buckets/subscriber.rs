@@ -1,4 +1,4 @@
-//! The subscriber: what it has stored, a bucket that takes and refuses, and the checks on every task.
+//! The model of a subscriber: its durable state, an unreliable destination, and the invariants of each task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ enum Object {
     Theirs,
 }
 
-/// What is stored of an epoch.
+/// One epoch's durable log and checkpoint.
 #[derive(Debug, Default)]
 struct Stored {
     epoch: usize,
@@ -27,37 +27,37 @@ struct Stored {
     progress: Bytes,
 }
 
-/// A task that is out.
+/// A task in flight.
 #[derive(Debug)]
 struct Flight {
     task: Task,
     epoch: usize,
 }
 
-/// Where an entry is in the author's history.
-type Place = (usize, u64);
+/// An entry's epoch and index.
+type Position = (usize, u64);
 
 pub struct Subscriber {
     pub tasks: u64,
     pub crashes: u64,
     deletes: Deletes,
-    landing: TransferPlan,
+    plan: TransferPlan,
     stored: Vec<Stored>,
-    /// What the landing has received of the current epoch.
+    /// The current epoch's entries that the plan has received.
     received: Vec<CatalogEntry>,
-    /// What was durably settled of it at the last crash.
+    /// The checkpoint that was restored after the last crash.
     settled: Progress,
     flights: Vec<Flight>,
     bucket: BTreeMap<ObjectKey, Object>,
-    /// The last place whose effect a key has seen.
-    effects: BTreeMap<ObjectKey, Place>,
-    /// Keys whose content is beyond doubt, as long as no task is about them.
+    /// The position of the last entry that was applied to each key.
+    effects: BTreeMap<ObjectKey, Position>,
+    /// Keys whose stored version the plan must know, until their next task.
     certain: BTreeMap<ObjectKey, Put>,
-    /// Keys of ours that somebody else wrote.
+    /// Copies that another writer has overwritten or deleted.
     tampered: BTreeSet<ObjectKey>,
-    /// Keys that a power cut made the node forget, with the entry that it has lost and not received again. If the author
-    /// begins a new epoch before, nothing tells what is there.
-    orphans: BTreeMap<ObjectKey, Place>,
+    /// Keys whose entry was lost in a power cut and not received again, with that entry's position. If the author
+    /// starts a new epoch first, their state stays unknown.
+    orphans: BTreeMap<ObjectKey, Position>,
     power_cuts: u64,
     now: u64,
 }
@@ -76,7 +76,7 @@ impl Subscriber {
             tasks: 0,
             crashes: 0,
             deletes,
-            landing: TransferPlan::new(deletes),
+            plan: TransferPlan::new(deletes),
             stored: vec![fresh(0)],
             received: Vec::new(),
             settled: Progress::default(),
@@ -100,9 +100,9 @@ impl Subscriber {
             24..=25 => self.store(),
             26 => self.tamper(random),
             27 => self.now += random.below(400_000),
-            28 if random.one_in(4) => self.compare_with_bucket(),
+            28 if random.one_in(4) => self.resync(),
             28 => self.confirm(random),
-            29..=30 => self.succeed(author),
+            29..=30 => self.next_epoch(author),
             _ => self.crash(random),
         }
     }
@@ -111,7 +111,7 @@ impl Subscriber {
         self.stored.last_mut().unwrap()
     }
 
-    /// Some more of the log arrives.
+    /// Receives a random number of further entries.
     fn pull(&mut self, random: &mut Random, author: &Author) {
         let epoch = self.current().epoch;
         let from = self.received.len();
@@ -119,21 +119,21 @@ impl Subscriber {
         let new = &all[..all.len().min(random.below(12) as usize)];
         self.current().log.extend_from_slice(new);
         for entry in new {
-            // With deletes: keep, what is deleted is no longer ours.
+            // With `Deletes::Keep`, a deleted key is no longer tracked.
             match (self.deletes, entry) {
                 (Deletes::Keep, CatalogEntry::Delete(key)) => drop(self.certain.remove(key)),
                 (Deletes::Keep, CatalogEntry::Complete) => {
-                    let said: BTreeSet<_> = self.received.iter().filter_map(CatalogEntry::key).collect();
-                    self.certain.retain(|key, _| said.contains(key));
+                    let logged: BTreeSet<_> = self.received.iter().filter_map(CatalogEntry::key).collect();
+                    self.certain.retain(|key, _| logged.contains(key));
                 }
                 _ => {}
             }
-            let place = (epoch, self.received.len() as u64);
-            self.orphans.retain(|_, lost| *lost != place);
+            let position = (epoch, self.received.len() as u64);
+            self.orphans.retain(|_, lost| *lost != position);
             self.received.push(entry.clone());
         }
-        self.landing.receive(from as u64, new, self.now);
-        // After a restart, what the log says may have been under way before.
+        self.plan.receive(from as u64, new, self.now);
+        // After a restart, any entry may already have had a task in flight.
         if self.crashes > 0 {
             for entry in new {
                 match entry {
@@ -143,20 +143,20 @@ impl Subscriber {
                 }
             }
         }
-        if !self.landing.needs_older() {
+        if !self.plan.needs_older() {
             self.stored.drain(..self.stored.len() - 1);
-            // What the bookkeeping of older epochs was for must be settled in a stored progress, too.
+            // Dropping older epochs requires a checkpoint that no longer depends on them.
             self.store();
         }
     }
 
     fn store(&mut self) {
-        let progress = self.landing.progress().encode();
-        assert_eq!(Progress::decode(progress.clone()).as_ref(), Ok(self.landing.progress()));
+        let progress = self.plan.progress().encode();
+        assert_eq!(Progress::decode(progress.clone()).as_ref(), Ok(self.plan.progress()));
         self.current().progress = progress;
     }
 
-    fn succeed(&mut self, author: &Author) {
+    fn next_epoch(&mut self, author: &Author) {
         let epoch = self.current().epoch + 1;
         if epoch == author.logs.len() {
             return;
@@ -165,26 +165,26 @@ impl Subscriber {
         self.stored.push(fresh(epoch));
         self.received.clear();
         self.settled = Progress::default();
-        let old = std::mem::replace(&mut self.landing, TransferPlan::new(self.deletes));
-        self.landing = TransferPlan::succeed(old);
+        let old = std::mem::replace(&mut self.plan, TransferPlan::new(self.deletes));
+        self.plan = TransferPlan::next_epoch(old);
     }
 
     fn confirm(&mut self, random: &mut Random) {
         if random.one_in(2) {
-            self.landing.confirm_deletes();
+            self.plan.confirm_deletes();
         }
     }
 
-    /// Somebody asks for everything that is lacking.
-    fn compare_with_bucket(&mut self) {
-        self.landing.begin_check();
+    /// Compares the plan with the destination.
+    fn resync(&mut self) {
+        self.plan.begin_check();
         for (key, object) in &self.bucket {
-            // What somebody else has put there has another size.
+            // Another writer's object has a different size.
             let size = if let Object::Ours(hash, _) = object { u64::from(hash.as_bytes()[8]) } else { u64::MAX };
-            self.landing.see(key, size, "");
+            self.plan.see(key, size, "");
         }
-        self.landing.end_check();
-        let progress = self.landing.progress();
+        self.plan.end_check();
+        let progress = self.plan.progress();
         let again: Vec<_> = (0..progress.received()).filter(|entry| !progress.contains(*entry)).collect();
         again.into_iter().for_each(|entry| self.settled.remove(entry));
         let bucket = &self.bucket;
@@ -192,10 +192,10 @@ impl Subscriber {
     }
 
     fn take(&mut self) {
-        let held = self.landing.deletes_held().is_some();
-        let due = self.landing.next_due();
-        let Some(task) = self.landing.next(self.now) else {
-            assert!(due.is_none_or(|due| due > self.now), "nothing is done at {} about {due:?}", self.now);
+        let held = self.plan.deletes_held().is_some();
+        let due = self.plan.next_due();
+        let Some(task) = self.plan.next(self.now) else {
+            assert!(due.is_none_or(|due| due > self.now), "no task at {}, but one is due at {due:?}", self.now);
             return;
         };
         assert!(due.is_some_and(|due| due <= self.now), "{task:?} at {}, which is due {due:?}", self.now);
@@ -209,40 +209,40 @@ impl Subscriber {
     fn check(&self, task: &Task, held: bool) {
         let (key, entry) = (task.key(), task.entry());
         assert!(self.flights.iter().all(|flight| flight.task.key() != key), "two tasks for {key}");
-        assert!(self.landing.is_current(key, entry));
+        assert!(self.plan.is_current(key, entry));
         assert!(!self.settled.contains(entry), "{task:?} was settled before the crash");
-        assert!(!self.landing.progress().contains(entry), "{task:?} is settled");
+        assert!(!self.plan.progress().contains(entry), "{task:?} is settled");
         let last = self.received.iter().rposition(|entry| entry.key() == Some(key));
         match task {
             Task::Land { put, before, .. } => {
                 assert_eq!(last, Some(entry as usize), "{task:?} is superseded");
                 assert_eq!(self.received[entry as usize], CatalogEntry::Put(put.clone()));
                 assert_ne!(self.certain.get(key), Some(put), "{task:?} is done already");
-                // The same object, put again.
+                // An identical rewrite.
                 let same = self.certain.get(key).map(identity) == Some(identity(put));
-                assert!(*before == Before::Same || !same, "{task:?} looks no further than it must");
+                assert!(*before == Before::Same || !same, "{task:?} ignores an identical copy");
             }
             Task::Remove { .. } => {
                 assert_eq!(self.deletes, Deletes::Follow);
                 assert!(!held, "{task:?} although deletes are held");
                 match &self.received[entry as usize] {
                     CatalogEntry::Complete => assert_eq!(last, None, "{task:?} is superseded"),
-                    said => assert!(last == Some(entry as usize) && *said == CatalogEntry::Delete(key.clone())),
+                    logged => assert!(last == Some(entry as usize) && *logged == CatalogEntry::Delete(key.clone())),
                 }
             }
         }
     }
 
-    /// What a task does to the bucket.
+    /// Applies a task to the bucket.
     fn apply(&mut self, flight: &Flight) -> Outcome {
         let key = flight.task.key();
-        let there = self.bucket.get(key);
-        if there == Some(&Object::Theirs) {
+        let existing = self.bucket.get(key);
+        if existing == Some(&Object::Theirs) {
             return Outcome::Kept;
         }
-        let place = (flight.epoch, flight.task.entry());
-        let before = self.effects.insert(key.clone(), place);
-        assert!(before.is_none_or(|before| before <= place), "{key} goes back from {before:?} to {place:?}");
+        let position = (flight.epoch, flight.task.entry());
+        let before = self.effects.insert(key.clone(), position);
+        assert!(before.is_none_or(|before| before <= position), "{key} goes back from {before:?} to {position:?}");
         self.orphans.remove(key);
         match &flight.task {
             Task::Land { put, .. } => {
@@ -255,48 +255,48 @@ impl Subscriber {
         Outcome::Done
     }
 
-    /// One of the tasks ends, one way or the other.
+    /// Ends a random task with a random result.
     fn end_one(&mut self, random: &mut Random) {
         if self.flights.is_empty() {
             return;
         }
         let flight = self.flights.swap_remove(random.below(self.flights.len() as u64) as usize);
         let (key, entry) = (flight.task.key().clone(), flight.task.entry());
-        let current = self.landing.is_current(&key, entry);
+        let current = self.plan.is_current(&key, entry);
         match random.below(8) {
-            0 if random.one_in(2) => self.landing.fail(&key, entry, self.now),
+            0 if random.one_in(2) => self.plan.fail(&key, entry, self.now),
             0 => {
                 let why = [Refusal::Full, Refusal::Forbidden, Refusal::Retained][random.below(3) as usize];
-                self.landing.refuse(&key, entry, why, self.now);
+                self.plan.refuse(&key, entry, why, self.now);
             }
             1 => {
-                // Done, and nobody learns it.
+                // The request succeeds, but its response is lost.
                 self.apply(&flight);
-                self.landing.fail(&key, entry, self.now);
+                self.plan.fail(&key, entry, self.now);
             }
-            2 if !current => self.landing.fail(&key, entry, self.now),
-            _ => self.end_well(&flight, current),
+            2 if !current => self.plan.fail(&key, entry, self.now),
+            _ => self.complete(&flight, current),
         }
-        // An end that comes twice.
+        // A duplicate report.
         if random.one_in(8) && self.flights.iter().all(|flight| *flight.task.key() != key) {
-            self.landing.settle(&key, entry, Outcome::Done, self.now);
+            self.plan.settle(&key, entry, Outcome::Done, self.now);
         }
     }
 
-    fn end_well(&mut self, flight: &Flight, current: bool) {
+    fn complete(&mut self, flight: &Flight, current: bool) {
         let outcome = self.apply(flight);
         let key = flight.task.key();
-        self.landing.settle(key, flight.task.entry(), outcome, self.now);
+        self.plan.settle(key, flight.task.entry(), outcome, self.now);
         if let (true, Outcome::Done, Task::Land { put, .. }) = (current, outcome, &flight.task) {
             self.certain.insert(key.clone(), put.clone());
         }
-        if !self.landing.needs_older() && self.stored.len() > 1 {
+        if !self.plan.needs_older() && self.stored.len() > 1 {
             self.store();
             self.stored.drain(..self.stored.len() - 1);
         }
     }
 
-    /// Somebody else writes or deletes an object.
+    /// Another writer creates, overwrites or deletes an object.
     fn tamper(&mut self, random: &mut Random) {
         let key = random_key(random);
         match self.bucket.get(&key) {
@@ -322,21 +322,21 @@ impl Subscriber {
         }
         if random.one_in(4) {
             self.power_cuts += 1;
-            // A power cut: the log loses its end, the progress may be older or not.
+            // A power cut truncates the log. The checkpoint may be behind or ahead of it.
             let epoch = self.current().epoch;
             let log = &mut self.current().log;
             let left = log.len().saturating_sub(random.below(4) as usize);
             let lost = log.split_off(left);
-            // An object that is newer than what the node remembers may become older until the log is received again.
-            self.effects.retain(|_, place| *place < (epoch, left as u64));
-            for (entry, said) in (left as u64..).zip(&lost) {
-                self.orphans.extend(said.key().map(|key| (key.clone(), (epoch, entry))));
+            // An object written for a lost entry may regress until that entry is received again.
+            self.effects.retain(|_, position| *position < (epoch, left as u64));
+            for (entry, logged) in (left as u64..).zip(&lost) {
+                self.orphans.extend(logged.key().map(|key| (key.clone(), (epoch, entry))));
             }
         }
         self.certain.clear();
-        let mut landing: Option<TransferPlan> = None;
+        let mut plan: Option<TransferPlan> = None;
         for stored in &self.stored {
-            let mut next = landing.map_or_else(|| TransferPlan::new(self.deletes), TransferPlan::succeed);
+            let mut next = plan.map_or_else(|| TransferPlan::new(self.deletes), TransferPlan::next_epoch);
             self.settled = Progress::decode(stored.progress.clone()).unwrap();
             next.restore(self.settled.clone());
             for (first, entry) in stored.log.iter().enumerate() {
@@ -344,83 +344,83 @@ impl Subscriber {
             }
             assert_eq!((next.next(u64::MAX), next.next_due()), (None, None));
             next.start();
-            landing = Some(next);
+            plan = Some(next);
         }
-        self.landing = landing.unwrap();
+        self.plan = plan.unwrap();
         self.received = self.current().log.clone();
         self.settled.truncate(self.received.len() as u64);
     }
 
-    /// Everything arrives and nothing fails any more.
+    /// Runs without faults until idle, then checks convergence.
     pub fn finish(&mut self, random: &mut Random, author: &Author) {
         if random.one_in(2) {
             self.bucket.retain(|_, object| *object != Object::Theirs);
         }
-        self.come_to_rest(random, author);
+        self.run_until_idle(random, author);
         if random.one_in(2) {
-            self.compare_with_bucket();
-            self.come_to_rest(random, author);
-            // What was taken away is back, what was written over is a conflict.
+            self.resync();
+            self.run_until_idle(random, author);
+            // Deleted copies are restored, and overwritten ones are conflicts.
             self.tampered.clear();
         }
         self.compare(author);
     }
 
-    fn come_to_rest(&mut self, random: &mut Random, author: &Author) {
+    fn run_until_idle(&mut self, random: &mut Random, author: &Author) {
         for round in 0.. {
-            assert!(round < 1000, "no end: {:?}, due {:?}", self.landing.lag(), self.landing.next_due());
-            self.succeed(author);
+            assert!(round < 1000, "did not converge: {:?}, due {:?}", self.plan.lag(), self.plan.next_due());
+            self.next_epoch(author);
             self.pull(random, author);
-            self.landing.confirm_deletes();
+            self.plan.confirm_deletes();
             self.take();
             for flight in std::mem::take(&mut self.flights) {
-                let current = self.landing.is_current(flight.task.key(), flight.task.entry());
-                self.end_well(&flight, current);
+                let current = self.plan.is_current(flight.task.key(), flight.task.entry());
+                self.complete(&flight, current);
             }
             let last = self.current().epoch + 1 == author.logs.len()
                 && self.received.len() == author.logs[author.logs.len() - 1].entries.len();
-            let at_rest = self.landing.lag().objects == self.landing.conflicts() as u64;
-            let real = self.landing.conflicting().all(|key| self.bucket.get(key) == Some(&Object::Theirs));
-            if last && at_rest && self.landing.lag().removals == 0 && real {
+            let is_idle = self.plan.lag().objects == self.plan.conflicts() as u64;
+            let real = self.plan.conflicting().all(|key| self.bucket.get(key) == Some(&Object::Theirs));
+            if last && is_idle && self.plan.lag().removals == 0 && real {
                 break;
             }
-            self.now = self.landing.next_due().unwrap_or(0).max(self.now);
+            self.now = self.plan.next_due().unwrap_or(0).max(self.now);
         }
     }
 
-    /// Whether the node can't know what is there.
-    fn in_doubt(&self, key: &ObjectKey) -> bool {
+    /// Whether the plan cannot know the key's state.
+    fn is_uncertain(&self, key: &ObjectKey) -> bool {
         self.tampered.contains(key) || self.orphans.contains_key(key)
     }
 
     fn compare(&self, author: &Author) {
-        let said = author.said();
+        let logged = author.live_objects();
         let mut lag = Lag::default();
-        for (key, put) in &said {
+        for (key, put) in &logged {
             let (hash, attributes) = identity(put);
             match self.bucket.get(key) {
-                Some(Object::Theirs) if self.landing.conflicting().any(|conflict| conflict == key) => {
+                Some(Object::Theirs) if self.plan.conflicting().any(|conflict| conflict == key) => {
                     lag.objects += 1;
                     lag.bytes += put.size;
                 }
-                Some(Object::Ours(..)) | None if !self.in_doubt(key) => {
+                Some(Object::Ours(..)) | None if !self.is_uncertain(key) => {
                     assert_eq!(self.bucket.get(key), Some(&Object::Ours(hash, attributes)), "{key}");
-                    // After a power cut there are doubts that nothing dispels until the object changes.
-                    let copy = self.landing.find(&hash);
-                    assert!(copy.is_some() || self.power_cuts > 0, "content that is here is not found");
-                    assert!(copy.is_none_or(|copy| said.get(copy).is_some_and(|put| put.hash == hash)));
+                    // After a power cut, a copy may stay uncertain until the object changes.
+                    let copy = self.plan.find(&hash);
+                    assert!(copy.is_some() || self.power_cuts > 0, "stored content was not found");
+                    assert!(copy.is_none_or(|copy| logged.get(copy).is_some_and(|put| put.hash == hash)));
                 }
-                other => assert!(self.in_doubt(key), "{key}: {other:?}, and nobody says so"),
+                other => assert!(self.is_uncertain(key), "{key}: unreported divergence: {other:?}"),
             }
         }
-        assert_eq!(self.landing.lag(), lag);
-        assert_eq!(lag.objects, self.landing.conflicts() as u64);
-        assert!(!self.landing.needs_older() && self.stored.len() == 1);
-        assert_eq!(self.landing.landed(), said.len() - self.landing.conflicts());
-        assert_eq!(self.landing.progress().count() + lag.objects, self.landing.received());
+        assert_eq!(self.plan.lag(), lag);
+        assert_eq!(lag.objects, self.plan.conflicts() as u64);
+        assert!(!self.plan.needs_older() && self.stored.len() == 1);
+        assert_eq!(self.plan.stored_objects(), logged.len() - self.plan.conflicts());
+        assert_eq!(self.plan.progress().count() + lag.objects, self.plan.received());
         let ours = self.bucket.iter().filter(|(_, object)| matches!(object, Object::Ours(..)));
         let ours = ours.filter(|(key, _)| !self.orphans.contains_key(*key));
-        let left: Vec<_> = ours.filter(|(key, _)| !said.contains_key(*key)).map(|(key, _)| key).collect();
+        let left: Vec<_> = ours.filter(|(key, _)| !logged.contains_key(*key)).map(|(key, _)| key).collect();
         assert!(left.is_empty() || self.deletes == Deletes::Keep, "left behind: {left:?}");
     }
 }

@@ -44,7 +44,8 @@ impl Churn {
 }
 
 impl Attempt {
-    /// Whether it goes on although a version of this size has replaced it. A much smaller one has a better chance.
+    /// Whether the transfer continues although a version of this size has replaced it. A much smaller one has a better
+    /// chance.
     pub fn continues(self, new_size: u64) -> bool {
         self.size <= SMALL || (self.replaced > 0 && new_size >= self.size / 2)
     }

@@ -1,9 +1,10 @@
-//! What a subscription holds of an author's catalogs of a bucket: a copy of the newest one, older ones until that has said
-//! everything, and the [plan](super::transfer_plan) of what is to be done.
+//! A subscription's local copies of an author's catalogs, and the [plan](super::transfer_plan) derived from them. Older
+//! epochs are kept until the newest is complete.
 //!
-//! Two invariants are kept here. An entry is acted upon only when the copy has it: [`CatalogReplica::stored`] hands it to the plan.
-//! And what is noted as settled is never about operations that the copy does not have. So after a crash it is known what
-//! was done.
+//! Crash recovery relies on two invariants:
+//!
+//! - An entry reaches the plan only once it is durable, through [`CatalogReplica::stored`].
+//! - A checkpoint never refers to operations that are not durable.
 
 use std::collections::VecDeque;
 
@@ -23,111 +24,111 @@ use checkpoint::Checkpoint;
 
 mod checkpoint;
 
-/// Operations that wait to be stored; while there are more, no further ones should be read.
+/// The number of buffered operations at which the caller should stop receiving.
 pub const MAX_UNSTORED: usize = 1024;
 
 /// One subscription's copies of an author's catalogs, in its state stream.
 pub trait CatalogCopies {
-    /// Why it does not answer.
+    /// A failure to access the state stream.
     type Error: From<<Self::Commits as Commits>::Error>;
-    /// Reads one of them.
+    /// A reader of one copy.
     type Commits: Commits;
-    /// What it takes to write the note of what is settled once more. Only who knows its last version can.
+    /// A handle for updating a checkpoint. It carries the revision that the next write must match.
     type Note;
 
-    /// The author's catalogs of the bucket that are known, oldest epoch first.
+    /// Lists the stored catalogs of the author's bucket, oldest epoch first.
     fn known(&self) -> impl Future<Output = Result<Vec<LogDescriptor>, Self::Error>>;
 
-    /// Begins to read the copy of one.
+    /// Opens a copy for reading.
     fn read(&self, log: &LogDescriptor) -> impl Future<Output = Result<Self::Commits, Self::Error>>;
 
-    /// What was noted as settled of one.
+    /// Loads a log's checkpoint, if it has one, and the handle for updating it.
     fn settled(&self, log: LogId) -> impl Future<Output = Result<(Self::Note, Option<Bytes>), Self::Error>>;
 
-    /// Stores what a new one is about.
+    /// Stores a new log's descriptor.
     fn begin(&self, log: &LogDescriptor) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Drops what is noted as settled of a copy that is no chain, and then its commits up to the number `end`.
+    /// Deletes the checkpoint of a copy with a broken chain, and then its commits up to sequence number `end`.
     fn discard(&self, log: LogId, end: u64, why: OperationError) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
 /// The copy of one catalog.
 #[derive(Clone, Debug)]
 pub struct CatalogCopy {
-    /// What the catalog is about.
+    /// Identifies the catalog.
     pub descriptor: LogDescriptor,
-    /// How far it has been received.
+    /// The chain of operations received so far.
     pub chain: Chain,
     /// Sequence number of the copy's last message in the state stream; 0 for none.
     state_seq: u64,
 }
 
 impl CatalogCopy {
-    /// Nothing of this log yet.
+    /// Creates an empty copy.
     fn new(descriptor: LogDescriptor) -> Self {
         let chain = Chain::new(descriptor.author, descriptor.id(), Kind::Bucket);
         Self { descriptor, chain, state_seq: 0 }
     }
 
-    /// The log.
+    /// The log's id.
     pub fn log(&self) -> LogId {
         self.chain.log()
     }
 
-    /// What a provider is asked for.
+    /// The request for the operations that follow this copy.
     pub fn pull(&self) -> Pull {
         let held = self.chain.head().map(|head| head.hash);
         Pull { log: self.chain.log(), next: self.chain.next(), held, want: Want::Bucket }
     }
 }
 
-/// What follows from what a provider says of its catalogs.
+/// What to do after a provider has reported its catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CatalogAction {
-    /// There is nothing to ask it for, for now.
+    /// Wait: the provider has nothing to pull yet.
     Nothing,
-    /// It can be asked for what the copy lacks.
+    /// Pull the missing operations.
     More,
-    /// The log that it spoke of before is not the one any more. Who connects anew hears of the next.
+    /// Reconnect to learn the current log: the provider has dropped the one that it reported earlier.
     Anew,
-    /// It has an older epoch than the one that is copied here.
+    /// The provider's epoch is older than the local copy's.
     Older,
 }
 
-/// Something to append to the copy.
+/// A conditional append to a catalog copy.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// Which log's copy.
+    /// The log to append to.
     pub log: LogId,
-    /// What to append.
+    /// The commit to append.
     pub commit: Commit,
     /// Sequence number that the copy's last message must have in the state stream; 0 for none.
     pub expected: u64,
 }
 
-/// What a subscription holds, from the moment in which it reads its state stream until its connection ends. `N` is
-/// [`CatalogCopies::Note`].
+/// A subscription's catalog state, from loading the state stream until its connection ends. `N` is the checkpoint
+/// handle, [`CatalogCopies::Note`].
 #[derive(Debug)]
 pub struct CatalogReplica<N> {
-    /// What there is to do.
+    /// The outstanding transfers and deletes.
     pub plan: TransferPlan,
     copy: Option<CatalogCopy>,
-    /// Of older epochs, until the newest is complete.
+    /// Copies of older epochs, until the newest is complete.
     older: Vec<CatalogCopy>,
-    /// Away while it is written.
-    note: Option<N>,
-    /// Whose note is being written.
-    noting: Option<LogId>,
-    /// The plan's progress is not what is noted.
-    changed: bool,
-    /// Where the newest catalog's operations end, in entries, and when they were signed, in microseconds since the Unix
-    /// epoch; but for those that are settled.
+    /// The handle for the next checkpoint; `None` while a write has it.
+    handle: Option<N>,
+    /// The log whose checkpoint write is in flight.
+    checkpointing: Option<LogId>,
+    /// The plan's progress has changed since the last checkpoint.
+    is_dirty: bool,
+    /// For each unsettled operation of the newest catalog: the entry count at its end, and its signing time in
+    /// microseconds since the Unix epoch.
     unsettled: VecDeque<(u64, u64)>,
-    /// The catalog as the provider has it.
+    /// The catalog state that the provider last reported.
     listed: Option<LogState>,
-    /// Operations that are not in the copy yet.
+    /// Received operations that are not durable yet.
     unstored: VecDeque<Operation>,
-    /// How many of them are being stored.
+    /// How many of `unstored` are in the append in flight.
     storing: usize,
     /// The last operation that the plan has received.
     stored_head: Option<Head>,
@@ -138,11 +139,11 @@ fn end_of(operation: &Operation) -> (u64, u64) {
 }
 
 impl<N> CatalogReplica<N> {
-    /// Reads what is stored. A copy that is no chain of the author's operations, as after a part of it was purged, is dropped:
-    /// it is fetched again, and its objects are looked for.
+    /// Loads the stored copies and checkpoints. A copy with a broken chain, as after a partial purge, is discarded: it
+    /// is fetched again and its objects are rechecked.
     ///
     /// # Errors
-    /// When it can't be read.
+    /// When the stored state cannot be read.
     pub async fn load<C: CatalogCopies<Note = N>>(copies: &C, deletes: Deletes, now_ms: u64) -> Result<Self, C::Error> {
         Self::load_with(copies, || TransferPlan::new(deletes), now_ms).await
     }
@@ -160,45 +161,45 @@ impl<N> CatalogReplica<N> {
         // Each round but the last drops another copy.
         let mut dropped = Vec::new();
         loop {
-            if let Some(held) = Self::replay(copies, empty(), now_ms, &mut dropped).await? {
-                return Ok(held);
+            if let Some(replica) = Self::replay(copies, empty(), now_ms, &mut dropped).await? {
+                return Ok(replica);
             }
         }
     }
 
-    /// Makes the plan of all copies; those that were `dropped` count as empty. `None` when one more had to be: the plan has
-    /// taken a part of it.
+    /// Replays all copies into `plan`, treating those in `dropped` as empty. Returns `None` after discarding another
+    /// copy, because the plan has already received part of it.
     async fn replay<C: CatalogCopies<Note = N>>(
         copies: &C,
         mut plan: TransferPlan,
         now_ms: u64,
         dropped: &mut Vec<LogId>,
     ) -> Result<Option<Self>, C::Error> {
-        let (mut all, mut note) = (Vec::new(), None);
+        let (mut all, mut handle) = (Vec::new(), None);
         let (mut unsettled, mut is_reselected) = (VecDeque::new(), false);
         for descriptor in copies.known().await? {
             if !all.is_empty() {
-                plan = TransferPlan::succeed(plan);
+                plan = TransferPlan::next_epoch(plan);
                 unsettled.clear();
             }
-            let (its_note, noted) = copies.settled(descriptor.id()).await?;
-            // One that can't be read counts as nothing settled: every object is looked for, and found.
-            let mut checkpoint = noted.as_ref().and_then(Checkpoint::decode).unwrap_or_default();
+            let (log_handle, payload) = copies.settled(descriptor.id()).await?;
+            // An undecodable checkpoint counts as empty, so every object is rechecked.
+            let mut checkpoint = payload.as_ref().and_then(Checkpoint::decode).unwrap_or_default();
             if !checkpoint.covers(plan.prefix()) {
                 checkpoint.widen(copies.read(&descriptor).await?).await?;
             }
-            is_reselected = noted.is_some() && checkpoint.selection != plan.selection();
+            is_reselected = payload.is_some() && checkpoint.selection != plan.selection();
             let is_known = plan.restore_selection(&checkpoint.selection, checkpoint.stored_unselected);
             plan.restore(if is_known { checkpoint.progress } else { Progress::default() });
             let mut commits = copies.read(&descriptor).await?;
             let mut copy = CatalogCopy::new(descriptor);
-            let mut flaw = None;
+            let mut chain_error = None;
             while !dropped.contains(&copy.log())
                 && let Some((seq, operations)) = commits.next().await?
             {
                 for operation in &operations {
-                    flaw = flaw.or_else(|| copy.chain.accept(operation).err());
-                    if flaw.is_some() {
+                    chain_error = chain_error.or_else(|| copy.chain.accept(operation).err());
+                    if chain_error.is_some() {
                         break;
                     }
                     plan.receive_operation(operation, now_ms);
@@ -206,20 +207,32 @@ impl<N> CatalogReplica<N> {
                 }
                 copy.state_seq = seq;
             }
-            if let Some(why) = flaw {
+            if let Some(why) = chain_error {
                 copies.discard(copy.log(), copy.state_seq, why).await?;
                 dropped.push(copy.log());
                 return Ok(None);
             }
             all.push(copy);
-            note = Some(its_note);
+            handle = Some(log_handle);
         }
         plan.start();
         let copy = all.pop();
         let (listed, unstored) = (None, VecDeque::new());
-        let (older, noting, changed, storing) = (all, None, is_reselected, 0);
+        let (older, checkpointing, is_dirty, storing) = (all, None, is_reselected, 0);
         let stored_head = copy.as_ref().and_then(|copy| copy.chain.head());
-        Ok(Some(Self { plan, copy, older, note, noting, changed, unsettled, listed, unstored, storing, stored_head }))
+        Ok(Some(Self {
+            plan,
+            copy,
+            older,
+            handle,
+            checkpointing,
+            is_dirty,
+            unsettled,
+            listed,
+            unstored,
+            storing,
+            stored_head,
+        }))
     }
 
     /// The copy of the newest catalog.
@@ -227,7 +240,7 @@ impl<N> CatalogReplica<N> {
         self.copy.as_ref()
     }
 
-    /// The last operation of that copy that is stored, and that the plan has received.
+    /// The newest catalog's last durable operation. The plan has received it.
     #[doc(hidden)]
     pub fn stored_head(&self) -> Option<Head> {
         self.stored_head
@@ -238,31 +251,31 @@ impl<N> CatalogReplica<N> {
         self.older.iter().chain(&self.copy)
     }
 
-    /// The catalog as the provider has it, once it has said so.
+    /// The catalog state that the provider last reported.
     pub fn listed(&self) -> Option<&LogState> {
         self.listed.as_ref()
     }
 
-    /// A provider says which catalog it has, if any, and how far that is. `is_holder`: it is not the author. Then there is
-    /// nothing to learn from a log that ends before the copy does.
+    /// Handles a provider's catalog state, which is `None` if it has no catalog. `is_replica` means that the provider
+    /// is not the author; it is then pulled from only if it is ahead of the local copy.
     ///
     /// # Errors
-    /// When the state stream does not answer.
-    pub async fn hear<C: CatalogCopies<Note = N>>(
+    /// If the state stream cannot be accessed.
+    pub async fn on_log_state<C: CatalogCopies<Note = N>>(
         &mut self,
         copies: &C,
         state: Option<LogState>,
-        is_holder: bool,
+        is_replica: bool,
     ) -> Result<CatalogAction, C::Error> {
         let Some(state) = state else {
-            // It will have one soon, or begins a new epoch.
+            // The provider is about to create its first catalog or a new epoch.
             return Ok(if self.listed.is_none() { CatalogAction::Nothing } else { CatalogAction::Anew });
         };
         let log = state.descriptor.id();
         if self.listed.as_ref().is_some_and(|before| before.descriptor.id() != log) {
             return Ok(CatalogAction::Anew);
         }
-        if is_holder && !self.is_behind(&state) {
+        if is_replica && !self.is_behind(&state) {
             self.listed = Some(state);
             return Ok(CatalogAction::Nothing);
         }
@@ -282,18 +295,18 @@ impl<N> CatalogReplica<N> {
         descriptor: LogDescriptor,
     ) -> Result<(), C::Error> {
         copies.begin(&descriptor).await?;
-        let (note, _) = copies.settled(descriptor.id()).await?;
-        (self.note, self.stored_head) = (Some(note), None);
+        let (handle, _) = copies.settled(descriptor.id()).await?;
+        (self.handle, self.stored_head) = (Some(handle), None);
         if let Some(before) = self.copy.replace(CatalogCopy::new(descriptor)) {
             self.older.push(before);
             let plan = std::mem::replace(&mut self.plan, TransferPlan::new(Deletes::default()));
-            self.plan = TransferPlan::succeed(plan);
+            self.plan = TransferPlan::next_epoch(plan);
             self.unsettled.clear();
         }
         Ok(())
     }
 
-    /// Whether somebody has more of the newest catalog than this node, or a newer one.
+    /// Whether `state` has more operations than the local copy, or a newer epoch.
     pub fn is_behind(&self, state: &LogState) -> bool {
         let Some(head) = state.head else { return false };
         self.copy.as_ref().is_none_or(|copy| match copy.log() == state.descriptor.id() {
@@ -302,27 +315,28 @@ impl<N> CatalogReplica<N> {
         })
     }
 
-    /// Whether the provider has operations that have not come yet.
+    /// Whether the provider has operations that were not received yet.
     pub fn lacks_operations(&self) -> bool {
         self.listed.as_ref().is_some_and(|state| self.is_behind(state))
     }
 
-    /// Takes an operation of the newest catalog whose signature is verified.
+    /// Buffers an operation of the newest catalog. The caller must have verified its signature.
     ///
     /// # Errors
-    /// When it is not the next one; nothing has changed then.
+    /// If the operation does not extend the chain. The state is then unchanged.
     pub fn receive(&mut self, operation: Operation) -> Result<(), OperationError> {
         self.copy.as_mut().ok_or(OperationError::Log)?.chain.accept(&operation)?;
         self.unstored.push_back(operation);
         Ok(())
     }
 
-    /// Whether enough operations wait to be stored.
+    /// Whether the buffer has reached [`MAX_UNSTORED`].
     pub fn is_full(&self) -> bool {
         self.unstored.len() >= MAX_UNSTORED
     }
 
-    /// What is to be appended to the copy now: one thing at a time, which ends with [`stored`](Self::stored).
+    /// Starts the next append, which ends with [`stored`](Self::stored). Returns `None` if the buffer is empty or an
+    /// append is in flight.
     pub fn store(&mut self) -> Option<Append> {
         let copy = self.copy.as_ref().filter(|_| self.storing == 0 && !self.unstored.is_empty())?;
         self.storing = pack(self.unstored.iter().map(|operation| operation.raw().len()));
@@ -331,8 +345,8 @@ impl<N> CatalogReplica<N> {
         Some(Append { log: copy.log(), commit, expected: copy.state_seq })
     }
 
-    /// The copy has what was to be appended, in a message with this number: only now it may be acted upon. Returns the
-    /// operations.
+    /// Ends the append, which was acknowledged at sequence number `seq`. Passes its operations to the plan and returns
+    /// them.
     pub fn stored(&mut self, seq: u64, now_ms: u64) -> Vec<Operation> {
         if let Some(copy) = &mut self.copy {
             copy.state_seq = seq;
@@ -343,63 +357,63 @@ impl<N> CatalogReplica<N> {
             self.unsettled.push_back(end_of(operation));
         }
         self.stored_head = stored.last().map(Operation::head).or(self.stored_head);
-        self.changed = true;
+        self.is_dirty = true;
         stored
     }
 
-    /// A task has ended well.
+    /// Records the outcome of a task that did not fail.
     pub fn settle(&mut self, task: &Task, outcome: Outcome, now_ms: u64) {
         self.plan.settle(task.key(), task.entry(), outcome, now_ms);
-        self.changed = true;
+        self.is_dirty = true;
     }
 
-    /// The plan knows better now what is settled than what is noted.
-    pub fn has_changed(&mut self) {
-        self.changed = true;
+    /// Requests a new checkpoint, after the caller has changed the plan's progress directly.
+    pub fn mark_dirty(&mut self) {
+        self.is_dirty = true;
     }
 
-    /// What is to be noted as settled now, and where: one thing at a time, which ends with [`noted`](Self::noted). Nothing
-    /// while operations are being stored.
-    pub fn note(&mut self) -> Option<(N, Bytes)> {
-        if self.storing > 0 || !self.changed || self.noting.is_some() {
+    /// Starts a checkpoint write, which ends with [`end_checkpoint`](Self::end_checkpoint). Returns the handle and the
+    /// payload, or `None` if nothing has changed or an append or checkpoint write is in flight.
+    pub fn begin_checkpoint(&mut self) -> Option<(N, Bytes)> {
+        if self.storing > 0 || !self.is_dirty || self.checkpointing.is_some() {
             return None;
         }
-        let note = self.note.take()?;
-        (self.changed, self.noting) = (false, self.copy.as_ref().map(CatalogCopy::log));
-        Some((note, Checkpoint::of(&self.plan)))
+        let handle = self.handle.take()?;
+        (self.is_dirty, self.checkpointing) = (false, self.copy.as_ref().map(CatalogCopy::log));
+        Some((handle, Checkpoint::of(&self.plan)))
     }
 
-    /// It is noted. A new epoch may have begun meanwhile, which has a note of its own.
-    pub fn noted(&mut self, note: N) {
-        if self.noting.take() == self.copy.as_ref().map(CatalogCopy::log) {
-            self.note = Some(note);
+    /// Ends a checkpoint write. The handle is dropped if a new epoch, which has its own, has started meanwhile.
+    pub fn end_checkpoint(&mut self, handle: N) {
+        if self.checkpointing.take() == self.copy.as_ref().map(CatalogCopy::log) {
+            self.handle = Some(handle);
         }
     }
 
-    /// Gives up the copies of older epochs once the newest tells everything, and that is noted; but for those that are
-    /// needed all the same.
-    pub fn give_up(&mut self, is_needed: impl Fn(&LogDescriptor) -> bool) -> Vec<LogDescriptor> {
-        let is_noted = !self.changed && self.noting.is_none() && self.note.is_some();
+    /// Removes and returns the older epochs, once the plan no longer needs them and that is checkpointed. Keeps those
+    /// for which `is_needed` holds.
+    pub fn retire_old_epochs(&mut self, is_needed: impl Fn(&LogDescriptor) -> bool) -> Vec<LogDescriptor> {
+        let is_noted = !self.is_dirty && self.checkpointing.is_none() && self.handle.is_some();
         if self.copy.is_none() || self.plan.needs_older() || !is_noted {
             return Vec::new();
         }
         let older = std::mem::take(&mut self.older).into_iter();
-        let (needed, over): (Vec<_>, Vec<_>) = older.partition(|copy| is_needed(&copy.descriptor));
+        let (needed, retired): (Vec<_>, Vec<_>) = older.partition(|copy| is_needed(&copy.descriptor));
         self.older = needed;
-        over.into_iter().map(|copy| copy.descriptor).collect()
+        retired.into_iter().map(|copy| copy.descriptor).collect()
     }
 
-    /// What is lacking here of all that the provider's catalog says: changes, and bytes of content. `None` until it has
-    /// said how much that is.
+    /// The changes and content bytes by which the destination trails the provider's catalog; `None` until the provider
+    /// has reported its totals.
     pub fn lag(&self) -> Option<Total> {
         let (listed, copy) = (self.listed.as_ref()?, self.copy.as_ref()?);
         let lag = self.plan.lag();
-        let unheard = listed.total.items.saturating_sub(self.plan.received());
+        let unreceived = listed.total.items.saturating_sub(self.plan.received());
         let bytes = lag.bytes + listed.total.bytes.saturating_sub(copy.chain.total().bytes);
-        Some(Total { items: lag.objects + lag.removals + unheard, bytes })
+        Some(Total { items: lag.objects + lag.removals + unreceived, bytes })
     }
 
-    /// When the oldest operation was signed that is not settled, in microseconds since the Unix epoch.
+    /// The signing time of the oldest unsettled operation, in microseconds since the Unix epoch.
     pub fn missing_since(&mut self) -> Option<u64> {
         let settled = self.plan.settled_below();
         while self.unsettled.pop_front_if(|(end, _)| *end <= settled).is_some() {}

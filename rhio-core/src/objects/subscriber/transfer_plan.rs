@@ -1,22 +1,25 @@
-//! The subscriber's side of a bucket: what the author's catalog says against what is durably here, and what to do next.
+//! Reconciles a destination bucket with the author's catalog, and schedules the transfers and deletes.
 //!
-//! What is known about a key is what the last task that succeeded left there. From the moment in which a task is handed
-//! out that is a belief only, until the task ends as the wanted one: a transfer that failed or came too late may have
-//! written all the same. So what the catalog says next gets a task of its own then, even if it is what was believed.
+//! An entry is *settled* once it needs no more work: it was applied, superseded or skipped.
 //!
-//! After a restart: [`TransferPlan::new`], [`TransferPlan::restore`] with the stored progress, [`TransferPlan::receive`] with the stored
-//! copy of the log, [`TransferPlan::start`]. While [`TransferPlan::needs_older`], the logs and the progress of older epochs are
-//! needed too: each is restored and received in turn, with [`TransferPlan::succeed`] between them.
+//! A key's state is the result of its last successful task. Issuing a task makes that state uncertain until a current
+//! task succeeds, because a failed or superseded transfer may still have written. Meanwhile each new entry for the key
+//! needs a task, even if it matches the last known state.
 //!
-//! Entries should be in the stored copy before they are received the first time. What a power cut takes from its end is
-//! mended when it is received again; only when the author begins a new epoch before that, an object that was landed in
-//! between may be one that nobody knows of.
+//! To recover after a restart, call [`TransferPlan::new`], [`TransferPlan::restore`] with the checkpoint,
+//! [`TransferPlan::receive`] with the stored log, and [`TransferPlan::start`]. While [`TransferPlan::needs_older`]
+//! holds, older epochs are needed too: restore and replay each in order, with [`TransferPlan::next_epoch`] between
+//! them.
 //!
-//! What the author cannot read is wanted all the same: it counts as missing, with the author's reason, and there is no task
-//! for it. The same object put again is a task, too: whoever deleted it here may want it back.
+//! Entries should be durable before the plan first receives them. If a power cut truncates the log, receiving the lost
+//! entries again repairs the state. If the author starts a new epoch first, an object stored for a lost entry may be
+//! left untracked.
 //!
-//! An object that is settled takes about 210 bytes besides its key's text, one that waits about 350, with MD5 ETags and the
-//! same content type.
+//! An object that the author cannot read counts as missing, with the author's reason, and has no task. A rewrite of an
+//! identical object does get a task, which restores a copy that was deleted locally.
+//!
+//! With MD5 ETags and one content type, a settled object takes about 210 bytes plus its key, and a pending one about
+//! 350.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +37,7 @@ use order::Order;
 use queue::Queues;
 use recent_deletes::RecentDeletes;
 pub use refused::Refusal;
-use refused::{Reason, Refused};
+use refused::{GroupKey, RefusalGroup};
 use renames::Renames;
 use screening::Screening;
 #[doc(hidden)]
@@ -42,7 +45,7 @@ pub use screening::{Admission, Screened};
 use selection::Selection;
 #[doc(hidden)]
 pub use selection::Selector;
-use state::{Object, Stock, Trust, What, Wish};
+use state::{Certainty, Change, ChangeKind, Object, Usage};
 use withdrawals::Withdrawals;
 
 mod check;
@@ -60,87 +63,87 @@ mod selection;
 mod state;
 mod withdrawals;
 
-/// How long no delete must have arrived before the first is carried out, so that all of a mass delete are counted.
+/// Deletes start once none has arrived for this long, so that a mass delete is counted in full.
 pub const QUIET_MS: u64 = 1_000;
-/// Deletes that never stop arriving are carried out after this long all the same.
+/// The maximum delay of deletes while more keep arriving.
 pub const LONGEST_QUIET_MS: u64 = 30_000;
-/// After how long a task that failed is handed out again; twice as long after each further failure.
+/// The backoff after a task's first failure. It doubles with each further failure.
 pub const FIRST_RETRY_MS: u64 = 1_000;
-/// The wait before something is tried again that only was not its turn.
-const SOON_MS: u64 = 2_000;
-/// Longest time until a task is handed out again after a failure or a conflict.
+/// The delay of a postponed task.
+const POSTPONE_MS: u64 = 2_000;
+/// The maximum backoff after a failure or a conflict.
 pub const LAST_RETRY_MS: u64 = 300_000;
-/// The largest object that never waits for larger ones, of which each may take hours.
+/// Objects up to this many bytes have their own queue, so they never wait for large transfers, which may take hours.
 pub const SMALL: u64 = 1 << 20;
-/// Most tasks about larger ones that are out at once.
+/// Maximum transfers in flight of objects larger than [`SMALL`].
 pub const MAX_LARGE: usize = 24;
-/// So many deletes are never held.
+/// Up to this many deletes never need confirmation.
 pub const FEW_DELETES: usize = 10;
 
-/// What a delete at the author means here.
+/// Whether the author's deletes are replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Deletes {
-    /// Nothing: the object stays.
+    /// The destination keeps its copy.
     #[default]
     Keep,
-    /// The object is removed here, too.
+    /// The destination's copy is deleted.
     Follow,
 }
 
-/// What is known to be here of the author's, before something lands.
+/// What the plan knows about a destination key before a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Before {
-    /// Nothing, as far as is known.
+    /// No copy is known to exist.
     Nothing,
-    /// The same object, as an earlier entry's: if the bucket still has it, there is nothing more to do.
+    /// An earlier entry stored the same content and attributes. If that copy still exists, no write is needed.
     Same,
-    /// The same content, with other attributes.
+    /// The copy has the same content but different attributes.
     Content,
-    /// Something else, or nobody knows.
+    /// The copy has different content, or its state is unknown.
     Other,
 }
 
-/// How long something waits that has failed so many times before.
-fn wait_after(failures: u32) -> u64 {
+/// The retry delay in milliseconds, given the number of earlier failures.
+fn backoff_ms(failures: u32) -> u64 {
     FIRST_RETRY_MS.saturating_mul(1 << failures.min(32)).min(LAST_RETRY_MS)
 }
 
-/// Something to do. Whoever does it ends with [`TransferPlan::settle`], [`TransferPlan::fail`] or [`TransferPlan::refuse`], under the same key and
-/// entry.
+/// A change to make at the destination. The caller must report its end, with the same key and entry, to
+/// [`TransferPlan::settle`], [`TransferPlan::fail`], [`TransferPlan::refuse`] or [`TransferPlan::postpone`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// The object is to be there.
+    /// Store an object.
     Land {
-        /// Its key.
+        /// The object key.
         key: ObjectKey,
-        /// The entry that says so.
+        /// The index of the catalog entry.
         entry: u64,
-        /// What it says.
+        /// The version to store.
         put: Put,
-        /// What was here before it.
+        /// The key's prior state at the destination.
         before: Before,
     },
-    /// No object that came from the author is to be there.
+    /// Delete the copy of the author's object.
     Remove {
-        /// The key.
+        /// The object key.
         key: ObjectKey,
-        /// The entry that says so: a delete, or the mark behind the last object of an epoch that left it out.
+        /// The index of the catalog entry: a delete, or the end of a snapshot that omitted the key.
         entry: u64,
-        /// What is believed to be here. After a transfer that failed it may be another version that the author had, so
-        /// that it is the author that decides whether an object is ours to remove.
+        /// The copy's last known hash. A failed transfer may have left another version, so the copy's recorded author,
+        /// not this hash, decides whether it may be deleted.
         hash: BlobHash,
     },
 }
 
 impl Task {
-    /// Its key.
+    /// The object key.
     pub fn key(&self) -> &ObjectKey {
         match self {
             Self::Land { key, .. } | Self::Remove { key, .. } => key,
         }
     }
 
-    /// The entry that asks for it.
+    /// The index of the catalog entry that caused the task.
     pub fn entry(&self) -> u64 {
         match self {
             Self::Land { entry, .. } | Self::Remove { entry, .. } => *entry,
@@ -148,48 +151,48 @@ impl Task {
     }
 }
 
-/// How a task ended that did not fail.
+/// The result of a task that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The object is durably there, or nothing of ours is there any more.
+    /// The copy is durably stored or deleted.
     Done,
-    /// Somebody else's object is there and was left alone. A [`Task::Land`] stays a conflict and is retried with the
-    /// backoff of a failure; a [`Task::Remove`] has nothing more to do.
+    /// Another writer's object has the key and was left unchanged. A [`Task::Land`] stays a conflict and is retried
+    /// with backoff; a [`Task::Remove`] is finished.
     Kept,
 }
 
-/// An object that is here or wanted.
+/// A stored or pending object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Its content; `None` when the author can't read it.
+    /// The content hash; `None` if the author cannot read the object.
     pub hash: Option<BlobHash>,
-    /// Its bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Whether this very version is here, as far as is known.
+    /// Whether this version is stored, as far as the plan knows.
     pub here: bool,
-    /// Why the author can't read it, when that is what is lacking.
+    /// The author's error, if it cannot read the object.
     pub unread: Option<String>,
 }
 
-/// What is lacking here.
+/// The outstanding work at the destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// Objects to land, conflicts among them.
+    /// Objects to store, including conflicts.
     pub objects: u64,
-    /// Bytes of their content.
+    /// The total size of those objects.
     pub bytes: u64,
-    /// Objects to remove, those that are held among them.
+    /// Objects to delete, including held deletes.
     pub removals: u64,
 }
 
-/// Deletes that wait for somebody to confirm them.
+/// A mass delete that awaits confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldBack {
-    /// Objects that would be removed.
+    /// The number of objects that would be deleted.
     pub count: usize,
-    /// Objects that are here.
+    /// The number of stored objects.
     pub of: usize,
 }
 
@@ -197,15 +200,15 @@ pub struct HeldBack {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Backlog {
-    /// The provider has more entries, or has not said how many.
+    /// The provider has more entries, or has not reported its total.
     Entries,
     /// The author has changes that it has not logged yet.
     Changes,
-    /// Nothing.
+    /// The received entries are up to date.
     None,
 }
 
-/// One subscription's bucket.
+/// The state and task queues of one subscription's destination bucket.
 #[derive(Debug)]
 pub struct TransferPlan {
     deletes: Deletes,
@@ -219,42 +222,42 @@ pub struct TransferPlan {
     nesting: Nesting,
     pool: AttributePool,
     epoch: u32,
-    /// The entry that comes next.
+    /// The index of the next entry to receive.
     next: u64,
     progress: Progress,
-    /// The stored copy of the log is being received.
+    /// The stored log is being replayed.
     replaying: bool,
-    /// There was a restart, and a task may have been out before it for any entry that was not settled: also for one
-    /// that the copy of the log has lost since.
+    /// The plan was restored after a restart. Any unsettled entry may have had a task in flight, even one that the
+    /// stored log has since lost.
     restored: bool,
     /// How many entries the restored progress had received.
     restored_end: u64,
-    /// Slots that are gone unless the replay says more about them.
+    /// Slots that count as deleted unless the replay has a later entry for them.
     presumed_gone: Vec<usize>,
-    /// Names behind which the author can't look.
+    /// Paths that the author cannot inspect.
     hidden: BTreeSet<String>,
-    /// The mark behind the last object, and how many removals it still asks for.
+    /// The index of the entry that ended the snapshot, and how many of its implied deletes are outstanding.
     complete: Option<(u64, usize)>,
     queues: Queues,
-    /// How many tasks are out that land a large object.
+    /// The number of large transfers in flight.
     large: usize,
-    /// What the local bucket refuses.
-    refused: BTreeMap<Reason, Refused>,
-    /// When the deletes that arrive now began, and when the last one arrived.
-    deleting: Option<(u64, u64)>,
-    /// Objects that are here or were when they were last looked at.
-    here: Stock,
+    /// Tasks that the destination has refused, grouped by cause.
+    refused: BTreeMap<GroupKey, RefusalGroup>,
+    /// The arrival times of the first and the latest delete of the current burst.
+    delete_burst: Option<(u64, u64)>,
+    /// The totals of the selected copies, by their last known state.
+    stored: Usage,
     lag: Lag,
-    /// Removals that nobody has confirmed.
+    /// The number of pending deletes that are not confirmed.
     unconfirmed: usize,
     recent_deletes: RecentDeletes,
     conflicts: BTreeSet<usize>,
-    /// The local bucket is being compared with what should be there.
+    /// The resync in progress.
     check: Option<Check>,
     order: Order,
     withdrawals: Withdrawals,
     renames: Renames,
-    /// Wishes that replace a version which has not arrived, by [`Wish::since`].
+    /// Changes that replace a version which has not arrived, by [`Change::since`].
     overdue: BTreeSet<(u64, usize)>,
     backlog: Backlog,
     /// Whether new entries were logged after the subscription began. `None` until a backlog is reported.
@@ -266,7 +269,7 @@ pub struct TransferPlan {
 }
 
 impl TransferPlan {
-    /// Nothing here, nothing said.
+    /// Creates an empty plan.
     pub fn new(deletes: Deletes) -> Self {
         Self {
             deletes,
@@ -289,8 +292,8 @@ impl TransferPlan {
             queues: Queues::default(),
             large: 0,
             refused: BTreeMap::new(),
-            deleting: None,
-            here: Stock::default(),
+            delete_burst: None,
+            stored: Usage::default(),
             lag: Lag::default(),
             unconfirmed: 0,
             recent_deletes: RecentDeletes::default(),
@@ -323,32 +326,33 @@ impl TransferPlan {
         key.as_str().starts_with(&self.prefix) && !is_side_file(key.as_str())
     }
 
-    /// A new epoch begins: nothing is said, what is here stays known. What the new log has not said again at its mark is
-    /// deleted. Tasks that are out go on; what the new log says of their keys decides whether they are wanted. So does a
-    /// comparison with the local bucket.
+    /// Starts a new epoch, keeping the known copies and dropping the pending changes. Keys that the new snapshot omits
+    /// count as deleted when it ends.
+    ///
+    /// A resync in progress continues. So do tasks in flight; the new epoch's entries decide whether they stay current.
     #[must_use]
-    pub fn succeed(mut old: Self) -> Self {
+    pub fn next_epoch(mut old: Self) -> Self {
         old.start();
         old.recent_deletes.inherits_hold |= old.deletes_held().is_some();
         let slots: Vec<_> = old.objects.iter_from(0).map(|(slot, _, _)| slot).collect();
         for slot in slots {
-            old.clear_wish(slot);
-            // A replay of the new log must not take this for something that it presumes itself.
-            if let Some(object) = old.objects.get_mut(slot).filter(|object| object.trust == Trust::Presumed) {
-                object.trust = Trust::Sure;
+            old.clear_change(slot);
+            // The new log's replay must not mistake this for one of its own presumptions.
+            if let Some(object) = old.objects.get_mut(slot).filter(|object| object.certainty == Certainty::Presumed) {
+                object.certainty = Certainty::Certain;
             }
-            old.tidy(slot);
+            old.prune(slot);
         }
         old.reset_order();
         old.selection.begin_epoch();
         old.withdrawals = Withdrawals::default();
         let (next, progress, hidden) = (0, Progress::default(), BTreeSet::new());
-        let (complete, deleting) = (None, None);
-        Self { epoch: old.epoch.wrapping_add(1), next, progress, hidden, complete, deleting, ..old }
+        let (complete, delete_burst) = (None, None);
+        Self { epoch: old.epoch.wrapping_add(1), next, progress, hidden, complete, delete_burst, ..old }
     }
 
-    /// Takes what was settled before a restart, before anything is received. Nothing is handed out until
-    /// [`TransferPlan::start`].
+    /// Restores checkpointed progress and starts a replay. Must be called before any entry is received. No task is
+    /// issued until [`TransferPlan::start`].
     pub fn restore(&mut self, progress: Progress) {
         debug_assert_eq!(self.next, 0, "progress comes before entries");
         self.restored_end = progress.received();
@@ -357,22 +361,22 @@ impl TransferPlan {
         self.restored = true;
     }
 
-    /// The stored copy of the log has been received; what is received from now on is new.
+    /// Ends the replay. Entries received from now on are new.
     pub fn start(&mut self) {
         self.replaying = false;
         self.order.end_replay();
         self.selection.end_replay();
-        // The copy has lost its end, and with it what may have been the reason why something counted as settled.
+        // The stored log was truncated. An entry may count as settled only because a lost one superseded it.
         if self.progress.truncate(self.next) {
             let presumed = self.objects.iter_from(0).filter(|(_, _, object)| object.is_presumed());
             for slot in presumed.map(|(slot, _, _)| slot).collect::<Vec<_>>() {
-                self.presume_nothing(slot);
+                self.drop_presumption(slot);
             }
         }
         for slot in std::mem::take(&mut self.presumed_gone) {
-            if self.objects.get(slot).is_some_and(|(_, object)| object.trust == Trust::PresumedGone) {
-                self.set_here(slot, None, Trust::Sure);
-                self.tidy(slot);
+            if self.objects.get(slot).is_some_and(|(_, object)| object.certainty == Certainty::PresumedGone) {
+                self.set_stored(slot, None, Certainty::Certain);
+                self.prune(slot);
             }
         }
     }
@@ -389,7 +393,7 @@ impl TransferPlan {
         std::mem::take(&mut self.missed)
     }
 
-    /// What to do next, if anything is due: fresh entries before those that have failed, and in the order of the log.
+    /// Issues the next task that is due: first attempts before retries, each in log order.
     pub fn next(&mut self, now_ms: u64) -> Option<Task> {
         if self.replaying {
             return None;
@@ -410,9 +414,9 @@ impl TransferPlan {
     #[doc(hidden)]
     pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
         let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
-        let (_, object) = self.objects.get(slot).filter(|(_, object)| object.flying().is_none())?;
-        let is_ready = |wish: &Wish| wish.is_put() && !wish.tried && !wish.is_parked();
-        if !object.wish().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
+        let (_, object) = self.objects.get(slot).filter(|(_, object)| object.in_flight().is_none())?;
+        let is_ready = |change: &Change| change.is_put() && !change.tried && !change.is_parked();
+        if !object.change().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
             return None;
         }
         self.issue(slot)
@@ -430,8 +434,8 @@ impl TransferPlan {
         Some(slot)
     }
 
-    /// When [`TransferPlan::next`] may have something that it has not now; 0 for at once, `None` when only an entry, an
-    /// outcome or a confirmation can change that.
+    /// When [`TransferPlan::next`] may next return a task; 0 means now. `None` if that takes a new entry, a task's end
+    /// or a confirmation.
     pub fn next_due(&self) -> Option<u64> {
         if self.replaying {
             return None;
@@ -442,87 +446,92 @@ impl TransferPlan {
         [self.queues.small.due(), large, removals, self.markers_due()].into_iter().flatten().min()
     }
 
-    /// Whether a task that is out is still wanted. One that is not had better stop, and must end all the same.
+    /// Whether a task in flight is still needed. A superseded task should be cancelled, but its end must still be
+    /// reported.
     pub fn is_current(&self, key: &ObjectKey, entry: u64) -> bool {
         let object = self.objects.slot(key).and_then(|slot| self.objects.get(slot));
-        let flying = object.and_then(|(_, object)| object.flying());
-        flying.is_some_and(|flying| flying.entry == entry && flying.wanted)
+        let in_flight = object.and_then(|(_, object)| object.in_flight());
+        in_flight.is_some_and(|in_flight| in_flight.entry == entry && in_flight.is_current)
     }
 
-    /// A task has ended well. The end of one that was not wanted any more only frees its key.
+    /// Records the outcome of a task that did not fail. A superseded task releases its key and settles no entry.
     pub fn settle(&mut self, key: &ObjectKey, entry: u64, outcome: Outcome, now_ms: u64) {
-        let Some((slot, flying)) = self.land_flying(key, entry) else { return };
-        if !flying.wanted {
-            return self.free(slot, flying.is_deleted, flying.here.filter(|_| outcome == Outcome::Done));
+        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
+        if !in_flight.is_current {
+            return self.end_superseded(
+                slot,
+                in_flight.is_deleted,
+                in_flight.version.filter(|_| outcome == Outcome::Done),
+            );
         }
         self.mark_seen(slot);
-        self.admit(slot, outcome == Outcome::Done);
-        match (flying.here, outcome) {
-            (Some(here), Outcome::Done) => self.set_here(slot, Some(here), Trust::Sure),
-            // Whatever of ours was there is there no more.
-            (_, Outcome::Kept) | (None, Outcome::Done) => self.set_here(slot, None, Trust::Sure),
+        self.clear_refusal(slot, outcome == Outcome::Done);
+        match (in_flight.version, outcome) {
+            (Some(stored), Outcome::Done) => self.set_stored(slot, Some(stored), Certainty::Certain),
+            // The key no longer holds a copy of the author's object.
+            (_, Outcome::Kept) | (None, Outcome::Done) => self.set_stored(slot, None, Certainty::Certain),
         }
-        if outcome == Outcome::Kept && self.wish(slot).is_some_and(Wish::is_put) {
-            let failures = self.wish(slot).map_or(0, |wish| wish.failures);
-            let due = now_ms.saturating_add(wait_after(failures));
-            self.retry(slot, due, |wish| (wish.conflict, wish.failures) = (true, failures.saturating_add(1)));
+        if outcome == Outcome::Kept && self.change(slot).is_some_and(Change::is_put) {
+            let failures = self.change(slot).map_or(0, |change| change.failures);
+            let due = now_ms.saturating_add(backoff_ms(failures));
+            self.retry(slot, due, |change| (change.conflict, change.failures) = (true, failures.saturating_add(1)));
             self.conflicts.insert(slot);
-        } else if self.is_put_again(slot) {
+        } else if self.was_rewritten(slot) {
             self.advance(slot);
             self.retry(slot, 0, |_| ());
-        } else if self.settle_wish(slot).is_some_and(|wish| wish.is_delete() && !wish.confirmed) {
+        } else if self.settle_change(slot).is_some_and(|change| change.is_delete() && !change.confirmed) {
             self.recent_deletes.add();
         }
-        self.tidy(slot);
+        self.prune(slot);
         if let Some((entry, put)) = self.withdrawals.take_successor(key) {
             self.receive_put(entry, &put);
         }
     }
 
-    /// Whether what is wanted is what is here, put once more since that was begun.
-    fn is_put_again(&self, slot: usize) -> bool {
+    /// Whether the author rewrote the identical object while its transfer was in flight.
+    fn was_rewritten(&self, slot: usize) -> bool {
         let Some((_, object)) = self.objects.get(slot) else { return false };
-        match object.wish().map(|wish| &wish.what) {
-            Some(What::Put(wanted)) => object.here.as_ref().is_some_and(|here| here != wanted),
+        match object.change().map(|change| &change.kind) {
+            Some(ChangeKind::Put(wanted)) => object.stored.as_ref().is_some_and(|stored| stored != wanted),
             _ => false,
         }
     }
 
-    /// A task has failed. It is handed out again later, if it is still wanted.
+    /// Records a failed task. It is retried with backoff unless it was superseded.
     pub fn fail(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
-        let Some((slot, flying)) = self.land_flying(key, entry) else { return };
-        if !flying.wanted {
-            return self.free(slot, flying.is_deleted, None);
+        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
+        if !in_flight.is_current {
+            return self.end_superseded(slot, in_flight.is_deleted, None);
         }
-        self.admit(slot, false);
-        let failures = self.wish(slot).map_or(0, |wish| wish.failures);
-        let due = now_ms.saturating_add(wait_after(failures));
-        self.retry(slot, due, |wish| wish.failures = failures.saturating_add(1));
-        self.tidy(slot);
+        self.clear_refusal(slot, false);
+        let failures = self.change(slot).map_or(0, |change| change.failures);
+        let due = now_ms.saturating_add(backoff_ms(failures));
+        self.retry(slot, due, |change| change.failures = failures.saturating_add(1));
+        self.prune(slot);
     }
 
-    /// A task could not be done yet, which is nobody's fault. It is handed out again soon.
-    pub fn put_off(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
-        let Some((slot, flying)) = self.land_flying(key, entry) else { return };
-        if !flying.wanted {
-            return self.free(slot, flying.is_deleted, None);
+    /// Requeues a task that could not run yet, with a short delay and without counting a failure.
+    pub fn postpone(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
+        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
+        if !in_flight.is_current {
+            return self.end_superseded(slot, in_flight.is_deleted, None);
         }
-        self.admit(slot, false);
-        self.retry(slot, now_ms.saturating_add(SOON_MS), |_| {});
-        self.tidy(slot);
+        self.clear_refusal(slot, false);
+        self.retry(slot, now_ms.saturating_add(POSTPONE_MS), |_| {});
+        self.prune(slot);
     }
 
-    /// Which entries are settled. It may be stored at any time.
+    /// The settled entries. They may be checkpointed at any time.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Entries received.
+    /// The number of entries received in this epoch.
     pub fn received(&self) -> u64 {
         self.next
     }
 
-    /// Whether older epochs must be kept: the log has not said everything yet, or what it left out is still here.
+    /// Whether older epochs must be kept: the snapshot is incomplete, or objects that it omitted are not deleted yet.
     pub fn needs_older(&self) -> bool {
         self.complete.is_none_or(|(_, removals)| removals > 0)
     }
@@ -530,19 +539,19 @@ impl TransferPlan {
     /// Whether this key is to be deleted only because the current epoch omits it.
     #[doc(hidden)]
     pub fn is_omitted(&self, key: &ObjectKey) -> bool {
-        self.objects.slot(key).and_then(|slot| self.wish(slot)).is_some_and(|wish| wish.implied)
+        self.objects.slot(key).and_then(|slot| self.change(slot)).is_some_and(|change| change.implied)
     }
 
-    /// How often what is wanted under a key has failed.
+    /// How often the key's pending change has failed.
     pub fn failures(&self, key: &ObjectKey) -> u32 {
-        self.objects.slot(key).and_then(|slot| self.wish(slot)).map_or(0, |wish| wish.failures)
+        self.objects.slot(key).and_then(|slot| self.change(slot)).map_or(0, |change| change.failures)
     }
 
-    /// The object that is to be under a key and is not known to be there.
+    /// The key's pending put, if any.
     pub fn wanted(&self, key: &ObjectKey) -> Option<Put> {
-        match &self.wish(self.objects.slot(key)?)?.what {
-            What::Put(known) => Some(known.put(key.clone())),
-            What::Delete | What::Unread(..) => None,
+        match &self.change(self.objects.slot(key)?)?.kind {
+            ChangeKind::Put(known) => Some(known.put(key.clone())),
+            ChangeKind::Delete | ChangeKind::Unread(..) => None,
         }
     }
 
@@ -551,72 +560,72 @@ impl TransferPlan {
         self.overdue.first().map_or(u64::MAX, |(since, _)| *since).min(self.progress.low())
     }
 
-    /// What is lacking here, by what was received.
+    /// The outstanding work for the entries received so far.
     pub fn lag(&self) -> Lag {
         self.lag
     }
 
-    /// Objects of the author's that are here.
-    pub fn landed(&self) -> usize {
-        self.here.objects + self.selection.stock.objects
+    /// The number of the author's objects that are stored at the destination.
+    pub fn stored_objects(&self) -> usize {
+        self.stored.objects + self.selection.usage.objects
     }
 
-    /// Bytes of the author's objects that are here.
-    pub fn landed_bytes(&self) -> u64 {
-        self.here.bytes.saturating_add(self.selection.stock.bytes)
+    /// The total size of the stored objects.
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored.bytes.saturating_add(self.selection.usage.bytes)
     }
 
-    /// The objects that are here or wanted, in pages that look at most at `max` keys: `from` is 0 first and then what
-    /// came with the page before; `None` after the last page.
+    /// The stored and pending objects among the next `max` keys, and the next cursor, which is `None` after the last
+    /// page. The first cursor is 0.
     pub fn page(&self, from: usize, max: usize) -> (Vec<Listed>, Option<usize>) {
         let mut rest = self.objects.iter_from(from);
         let (mut page, mut next) = (Vec::new(), from);
         for (slot, key, object) in rest.by_ref().take(max.max(1)) {
             next = slot + 1;
-            let wanted = object.wish().and_then(|wish| match &wish.what {
-                What::Put(known) => Some((Some(known.hash()), known.size(), None)),
-                What::Unread(size, reason) => Some((None, *size, Some(reason.to_string()))),
-                What::Delete => None,
+            let wanted = object.change().and_then(|change| match &change.kind {
+                ChangeKind::Put(known) => Some((Some(known.hash()), known.size(), None)),
+                ChangeKind::Unread(size, reason) => Some((None, *size, Some(reason.to_string()))),
+                ChangeKind::Delete => None,
             });
-            let here = || object.counts().map(|here| (Some(here.hash()), here.size(), None));
+            let stored = || object.counted().map(|stored| (Some(stored.hash()), stored.size(), None));
             let missing = wanted.is_some();
-            if let Some((hash, size, unread)) = wanted.or_else(here) {
+            if let Some((hash, size, unread)) = wanted.or_else(stored) {
                 page.push(Listed { key: key.clone(), hash, size, here: !missing, unread });
             }
         }
         (page, rest.next().is_some().then_some(next))
     }
 
-    /// What the author can't read, and why. It looks at every key.
+    /// The objects that the author cannot read, each with the reason. Scans every key.
     pub fn unread(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
-        self.objects.iter_from(0).filter_map(|(_, key, object)| match &object.wish()?.what {
-            What::Unread(_, reason) => Some((key, &**reason)),
-            What::Put(_) | What::Delete => None,
+        self.objects.iter_from(0).filter_map(|(_, key, object)| match &object.change()?.kind {
+            ChangeKind::Unread(_, reason) => Some((key, &**reason)),
+            ChangeKind::Put(_) | ChangeKind::Delete => None,
         })
     }
 
-    /// How many keys somebody else's object has.
+    /// The number of keys that another writer's object occupies.
     pub fn conflicts(&self) -> usize {
         self.conflicts.len()
     }
 
-    /// Which keys; as many as are taken.
+    /// The keys that another writer's object occupies.
     pub fn conflicting(&self) -> impl Iterator<Item = &ObjectKey> {
         self.conflicts.iter().filter_map(|slot| self.objects.get(*slot)).map(|(key, _)| key)
     }
 
-    /// A key under which this content is here for certain, to copy it from.
+    /// A key that is known to hold this content, as the source of a local copy.
     pub fn find(&self, hash: &BlobHash) -> Option<&ObjectKey> {
         let certain = |object: &&Object| object.is_certain(self.replaying);
         let mut same = self.objects.candidates(hash).filter(|(_, object)| certain(object));
-        let selected = same.find(|(_, object)| object.here.as_ref().is_some_and(|here| here.hash() == *hash));
+        let selected = same.find(|(_, object)| object.stored.as_ref().is_some_and(|stored| stored.hash() == *hash));
         selected.map(|(key, _)| key).or_else(|| self.selection.find(hash))
     }
 
     /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
     /// [`FEW_DELETES`] and more than a fifth of the objects. A restart forgets what was confirmed.
     pub fn deletes_held(&self) -> Option<HeldBack> {
-        let (count, of) = (self.unconfirmed, self.landed());
+        let (count, of) = (self.unconfirmed, self.stored_objects());
         if count == 0 {
             return None;
         }
@@ -625,20 +634,20 @@ impl TransferPlan {
         (deleted > FEW_DELETES && deleted.saturating_mul(5) > of + applied).then_some(HeldBack { count, of })
     }
 
-    /// Lets the deletes that wait now be carried out.
+    /// Confirms the deletes that are pending now. Later ones are counted separately.
     pub fn confirm_deletes(&mut self) {
         self.unconfirmed = 0;
         self.recent_deletes.clear();
         for (_, object) in self.objects.iter_mut() {
-            if let Some(wish) = object.wish_mut().filter(|wish| wish.is_delete()) {
-                wish.confirmed = true;
+            if let Some(change) = object.change_mut().filter(|change| change.is_delete()) {
+                change.confirmed = true;
             }
         }
     }
 
-    /// Until when no delete is carried out.
+    /// When the delay of the current burst of deletes ends.
     fn quiet_until(&self) -> Option<u64> {
-        let (first, last) = self.deleting?;
+        let (first, last) = self.delete_burst?;
         let quiet = if self.backlog == Backlog::Entries { u64::MAX } else { last.saturating_add(QUIET_MS) };
         Some(quiet.min(first.saturating_add(LONGEST_QUIET_MS)))
     }

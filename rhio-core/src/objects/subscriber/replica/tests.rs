@@ -13,7 +13,7 @@ use crate::log::writer::Writer;
 
 mod selection;
 
-/// A catalog as its author has it, each operation a list of entries.
+/// Signs a catalog with one operation for each list of entries.
 fn signed(epoch: u64, operations: &[&[CatalogEntry]]) -> (LogState, Vec<Operation>) {
     let descriptor = LogDescriptor::bucket(author(), epoch, "b");
     let mut writer = Writer::new(signer(), descriptor.id(), None, Total::default());
@@ -29,14 +29,14 @@ fn signed(epoch: u64, operations: &[&[CatalogEntry]]) -> (LogState, Vec<Operatio
     (state, operations)
 }
 
-/// A copy of a log, and what is noted of it.
+/// A log's copy and its checkpoint.
 type Stored = (LogDescriptor, Vec<Operation>, Option<Bytes>);
 
 /// Copies in a state stream.
 #[derive(Default)]
 struct Node {
     logs: RefCell<Vec<Stored>>,
-    notes: Cell<u32>,
+    handles: Cell<u32>,
 }
 
 struct CommitReader(IntoIter<Operation>, u64);
@@ -66,10 +66,10 @@ impl CatalogCopies for Node {
     }
 
     async fn settled(&self, log: LogId) -> Result<(u32, Option<Bytes>), OperationError> {
-        self.notes.set(self.notes.get() + 1);
-        let noted =
-            self.logs.borrow().iter().find(|(other, ..)| other.id() == log).and_then(|(.., noted)| noted.clone());
-        Ok((self.notes.get(), noted))
+        self.handles.set(self.handles.get() + 1);
+        let payload =
+            self.logs.borrow().iter().find(|(other, ..)| other.id() == log).and_then(|(.., payload)| payload.clone());
+        Ok((self.handles.get(), payload))
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), OperationError> {
@@ -79,153 +79,164 @@ impl CatalogCopies for Node {
 
     async fn discard(&self, log: LogId, end: u64, _why: OperationError) -> Result<(), OperationError> {
         let mut logs = self.logs.borrow_mut();
-        let (_, operations, noted) = logs.iter_mut().find(|(other, ..)| other.id() == log).unwrap();
+        let (_, operations, payload) = logs.iter_mut().find(|(other, ..)| other.id() == log).unwrap();
         operations.drain(..end as usize);
-        *noted = None;
+        *payload = None;
         Ok(())
     }
 }
 
-fn now<T>(future: impl Future<Output = Result<T, OperationError>>) -> T {
+fn block_on<T>(future: impl Future<Output = Result<T, OperationError>>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => outcome.unwrap(),
-        Poll::Pending => panic!("nothing is waited for"),
+        Poll::Pending => panic!("the fake never blocks"),
     }
 }
 
 fn load(node: &Node) -> CatalogReplica<u32> {
-    now(CatalogReplica::load(node, Deletes::Follow, 0))
+    block_on(CatalogReplica::load(node, Deletes::Follow, 0))
 }
 
-/// Stores what waits, as the state stream does.
-fn store(node: &Node, held: &mut CatalogReplica<u32>, seq: u64) {
-    let append = held.store().unwrap();
-    let operations = held.stored(seq, 0);
+/// Appends the buffered operations to the fake state stream.
+fn store(node: &Node, replica: &mut CatalogReplica<u32>, seq: u64) {
+    let append = replica.store().unwrap();
+    let operations = replica.stored(seq, 0);
     assert_eq!(append.commit.operations.len(), operations.len());
     let mut logs = node.logs.borrow_mut();
     logs.iter_mut().find(|(log, ..)| log.id() == append.log).unwrap().1.extend(operations);
 }
 
-/// Does everything that there is to do, which is noted then.
-fn finish(node: &Node, held: &mut CatalogReplica<u32>) {
-    while let Some(task) = held.plan.next(1_000_000) {
-        held.settle(&task, Outcome::Done, 1_000_000);
+/// Completes all tasks and stores the checkpoint.
+fn finish(node: &Node, replica: &mut CatalogReplica<u32>) {
+    while let Some(task) = replica.plan.next(1_000_000) {
+        replica.settle(&task, Outcome::Done, 1_000_000);
     }
-    let (note, settled) = held.note().unwrap();
-    node.logs.borrow_mut().last_mut().unwrap().2 = Some(settled);
-    held.noted(note);
+    let (handle, payload) = replica.begin_checkpoint().unwrap();
+    node.logs.borrow_mut().last_mut().unwrap().2 = Some(payload);
+    replica.end_checkpoint(handle);
 }
 
 #[test]
-fn an_entry_is_acted_upon_and_noted_only_when_the_copy_has_it() {
+fn entries_are_applied_and_checkpointed_only_when_durable() {
     let (state, operations) = signed(1, &[&[put_entry("a")], &[put_entry("b")]]);
     let node = Node::default();
-    let mut held = load(&node);
-    assert_eq!(now(held.hear(&node, None, false)), CatalogAction::Nothing, "it will have one soon");
-    assert_eq!(now(held.hear(&node, Some(state), false)), CatalogAction::More);
-    assert_eq!(held.lag(), Some(Total { items: 2, bytes: 2 }));
+    let mut replica = load(&node);
+    assert_eq!(
+        block_on(replica.on_log_state(&node, None, false)),
+        CatalogAction::Nothing,
+        "the author has no catalog yet"
+    );
+    assert_eq!(block_on(replica.on_log_state(&node, Some(state), false)), CatalogAction::More);
+    assert_eq!(replica.lag(), Some(Total { items: 2, bytes: 2 }));
     for operation in operations {
-        held.receive(operation).unwrap();
+        replica.receive(operation).unwrap();
     }
-    assert!(held.plan.next(0).is_none(), "nothing is stored");
-    assert_eq!(held.store().unwrap().expected, 0);
-    assert!(held.store().is_none() && held.note().is_none(), "one thing at a time");
-    assert!(held.plan.next(0).is_none(), "it may not have been stored");
-    assert_eq!(held.stored(5, 0).len(), 2);
-    assert_eq!(held.missing_since(), Some(7));
-    let task = held.plan.next(0).unwrap();
-    held.settle(&task, Outcome::Done, 0);
-    assert!(held.note().is_some_and(|(_, settled)| Progress::decode(settled).unwrap().contains(0)));
-    assert!(held.note().is_none(), "it is being written");
+    assert!(replica.plan.next(0).is_none(), "nothing is stored");
+    assert_eq!(replica.store().unwrap().expected, 0);
+    assert!(replica.store().is_none() && replica.begin_checkpoint().is_none(), "an append is in flight");
+    assert!(replica.plan.next(0).is_none(), "the append is not acknowledged");
+    assert_eq!(replica.stored(5, 0).len(), 2);
+    assert_eq!(replica.missing_since(), Some(7));
+    let task = replica.plan.next(0).unwrap();
+    replica.settle(&task, Outcome::Done, 0);
+    assert!(replica.begin_checkpoint().is_some_and(|(_, settled)| Progress::decode(settled).unwrap().contains(0)));
+    assert!(replica.begin_checkpoint().is_none(), "a checkpoint write is in flight");
 }
 
 #[test]
-fn an_older_epoch_is_given_up_when_the_new_one_has_said_everything_and_that_is_noted() {
+fn old_epoch_is_retired_once_the_new_one_is_complete_and_checkpointed() {
     let node = Node::default();
     let (first, operations) = signed(1, &[&[put_entry("a"), CatalogEntry::Complete]]);
-    let mut held = load(&node);
-    now(held.hear(&node, Some(first.clone()), false));
-    operations.into_iter().for_each(|operation| held.receive(operation).unwrap());
-    store(&node, &mut held, 1);
-    finish(&node, &mut held);
+    let mut replica = load(&node);
+    block_on(replica.on_log_state(&node, Some(first.clone()), false));
+    operations.into_iter().for_each(|operation| replica.receive(operation).unwrap());
+    store(&node, &mut replica, 1);
+    finish(&node, &mut replica);
     let (second, operations) = signed(2, &[&[put_entry("b")], &[CatalogEntry::Complete]]);
     assert_eq!(
-        now(held.hear(&node, Some(second.clone()), false)),
+        block_on(replica.on_log_state(&node, Some(second.clone()), false)),
         CatalogAction::Anew,
-        "the session spoke of another log"
+        "the session reported another log"
     );
 
-    let mut held = load(&node);
-    assert_eq!(now(held.hear(&node, Some(second.clone()), false)), CatalogAction::More);
+    let mut replica = load(&node);
+    assert_eq!(block_on(replica.on_log_state(&node, Some(second.clone()), false)), CatalogAction::More);
     for (seq, operation) in (1..).zip(operations) {
-        assert!(held.give_up(|_| false).is_empty(), "it has not said everything");
-        held.receive(operation).unwrap();
-        store(&node, &mut held, seq);
+        assert!(replica.retire_old_epochs(|_| false).is_empty(), "the new epoch is incomplete");
+        replica.receive(operation).unwrap();
+        store(&node, &mut replica, seq);
     }
-    assert!(held.give_up(|_| false).is_empty(), "what it left out is still here");
-    // Also after a restart it is known what is here of the older one.
-    let mut held = load(&node);
-    assert_eq!((held.plan.landed(), held.plan.lag().objects, held.plan.lag().removals), (1, 1, 1));
-    finish(&node, &mut held);
-    assert!(held.give_up(|_| true).is_empty(), "others go by it");
-    assert_eq!(held.give_up(|_| false), std::slice::from_ref(&first.descriptor));
-    assert_eq!(now(load(&node).hear(&node, Some(first), false)), CatalogAction::Older);
+    assert!(replica.retire_old_epochs(|_| false).is_empty(), "the omitted object is not deleted yet");
+    // The old epoch's objects are still tracked after a restart.
+    let mut replica = load(&node);
+    assert_eq!((replica.plan.stored_objects(), replica.plan.lag().objects, replica.plan.lag().removals), (1, 1, 1));
+    finish(&node, &mut replica);
+    assert!(replica.retire_old_epochs(|_| true).is_empty(), "the caller still needs the epoch");
+    assert_eq!(replica.retire_old_epochs(|_| false), std::slice::from_ref(&first.descriptor));
+    assert_eq!(block_on(load(&node).on_log_state(&node, Some(first), false)), CatalogAction::Older);
 }
 
 #[test]
-fn what_is_settled_of_a_new_epoch_is_never_noted_as_that_of_the_one_before() {
+fn new_epoch_never_uses_the_old_checkpoint_handle() {
     let node = Node::default();
     let (first, operations) = signed(1, &[&[put_entry("a"), CatalogEntry::Complete]]);
-    let mut held = load(&node);
-    now(held.hear(&node, Some(first), false));
-    operations.into_iter().for_each(|operation| held.receive(operation).unwrap());
-    store(&node, &mut held, 1);
-    // The author has no catalog at first, and a new one while it is noted here what was done meanwhile.
-    let mut held = load(&node);
-    assert_eq!(now(held.hear(&node, None, false)), CatalogAction::Nothing);
-    let task = held.plan.next(0).unwrap();
-    held.settle(&task, Outcome::Done, 0);
-    let (old, _) = held.note().unwrap();
+    let mut replica = load(&node);
+    block_on(replica.on_log_state(&node, Some(first), false));
+    operations.into_iter().for_each(|operation| replica.receive(operation).unwrap());
+    store(&node, &mut replica, 1);
+    // The author reports no catalog, then a new epoch while a checkpoint write is in flight.
+    let mut replica = load(&node);
+    assert_eq!(block_on(replica.on_log_state(&node, None, false)), CatalogAction::Nothing);
+    let task = replica.plan.next(0).unwrap();
+    replica.settle(&task, Outcome::Done, 0);
+    let (old, _) = replica.begin_checkpoint().unwrap();
     let (second, operations) = signed(2, &[&[put_entry("b"), CatalogEntry::Complete]]);
-    now(held.hear(&node, Some(second), false));
-    operations.into_iter().for_each(|operation| held.receive(operation).unwrap());
-    store(&node, &mut held, 1);
-    assert!(held.note().is_none(), "one thing at a time");
-    held.noted(old);
-    assert!(held.note().is_some_and(|(new, _)| new != old));
+    block_on(replica.on_log_state(&node, Some(second), false));
+    operations.into_iter().for_each(|operation| replica.receive(operation).unwrap());
+    store(&node, &mut replica, 1);
+    assert!(replica.begin_checkpoint().is_none(), "a checkpoint write is in flight");
+    replica.end_checkpoint(old);
+    assert!(replica.begin_checkpoint().is_some_and(|(new, _)| new != old));
 }
 
 #[test]
-fn a_holder_is_asked_only_for_what_is_lacking() {
+fn replica_is_pulled_from_only_when_ahead() {
     let node = Node::default();
     let (state, operations) = signed(1, &[&[put_entry("a")], &[put_entry("b")]]);
-    let mut held = load(&node);
-    now(held.hear(&node, Some(state.clone()), true));
-    operations.into_iter().for_each(|operation| held.receive(operation).unwrap());
-    assert!(!held.lacks_operations());
+    let mut replica = load(&node);
+    block_on(replica.on_log_state(&node, Some(state.clone()), true));
+    operations.into_iter().for_each(|operation| replica.receive(operation).unwrap());
+    assert!(!replica.lacks_operations());
     let less = LogState { head: state.head.map(|head| crate::log::operation::Head { seq: OpSeq(0), ..head }), ..state };
-    assert_eq!(now(held.hear(&node, Some(less.clone()), true)), CatalogAction::Nothing);
-    assert_eq!(now(held.hear(&node, Some(less), false)), CatalogAction::More, "an author may have more soon");
-    assert_eq!(now(held.hear(&node, Some(signed(0, &[&[put_entry("a")]]).0), true)), CatalogAction::Anew);
+    assert_eq!(block_on(replica.on_log_state(&node, Some(less.clone()), true)), CatalogAction::Nothing);
+    assert_eq!(
+        block_on(replica.on_log_state(&node, Some(less), false)),
+        CatalogAction::More,
+        "an author may have more soon"
+    );
+    assert_eq!(
+        block_on(replica.on_log_state(&node, Some(signed(0, &[&[put_entry("a")]]).0), true)),
+        CatalogAction::Anew
+    );
 }
 
 #[test]
-fn a_copy_that_is_no_chain_is_fetched_again() {
+fn copy_with_a_broken_chain_is_fetched_again() {
     let (state, operations) = signed(1, &[&[put_entry("a")], &[put_entry("b")], &[put_entry("c")]]);
     for lacking in [0, 1] {
         let node = Node::default();
         let fetch = || {
-            let mut held = load(&node);
-            assert_eq!(now(held.hear(&node, Some(state.clone()), false)), CatalogAction::More);
-            assert_eq!((held.copy().unwrap().pull().next, held.plan.landed()), (OpSeq(0), 0));
-            operations.iter().for_each(|operation| held.receive(operation.clone()).unwrap());
-            store(&node, &mut held, 3);
-            finish(&node, &mut held);
+            let mut replica = load(&node);
+            assert_eq!(block_on(replica.on_log_state(&node, Some(state.clone()), false)), CatalogAction::More);
+            assert_eq!((replica.copy().unwrap().pull().next, replica.plan.stored_objects()), (OpSeq(0), 0));
+            operations.iter().for_each(|operation| replica.receive(operation.clone()).unwrap());
+            store(&node, &mut replica, 3);
+            finish(&node, &mut replica);
         };
         fetch();
         node.logs.borrow_mut()[0].1.remove(lacking);
         fetch();
-        assert_eq!(load(&node).plan.landed(), 3);
+        assert_eq!(load(&node).plan.stored_objects(), 3);
     }
 }
 
@@ -235,20 +246,23 @@ fn a_changed_prefix_makes_only_the_newly_wanted_objects_pending() {
     let entries = [put_entry("a/1"), put_entry("a/x/2"), put_entry("b/1"), put_entry("b/gone"), delete, put_entry("c")];
     let (state, operations) = signed(1, &[&entries, &[CatalogEntry::Complete]]);
     let node = Node::default();
-    let load =
-        |prefix| now(CatalogReplica::load_with(&node, || TransferPlan::new(Deletes::Follow).with_prefix(prefix), 0));
-    let mut held = load("a/");
-    now(held.hear(&node, Some(state), false));
-    operations.into_iter().for_each(|operation| held.receive(operation).unwrap());
-    store(&node, &mut held, 1);
-    assert_eq!(held.lag(), Some(Total { items: 2, bytes: 2 }));
-    finish(&node, &mut held);
+    let load = |prefix| {
+        block_on(CatalogReplica::load_with(&node, || TransferPlan::new(Deletes::Follow).with_prefix(prefix), 0))
+    };
+    let mut replica = load("a/");
+    block_on(replica.on_log_state(&node, Some(state), false));
+    operations.into_iter().for_each(|operation| replica.receive(operation).unwrap());
+    store(&node, &mut replica, 1);
+    assert_eq!(replica.lag(), Some(Total { items: 2, bytes: 2 }));
+    finish(&node, &mut replica);
     let stored = node.logs.borrow()[0].2.clone().unwrap();
     assert!(Progress::decode(stored).is_err(), "older releases must not trust it");
 
-    for (prefix, here, pending) in [("a/", 2, &[][..]), ("a/x/", 1, &[]), ("b/", 0, &["b/1"]), ("", 2, &["b/1", "c"])] {
+    for (prefix, stored_count, pending) in
+        [("a/", 2, &[][..]), ("a/x/", 1, &[]), ("b/", 0, &["b/1"]), ("", 2, &["b/1", "c"])]
+    {
         let mut plan = load(prefix).plan;
-        assert_eq!(plan.landed(), here, "{prefix}");
+        assert_eq!(plan.stored_objects(), stored_count, "{prefix}");
         let tasks: Vec<_> = std::iter::from_fn(|| plan.next(1_000_000)).map(|task| task.key().to_string()).collect();
         assert_eq!(tasks, pending, "{prefix}");
     }

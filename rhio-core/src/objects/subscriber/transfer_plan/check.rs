@@ -1,89 +1,91 @@
-//! Comparing what should be here with what the local bucket lists. What an app deletes here stays away, until somebody asks
-//! for it: then everything that the author has and the bucket lacks is wanted again.
+//! Resync: compares the plan with a listing of the destination. A copy that an application deletes is not restored
+//! automatically. A resync requeues every object that the author has and the destination lacks.
 
 #![expect(clippy::indexing_slicing, reason = "slots are given by the table itself")]
 
-use super::state::{Trust, What, Wish};
+use super::state::{Certainty, Change, ChangeKind};
 use super::{Lag, TransferPlan};
 use crate::object::ObjectKey;
 
-/// Which keys were listed, by slot. A slot that another key has taken meanwhile was filled since: it is here.
+/// The listing's result for each slot. A slot that is reused during the listing is marked when its task succeeds.
 #[derive(Debug, Default)]
-pub(super) struct Check(Vec<Listed>);
+pub(super) struct Check(Vec<Presence>);
 
-/// What a listing says of a key.
+/// How a listed key compares with the plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Listed {
+enum Presence {
     #[default]
-    Not,
-    /// Something else is there than should be.
-    Other,
-    AsItShould,
+    Missing,
+    /// The key holds different content.
+    Different,
+    Intact,
 }
 
 impl TransferPlan {
-    /// A listing of the local bucket begins.
+    /// Starts a resync. The caller lists the destination and passes each object to [`see`](Self::see).
     pub fn begin_check(&mut self) {
         self.check = Some(Check::default());
         self.selection.begin_check();
     }
 
-    /// The listing has an object of this size, and this is the local bucket's name for its version.
+    /// Records an object from the destination's listing.
     pub fn see(&mut self, key: &ObjectKey, size: u64, etag: &str) {
         let Some(slot) = self.objects.slot(key) else { return self.selection.see(key, size, etag) };
-        match self.objects.get(slot).and_then(|(_, object)| object.here.as_ref()) {
-            Some(here) if here.differs(size, etag) => self.mark(slot, Listed::Other),
-            Some(_) => self.mark(slot, Listed::AsItShould),
+        match self.objects.get(slot).and_then(|(_, object)| object.stored.as_ref()) {
+            Some(stored) if stored.differs(size, etag) => self.mark(slot, Presence::Different),
+            Some(_) => self.mark(slot, Presence::Intact),
             None => {}
         }
     }
 
-    /// It is there, whatever the listing said or will say.
+    /// Marks a slot as intact, even if the listing misses it.
     pub(super) fn mark_seen(&mut self, slot: usize) {
-        self.mark(slot, Listed::AsItShould);
+        self.mark(slot, Presence::Intact);
     }
 
-    fn mark(&mut self, slot: usize, listed: Listed) {
+    fn mark(&mut self, slot: usize, listed: Presence) {
         if let Some(Check(seen)) = &mut self.check {
             if seen.len() <= slot {
-                seen.resize(slot + 1, Listed::Not);
+                seen.resize(slot + 1, Presence::Missing);
             }
             seen[slot] = listed;
         }
     }
 
-    /// The listing has told everything. What it lacks is wanted again, and so is at once what waits for another try.
-    /// Returns what is lacking now. The progress changes: what is missing is not settled any more.
+    /// Ends a resync after a complete listing, and returns the new lag. Missing and differing objects are requeued, and
+    /// transfers in backoff become due. This changes the progress: requeued entries are no longer settled.
     pub fn end_check(&mut self) -> Lag {
         let Some(Check(seen)) = self.check.take().filter(|_| !self.replaying) else { return self.lag };
         let listed = |slot: usize| seen.get(slot).copied().unwrap_or_default();
-        let idle =
-            self.objects.iter_from(0).filter(|(_, _, object)| object.wish().is_none() && object.flying().is_none());
-        let missing = idle.filter(|(slot, _, object)| object.counts().is_some() && listed(*slot) != Listed::AsItShould);
+        let idle = self
+            .objects
+            .iter_from(0)
+            .filter(|(_, _, object)| object.change().is_none() && object.in_flight().is_none());
+        let missing = idle.filter(|(slot, _, object)| object.counted().is_some() && listed(*slot) != Presence::Intact);
         for slot in missing.map(|(slot, _, _)| slot).collect::<Vec<_>>() {
-            self.miss(slot, listed(slot) == Listed::Other);
+            self.requeue_missing(slot, listed(slot) == Presence::Different);
         }
         self.selection.end_check();
-        self.admit_all();
-        self.queues.small.hurry();
-        self.queues.large.hurry();
+        self.clear_refusals();
+        self.queues.small.wake_all();
+        self.queues.large.wake_all();
         self.lag
     }
 
-    /// What should be under a key is not there; perhaps something else is, which must be looked at before.
-    pub(super) fn miss(&mut self, slot: usize, is_taken: bool) {
+    /// Requeues a lost copy. `is_taken` means that another object may have the key, so the write needs a HEAD first.
+    pub(super) fn requeue_missing(&mut self, slot: usize, is_taken: bool) {
         let Some((_, object)) = self.objects.get(slot) else { return };
-        let (here, entry, said) = (object.here.clone(), object.entry, object.said == self.epoch);
+        let (stored, entry, is_current_epoch) = (object.stored.clone(), object.entry, object.epoch == self.epoch);
         if is_taken {
-            self.set_trust(slot, Trust::Belief);
+            self.set_certainty(slot, Certainty::MaybeChanged);
         } else {
-            self.set_here(slot, None, Trust::Sure);
+            self.set_stored(slot, None, Certainty::Certain);
         }
-        // What this epoch has not said yet it will say, or it is gone at the author, too.
-        if let Some(known) = here.filter(|_| said) {
+        // A key from an older epoch is either repeated later or was deleted by the author.
+        if let Some(known) = stored.filter(|_| is_current_epoch) {
             self.progress.remove(entry);
-            self.add_wish(slot, Wish::new(entry, What::Put(known)));
+            self.add_change(slot, Change::new(entry, ChangeKind::Put(known)));
         }
-        self.tidy(slot);
+        self.prune(slot);
     }
 }

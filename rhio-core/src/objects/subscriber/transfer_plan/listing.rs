@@ -2,7 +2,7 @@
 
 use super::TransferPlan;
 use super::selection::Remote;
-use super::state::{Object, What};
+use super::state::{ChangeKind, Object};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
 use crate::objects::Known;
@@ -11,27 +11,30 @@ use crate::objects::Known;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LiveObject<'a> {
+    /// The object key.
     pub key: &'a ObjectKey,
     /// `None` when the author cannot read it.
     pub known: Option<&'a Known>,
+    /// The size in bytes.
     pub size: u64,
     /// The number of its catalog entry; `None` if the current epoch has not repeated it yet.
     pub entry: Option<u64>,
     /// The bucket has this version for certain.
     pub is_stored: bool,
+    /// Whether the subscription's selector includes the key.
     pub is_selected: bool,
 }
 
 impl TransferPlan {
     fn live<'a>(&self, key: &'a ObjectKey, object: &'a Object) -> Option<LiveObject<'a>> {
-        let (known, size, entry) = match object.wish().map(|wish| (&wish.what, wish.entry)) {
-            Some((What::Delete, _)) => return None,
-            Some((What::Put(known), entry)) => (Some(known), known.size(), entry),
-            Some((What::Unread(size, _), entry)) => (None, *size, entry),
-            None => (object.counts(), object.counts()?.size(), object.entry),
+        let (known, size, entry) = match object.change().map(|change| (&change.kind, change.entry)) {
+            Some((ChangeKind::Delete, _)) => return None,
+            Some((ChangeKind::Put(known), entry)) => (Some(known), known.size(), entry),
+            Some((ChangeKind::Unread(size, _), entry)) => (None, *size, entry),
+            None => (object.counted(), object.counted()?.size(), object.entry),
         };
-        let is_stored = object.wish().is_none() && object.is_certain(self.replaying);
-        let entry = (object.said == self.epoch).then_some(entry);
+        let is_stored = object.change().is_none() && object.is_certain(self.replaying);
+        let entry = (object.epoch == self.epoch).then_some(entry);
         Some(LiveObject { key, known, size, entry, is_stored, is_selected: true })
     }
 
@@ -41,13 +44,14 @@ impl TransferPlan {
         LiveObject { key, known, size, entry, is_stored: remote.is_stored(), is_selected: false }
     }
 
-    /// All of them, in no order.
+    /// All live objects, in no order.
     #[doc(hidden)]
     pub fn live_objects(&self) -> impl Iterator<Item = LiveObject<'_>> {
         let remote = self.selection.remote.iter_from(0).map(|(_, key, remote)| self.live_remote(key, remote));
         self.objects.iter_from(0).filter_map(|(_, key, object)| self.live(key, object)).chain(remote)
     }
 
+    /// The live object under a key.
     #[doc(hidden)]
     pub fn live_object(&self, key: &ObjectKey) -> Option<LiveObject<'_>> {
         let remote = &self.selection.remote;
@@ -57,13 +61,13 @@ impl TransferPlan {
         }
     }
 
-    /// One with this content, stored if possible.
+    /// A live object with this content, preferably a stored one.
     #[doc(hidden)]
     pub fn locate(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
         let matches = |object: &LiveObject| object.known.is_some_and(|known| known.hash() == *hash);
         let remote = self.selection.remote.candidates(hash).map(|(key, remote)| self.live_remote(key, remote));
         let indexed = self.objects.candidates(hash).filter_map(|(key, object)| self.live(key, object)).chain(remote);
-        // What is waiting to be fetched has no index.
+        // Pending puts are not indexed by hash.
         let pending = || {
             let objects = self.objects.iter_from(0).take_while(|_| self.lag.objects > 0);
             objects.filter_map(|(_, key, object)| self.live(key, object)).find(matches)

@@ -1,6 +1,6 @@
 //! Keeps a [commit marker](crate::objects::markers) back until the earlier entries of its table have arrived.
 //!
-//! Every wish has a position in the log. An object keeps the position of its oldest version that has not arrived. A marker
+//! Every change has a position in the log. An object keeps the position of its oldest version that has not arrived. A marker
 //! waits for the lower positions in its table only, so later writes do not delay it, and no two markers wait for each other.
 //!
 //! A `_SUCCESS` also waits for the earlier deletes in its table. A commit does not: it names its data.
@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::folder_index::{ByFolder, FolderIndex, Item, first_in, folder_id, position_of};
-use super::state::{Object, What, Wish};
+use super::state::{Change, ChangeKind, Object};
 use super::{Admission, Backlog, SMALL, TransferPlan};
 use crate::object::ObjectKey;
 use crate::objects::index::key_prefix;
@@ -26,7 +26,7 @@ const MAX_PREFETCH_SIZE: u64 = 64 * 1024;
 #[derive(Debug, Default)]
 pub struct Order {
     pub markers: CommitMarkers,
-    /// Tracked wishes that no marker has needed yet.
+    /// Tracked changes that no marker has needed yet.
     unindexed: BTreeSet<Item>,
     index: FolderIndex,
     deletes: FolderIndex,
@@ -78,13 +78,13 @@ impl TransferPlan {
 
     /// Whether the object under a key is to be removed.
     pub fn is_removing(&self, key: &ObjectKey) -> bool {
-        self.objects.slot(key).and_then(|slot| self.wish(slot)).is_some_and(Wish::is_delete)
+        self.objects.slot(key).and_then(|slot| self.change(slot)).is_some_and(Change::is_delete)
     }
 
-    /// The position of a new wish. `replaced` is the unfulfilled wish before it. `is_repeated`: this epoch had the key before.
-    pub(super) fn position(&self, key: &ObjectKey, entry: u64, replaced: Option<&Wish>, is_repeated: bool) -> u64 {
+    /// The position of a new change. `replaced` is the unapplied change before it. `is_repeated`: this epoch had the key before.
+    pub(super) fn position(&self, key: &ObjectKey, entry: u64, replaced: Option<&Change>, is_repeated: bool) -> u64 {
         let unread = match replaced {
-            Some(wish) => matches!(wish.what, What::Unread(..)).then_some(wish.position),
+            Some(change) => matches!(change.kind, ChangeKind::Unread(..)).then_some(change.position),
             None if self.replaying => self.order.replayed_unread.get(&key_prefix(key)).copied().map(position_of),
             None => None,
         };
@@ -95,24 +95,24 @@ impl TransferPlan {
             // The checkpoint does not say whether the earlier versions arrived or were superseded.
             Some(0)
         } else {
-            replaced.map(|wish| wish.position).or(unread)
+            replaced.map(|change| change.position).or(unread)
         };
         kept.unwrap_or(position_of(entry))
     }
 
-    /// Registers a new wish. A marker is gated until [`TransferPlan::release_markers`] queues it.
-    pub(super) fn order_wish(&mut self, slot: usize, wish: &mut Wish) {
+    /// Registers a new change. A marker is gated until [`TransferPlan::release_markers`] queues it.
+    pub(super) fn order_change(&mut self, slot: usize, change: &mut Change) {
         let Some((key, object)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
-        let (order, item) = (&mut self.order, (wish.position, slot));
-        wish.is_tracked = match &wish.what {
-            What::Delete => {
+        let (order, item) = (&mut self.order, (change.position, slot));
+        change.is_tracked = match &change.kind {
+            ChangeKind::Delete => {
                 order.deletes.insert(key.as_str(), item);
                 false
             }
-            What::Unread(..) => true,
-            What::Put(known) if order.markers.contains(key.as_str()) => {
-                wish.is_gated = true;
-                if wish.since != wish.entry
+            ChangeKind::Unread(..) => true,
+            ChangeKind::Put(known) if order.markers.contains(key.as_str()) => {
+                change.is_gated = true;
+                if change.since != change.entry
                     && known.size() <= MAX_PREFETCH_SIZE
                     && order.rewritten.len() < MAX_PREFETCHES
                 {
@@ -125,53 +125,53 @@ impl TransferPlan {
                 }
                 is_placed
             }
-            What::Put(known) => {
-                known.size() > SMALL || wish.position != position_of(wish.entry) || object.flying().is_some()
+            ChangeKind::Put(known) => {
+                known.size() > SMALL || change.position != position_of(change.entry) || object.in_flight().is_some()
             }
         };
-        order.unindexed.extend(wish.is_tracked.then_some(item));
+        order.unindexed.extend(change.is_tracked.then_some(item));
     }
 
-    /// Indexes a wish that leaves the queue.
+    /// Indexes a change that leaves the queue.
     pub(super) fn track(&mut self, slot: usize) {
-        let wish = self.objects.get_mut(slot).and_then(Object::wish_mut).filter(|_| !self.order.markers.is_off());
-        if let Some(wish) = wish.filter(|wish| wish.is_put() && !wish.is_tracked && !wish.is_gated) {
-            wish.is_tracked = true;
-            self.order.unindexed.insert((wish.position, slot));
+        let change = self.objects.get_mut(slot).and_then(Object::change_mut).filter(|_| !self.order.markers.is_off());
+        if let Some(change) = change.filter(|change| change.is_put() && !change.is_tracked && !change.is_gated) {
+            change.is_tracked = true;
+            self.order.unindexed.insert((change.position, slot));
         }
     }
 
-    /// Forgets a wish that has ended.
-    pub(super) fn unorder(&mut self, slot: usize, wish: &Wish) {
+    /// Forgets a change that has ended.
+    pub(super) fn unorder(&mut self, slot: usize, change: &Change) {
         let Some((key, _)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
         let (Order { unindexed, index, deletes, unplaced, queued, held, changed, rewritten, .. }, item) =
-            (&mut self.order, (wish.position, slot));
-        if wish.is_gated {
+            (&mut self.order, (change.position, slot));
+        if change.is_gated {
             rewritten.remove(&slot);
             let table = folder_id(markers::table(key.as_str()));
             if unplaced.remove(&item).is_none() && !queued.remove(&item) && held.remove(&(table, item)) {
                 changed.insert(table);
             }
         }
-        if wish.is_delete() {
+        if change.is_delete() {
             deletes.remove(key.as_str(), item, |folder| changed.extend(first_in(held, folder).map(|_| folder)));
         }
-        if wish.is_tracked && !unindexed.remove(&item) {
+        if change.is_tracked && !unindexed.remove(&item) {
             index.remove(key.as_str(), item, |folder| changed.extend(first_in(held, folder).map(|_| folder)));
         }
     }
 
     /// An earlier version of a key has arrived, so only the entries after that one are outstanding.
     pub(super) fn advance(&mut self, slot: usize) {
-        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return };
-        self.overdue.remove(&(wish.since, slot));
-        wish.since = wish.newer;
-        self.overdue.extend((wish.since != wish.entry).then_some((wish.since, slot)));
-        let (old, new) = ((wish.position, slot), (position_of(wish.since), slot));
-        if wish.is_delete() {
+        let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return };
+        self.overdue.remove(&(change.since, slot));
+        change.since = change.newer;
+        self.overdue.extend((change.since != change.entry).then_some((change.since, slot)));
+        let (old, new) = ((change.position, slot), (position_of(change.since), slot));
+        if change.is_delete() {
             return;
         }
-        let is_tracked = wish.is_tracked;
+        let is_tracked = change.is_tracked;
         let Some((key, _)) = self.objects.get(slot).filter(|(key, _)| !self.order.markers.contains(key.as_str()))
         else {
             return;
@@ -181,8 +181,8 @@ impl TransferPlan {
             index.remove(key.as_str(), old, |folder| changed.extend(first_in(held, folder).map(|_| folder)));
         }
         unindexed.extend(is_tracked.then_some(new));
-        if let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) {
-            wish.position = new.0;
+        if let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) {
+            change.position = new.0;
         }
     }
 
@@ -191,7 +191,7 @@ impl TransferPlan {
         self.queues.small.fresh().is_none_or(|(entry, _)| position_of(entry) >= position)
     }
 
-    /// Whether a marker's table has an outstanding wish before its position.
+    /// Whether a marker's table has an outstanding change before its position.
     fn is_blocked(&mut self, table: u64, (position, slot): Item) -> bool {
         let Order { unindexed, index, .. } = &mut self.order;
         while let Some(item) = unindexed.first().copied().filter(|(other, _)| *other < position) {
@@ -203,7 +203,7 @@ impl TransferPlan {
         self.blocker(table, (position, slot)).is_some()
     }
 
-    /// The slot of an indexed wish that a marker waits for.
+    /// The slot of an indexed change that a marker waits for.
     fn blocker(&self, table: u64, (position, slot): Item) -> Option<usize> {
         let Order { markers, index, deletes, .. } = &self.order;
         let is_completion = self.objects.get(slot).is_some_and(|(key, _)| markers.is_completion(key.as_str()));
@@ -221,11 +221,11 @@ impl TransferPlan {
             && (self.backlog == Backlog::None || *first.get() <= now_ms)
         {
             let ((_, slot), _) = first.remove_entry();
-            let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { continue };
+            let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { continue };
             self.order.placed = self.order.placed.max(position_of(self.next.saturating_sub(1))).saturating_add(1);
-            (wish.position, wish.is_tracked) = (self.order.placed, true);
-            self.order.unindexed.insert((wish.position, slot));
-            self.order.queued.insert((wish.position, slot));
+            (change.position, change.is_tracked) = (self.order.placed, true);
+            self.order.unindexed.insert((change.position, slot));
+            self.order.queued.insert((change.position, slot));
         }
         while let Some(item) = self.order.queued.first().copied().filter(|(position, _)| self.has_passed(*position)) {
             let table = self.table_of(item.1);
@@ -239,8 +239,8 @@ impl TransferPlan {
             {
                 self.order.held.remove(&(table, (position, slot)));
                 self.order.rewritten.remove(&slot);
-                if let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) {
-                    wish.is_gated = false;
+                if let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) {
+                    change.is_gated = false;
                 }
                 self.enqueue(slot);
             }
@@ -258,8 +258,9 @@ impl TransferPlan {
     }
 
     fn prefetchable(&self) -> Option<usize> {
-        let is_idle = |slot: &usize| self.objects.get(*slot).is_some_and(|(_, object)| object.flying().is_none());
-        let is_admitted = |slot: &usize| self.wish(*slot).is_some_and(|wish| wish.admission == Admission::Granted);
+        let is_idle = |slot: &usize| self.objects.get(*slot).is_some_and(|(_, object)| object.in_flight().is_none());
+        let is_admitted =
+            |slot: &usize| self.change(*slot).is_some_and(|change| change.admission == Admission::Granted);
         self.order
             .rewritten
             .iter()
@@ -273,7 +274,7 @@ impl TransferPlan {
     pub(super) fn next_prefetch(&mut self) -> Option<usize> {
         let slot = self.prefetchable()?;
         self.order.rewritten.remove(&slot);
-        self.order.prefetches.insert(slot, self.wish(slot)?.position);
+        self.order.prefetches.insert(slot, self.change(slot)?.position);
         Some(slot)
     }
 
@@ -298,11 +299,11 @@ impl TransferPlan {
         })
     }
 
-    /// Positions start over with a new epoch. No wish is left.
+    /// Positions start over with a new epoch. No change is left.
     pub(super) fn reset_order(&mut self) {
         let markers = self.order.markers.clone();
         for slot in std::mem::replace(&mut self.order, Order { markers, ..Order::default() }).prefetches.into_keys() {
-            self.objects.get_mut(slot).into_iter().for_each(Object::disown);
+            self.objects.get_mut(slot).into_iter().for_each(Object::supersede_task);
         }
     }
 }

@@ -1,20 +1,20 @@
-//! In which order wishes become tasks.
+//! The queues that order pending changes.
 
 use std::collections::BTreeSet;
 
 use super::SMALL;
-use super::state::What;
+use super::state::ChangeKind;
 
-/// A wish: the entry that asks for it, and the slot of its key. Keys that one entry is about differ in the slot.
+/// A change's entry index and slot. The slot distinguishes the deletes that one entry implies.
 pub type Item = (u64, usize);
 
-/// Items that wait: fresh ones, and others that have failed, which wait for their time first.
+/// Items that await their first attempt or a retry.
 #[derive(Debug, Default)]
 pub struct Queue {
     fresh: BTreeSet<Item>,
-    /// Failed items whose time has come.
+    /// Retries whose backoff has expired.
     retry: BTreeSet<Item>,
-    /// Failed items with their time.
+    /// Retries in backoff, by due time.
     later: BTreeSet<(u64, Item)>,
 }
 
@@ -27,7 +27,7 @@ impl Queue {
         self.later.insert((due, item));
     }
 
-    /// Takes an item out, wherever it is. `due` is what it was last pushed with.
+    /// Removes an item in any state. `due` must be the time that it was last pushed with.
     pub fn remove(&mut self, due: u64, item: Item) {
         let _ = self.fresh.remove(&item) || self.retry.remove(&item) || self.later.remove(&(due, item));
     }
@@ -39,8 +39,8 @@ impl Queue {
         }
     }
 
-    /// The time of all has come.
-    pub fn hurry(&mut self) {
+    /// Makes every retry due now.
+    pub fn wake_all(&mut self) {
         self.retry.extend(std::mem::take(&mut self.later).into_iter().map(|(_, item)| item));
     }
 
@@ -52,7 +52,7 @@ impl Queue {
         self.retry.first().copied()
     }
 
-    /// When there is something to do; 0 for at once.
+    /// When the next item is due; 0 means now.
     pub fn due(&self) -> Option<u64> {
         let now = !self.fresh.is_empty() || !self.retry.is_empty();
         if now { Some(0) } else { self.later.first().map(|(due, _)| *due) }
@@ -62,21 +62,21 @@ impl Queue {
 /// All queues of a bucket.
 #[derive(Debug, Default)]
 pub struct Queues {
-    /// Objects to land, up to [`SMALL`].
+    /// Puts of up to [`SMALL`] bytes.
     pub small: Queue,
-    /// Larger ones.
+    /// Larger puts.
     pub large: Queue,
     pub removals: Queue,
 }
 
 impl Queues {
-    /// Where a wish waits; `None` when there is nothing to be done about it.
-    pub fn of(&mut self, what: &What) -> Option<&mut Queue> {
-        match what {
-            What::Put(known) if known.size() <= SMALL => Some(&mut self.small),
-            What::Put(_) => Some(&mut self.large),
-            What::Delete => Some(&mut self.removals),
-            What::Unread(..) => None,
+    /// The queue for this kind of change; `None` if it needs no task.
+    pub fn of(&mut self, kind: &ChangeKind) -> Option<&mut Queue> {
+        match kind {
+            ChangeKind::Put(known) if known.size() <= SMALL => Some(&mut self.small),
+            ChangeKind::Put(_) => Some(&mut self.large),
+            ChangeKind::Delete => Some(&mut self.removals),
+            ChangeKind::Unread(..) => None,
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What each entry of the log does.
+//! Applies catalog entries to the plan.
 
-use super::state::{Object, Trust, What, Wish};
+use super::state::{Certainty, Change, ChangeKind, Object};
 use super::{Deletes, QUIET_MS, TransferPlan};
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put, Unread};
@@ -9,8 +9,8 @@ use crate::object::ObjectKey;
 use crate::objects::Known;
 
 impl TransferPlan {
-    /// Takes consecutive entries of the log, the first of which has this number; what was received before is skipped. It
-    /// is the caller's duty to leave no gap: a log is a chain.
+    /// Receives consecutive entries, starting at index `first`. Entries that were already received are skipped. The
+    /// caller must leave no gap.
     pub fn receive(&mut self, first: u64, entries: &[CatalogEntry], now_ms: u64) {
         self.recent_deletes.signed_at = now_ms / 1000;
         self.receive_entries(first, entries, now_ms);
@@ -68,66 +68,67 @@ impl TransferPlan {
             return;
         }
         let wanted = Known::new(put, &mut self.pool);
-        let (slot, wish) = self.replace_wish(&put.key, index, What::Put(wanted.clone()));
+        let (slot, change) = self.replace_change(&put.key, index, ChangeKind::Put(wanted.clone()));
         let is_marker = self.order.markers.contains(put.key.as_str());
         let (was_settled, replaying, epoch) = (self.was_settled(index), self.replaying, self.epoch);
         // An older epoch's checkpoint does not know what was found missing or evicted since.
         let was_pending = replaying && !was_settled && index < self.restored_end;
         let Some(object) = self.objects.get_mut(slot) else { return };
-        (object.said, object.entry) = (epoch, index);
-        // Certain also that no task was handed out before the restart for what is replayed.
-        let certain = object.trust == Trust::Sure || (object.trust == Trust::Presumed && !replaying);
-        let is_like = |here: &Known| here.is_like(&wanted);
-        // The very version, said again by a new epoch. The same object put once more is another one: somebody may want
-        // it back that was deleted here.
-        if certain && !was_pending && object.here.as_ref() == Some(&wanted) {
+        (object.epoch, object.entry) = (epoch, index);
+        // During a replay, a presumed state may have been changed by a task from before the restart.
+        let certain = object.certainty == Certainty::Certain || (object.certainty == Certainty::Presumed && !replaying);
+        let is_like = |stored: &Known| stored.is_like(&wanted);
+        // A new epoch repeats the stored version, which needs no task. An identical rewrite is a new version and gets
+        // one, to restore a copy that was deleted locally.
+        if certain && !was_pending && object.stored.as_ref() == Some(&wanted) {
             self.progress.insert(index);
-            return self.tidy(slot);
+            return self.prune(slot);
         }
         if was_settled {
-            self.set_here(slot, Some(wanted), Trust::Presumed);
-            return self.tidy(slot);
+            self.set_stored(slot, Some(wanted), Certainty::Presumed);
+            return self.prune(slot);
         }
         // The transfer in flight has this content, so it continues. A marker may stand for newer data.
-        if is_marker || !object.flying().is_some_and(|flying| flying.here.as_ref().is_some_and(is_like)) {
-            object.disown();
+        if is_marker || !object.in_flight().is_some_and(|in_flight| in_flight.version.as_ref().is_some_and(is_like)) {
+            object.supersede_task();
         }
-        // Where the same object is here for certain, a task that was out before the restart has not changed that.
-        if self.restored && !(certain && object.here.as_ref().is_some_and(is_like)) {
-            self.doubt(slot, Some(wanted));
+        // If an identical copy is known to exist, a task from before the restart cannot have changed it.
+        if self.restored && !(certain && object.stored.as_ref().is_some_and(is_like)) {
+            self.mark_uncertain(slot, Some(wanted));
         }
-        self.add_wish(slot, wish);
+        self.add_change(slot, change);
     }
 
-    /// Ends a key's wish, and makes its successor, which takes over what is still outstanding.
-    fn replace_wish(&mut self, key: &ObjectKey, index: u64, what: What) -> (usize, Wish) {
+    /// Ends a key's change, and makes its successor, which takes over what is still outstanding.
+    fn replace_change(&mut self, key: &ObjectKey, index: u64, kind: ChangeKind) -> (usize, Change) {
         let known = self.objects.slot(key);
-        let is_repeated = known.and_then(|slot| self.objects.get(slot)).is_some_and(|(_, old)| old.said == self.epoch);
+        let is_repeated = known.and_then(|slot| self.objects.get(slot)).is_some_and(|(_, old)| old.epoch == self.epoch);
         let slot = known.unwrap_or_else(|| {
             self.nesting.add(key);
             self.objects.insert(key.clone(), Object::new(self.epoch))
         });
-        let mut wish = Wish::new(index, what);
-        let before = self.settle_wish(slot);
-        wish.tried = wish.is_put() && before.as_ref().is_some_and(|before| before.tried);
+        let mut change = Change::new(index, kind);
+        let before = self.settle_change(slot);
+        change.tried = change.is_put() && before.as_ref().is_some_and(|before| before.tried);
         let replaced = before.filter(|before| !before.is_delete());
-        wish.position = self.position(key, index, replaced.as_ref(), is_repeated);
+        change.position = self.position(key, index, replaced.as_ref(), is_repeated);
         if let Some(replaced) = replaced {
-            let flying = self.objects.get(slot).and_then(|(_, object)| object.flying());
-            wish.since = replaced.since;
-            if flying.is_some_and(|flying| flying.entry != replaced.entry) {
-                wish.newer = replaced.newer;
+            let in_flight = self.objects.get(slot).and_then(|(_, object)| object.in_flight());
+            change.since = replaced.since;
+            if in_flight.is_some_and(|in_flight| in_flight.entry != replaced.entry) {
+                change.newer = replaced.newer;
             }
         }
-        (slot, wish)
+        (slot, change)
     }
 
-    /// Whether the log has told of a key above or below this one, as `d` is above `d/e`. It may be gone by now.
+    /// Whether the log has had a key above or below this one, as `d` is above `d/e`. That key may have been deleted
+    /// since.
     pub fn is_nested(&self, key: &ObjectKey) -> bool {
-        self.nesting.meets(key, |name| self.objects.slot(name).is_some())
+        self.nesting.may_collide(key, |name| self.objects.slot(name).is_some())
     }
 
-    /// The author has an object that it can't read. What is here of an earlier version stays.
+    /// Handles an object that the author cannot read. A copy of an earlier version is kept.
     fn receive_unread(&mut self, index: u64, unread: &Unread) {
         if let Some(place) = unread.place()
             && self.objects.slot(&unread.key).is_none()
@@ -135,74 +136,74 @@ impl TransferPlan {
             self.hidden.insert(place.to_owned());
             return self.progress.insert(index);
         }
-        let (slot, wish) =
-            self.replace_wish(&unread.key, index, What::Unread(unread.size, unread.reason.as_str().into()));
+        let (slot, change) =
+            self.replace_change(&unread.key, index, ChangeKind::Unread(unread.size, unread.reason.as_str().into()));
         let (was_settled, epoch) = (self.was_settled(index), self.epoch);
         let Some(object) = self.objects.get_mut(slot) else { return };
-        object.said = epoch;
+        object.epoch = epoch;
         if was_settled {
-            // Something that comes later took its place.
+            // A later entry superseded this one.
             self.order.replay_unread(&unread.key, index);
-            return self.tidy(slot);
+            return self.prune(slot);
         }
-        object.disown();
-        // This entry may be why a delete before it counts as settled: then the object is still here.
-        if object.trust == Trust::PresumedGone {
-            self.set_trust(slot, Trust::Belief);
+        object.supersede_task();
+        // An earlier delete may be settled only because this entry superseded it, so the copy may still exist.
+        if object.certainty == Certainty::PresumedGone {
+            self.set_certainty(slot, Certainty::MaybeChanged);
         }
-        self.add_wish(slot, wish);
+        self.add_change(slot, change);
     }
 
     fn receive_delete(&mut self, index: u64, key: &ObjectKey, now_ms: u64) {
         let Some(slot) = self.objects.slot(key) else { return self.progress.insert(index) };
         let was_settled = self.was_settled(index);
-        // What the bucket has refused or an application has taken did not fail to arrive because of the delete.
-        let is_blocked = self.wish(slot).is_some_and(|wish| wish.conflict || wish.refused.is_some());
-        let superseded = self.settle_wish(slot);
+        // A refused or conflicting put does not count as missed: the delete is not why it failed to arrive.
+        let is_blocked = self.change(slot).is_some_and(|change| change.conflict || change.refused.is_some());
+        let superseded = self.settle_change(slot);
         if let Some(object) = self.objects.get_mut(slot) {
-            object.said = self.epoch;
-            if let Some(Wish { what: What::Put(wanted), .. }) = &superseded
+            object.epoch = self.epoch;
+            if let Some(Change { kind: ChangeKind::Put(wanted), .. }) = &superseded
                 && self.is_following == Some(true)
                 && !is_blocked
-                && object.counts().is_none_or(|here| here.hash() != wanted.hash())
+                && object.counted().is_none_or(|stored| stored.hash() != wanted.hash())
             {
-                let has_content = |here: &Known| here.hash() == wanted.hash();
-                match object.flying_mut().filter(|flying| flying.here.as_ref().is_some_and(has_content)) {
-                    Some(flying) => flying.is_deleted = true,
+                let has_content = |stored: &Known| stored.hash() == wanted.hash();
+                match object.in_flight_mut().filter(|in_flight| in_flight.version.as_ref().is_some_and(has_content)) {
+                    Some(in_flight) => in_flight.is_deleted = true,
                     None => self.missed.push(key.clone()),
                 }
             }
         }
-        let mut wish = Wish::new(index, What::Delete);
-        wish.confirmed = superseded.is_some_and(|old| !old.is_put() && old.confirmed);
-        if !self.delete(slot, wish, was_settled, now_ms) {
+        let mut change = Change::new(index, ChangeKind::Delete);
+        change.confirmed = superseded.is_some_and(|old| !old.is_put() && old.confirmed);
+        if !self.delete(slot, change, was_settled, now_ms) {
             self.progress.insert(index);
         }
     }
 
     fn receive_complete(&mut self, index: u64, scope: Option<&str>, now_ms: u64) {
-        // Only the first mark of a log says anything.
+        // Only a log's first `Complete` has an effect.
         if self.complete.is_some() {
             return self.progress.insert(index);
         }
         let was_settled = self.was_settled(index);
         self.unlist_omitted(was_settled);
-        let unsaid = |(slot, key, object): (usize, &ObjectKey, &Object)| {
-            (object.said != self.epoch && !self.is_hidden(key)).then_some(slot)
+        let omitted = |(slot, key, object): (usize, &ObjectKey, &Object)| {
+            (object.epoch != self.epoch && !self.is_hidden(key)).then_some(slot)
         };
-        let unsaid: Vec<_> = self.objects.iter_from(0).filter_map(unsaid).collect();
+        let omitted: Vec<_> = self.objects.iter_from(0).filter_map(omitted).collect();
         let mut removals = 0;
-        for slot in unsaid {
+        for slot in omitted {
             let Some(object) = self.objects.get_mut(slot) else { continue };
             let is_same_scope =
-                scope.is_none_or(|scope| self.scopes.get(&object.said).is_some_and(|its| **its == *scope));
+                scope.is_none_or(|scope| self.scopes.get(&object.epoch).is_some_and(|its| **its == *scope));
             if !is_same_scope {
                 self.forget(slot);
                 continue;
             }
-            object.said = self.epoch;
-            let wish = Wish { implied: true, ..Wish::new(index, What::Delete) };
-            removals += usize::from(self.delete(slot, wish, was_settled, now_ms));
+            object.epoch = self.epoch;
+            let change = Change { implied: true, ..Change::new(index, ChangeKind::Delete) };
+            removals += usize::from(self.delete(slot, change, was_settled, now_ms));
         }
         self.complete = Some((index, removals));
         self.recent_deletes.inherits_hold = false;
@@ -211,7 +212,7 @@ impl TransferPlan {
         }
     }
 
-    /// Whether the author can't see if it has the object.
+    /// Whether the key is at or below a path that the author cannot inspect.
     pub(super) fn is_hidden(&self, key: &ObjectKey) -> bool {
         let key = key.as_str();
         let mut above = key.match_indices('/').map(|(end, _)| key.get(..end).unwrap_or(key));
@@ -222,49 +223,49 @@ impl TransferPlan {
     fn forget(&mut self, slot: usize) {
         if let Some((key, object)) = self.objects.get(slot) {
             self.nesting.keep(key);
-            if let Some(here) = object.counts().filter(|here| here.size() > 0) {
-                self.renames.keep(key, &here.hash());
+            if let Some(stored) = object.counted().filter(|stored| stored.size() > 0) {
+                self.renames.keep(key, &stored.hash());
             }
         }
         if let Some(object) = self.objects.get_mut(slot) {
-            object.disown();
+            object.supersede_task();
         }
-        self.set_here(slot, None, Trust::Sure);
-        self.tidy(slot);
+        self.set_stored(slot, None, Certainty::Certain);
+        self.prune(slot);
     }
 
-    /// The author has no object of a key any more. Returns whether anything is to be done about it.
-    fn delete(&mut self, slot: usize, wish: Wish, was_settled: bool, now_ms: u64) -> bool {
+    /// Handles an explicit or implied delete. Returns whether it needs a task.
+    fn delete(&mut self, slot: usize, change: Change, was_settled: bool, now_ms: u64) -> bool {
         if self.deletes == Deletes::Keep {
             self.forget(slot);
             return false;
         }
         let Some(object) = self.objects.get_mut(slot) else { return false };
-        let flying = object.flying();
-        if object.here.is_none() && flying.is_none() {
-            self.set_here(slot, None, Trust::Sure);
-            self.tidy(slot);
+        let in_flight = object.in_flight();
+        if object.stored.is_none() && in_flight.is_none() {
+            self.set_stored(slot, None, Certainty::Certain);
+            self.prune(slot);
             return false;
         }
         if was_settled {
-            // Unless a later delete is why this one counts as settled: then the object may still be here.
-            self.set_trust(slot, Trust::PresumedGone);
+            // Only presumed: if a later delete superseded this one, the copy may still exist.
+            self.set_certainty(slot, Certainty::PresumedGone);
             self.presumed_gone.push(slot);
             self.count_delete(true);
             return false;
         }
-        if flying.is_none_or(|flying| flying.here.is_some()) {
-            object.disown();
+        if in_flight.is_none_or(|in_flight| in_flight.version.is_some()) {
+            object.supersede_task();
         }
         if self.restored {
-            self.doubt(slot, None);
+            self.mark_uncertain(slot, None);
         }
         self.count_delete(false);
-        self.deleting = match self.deleting {
+        self.delete_burst = match self.delete_burst {
             Some((first, last)) if now_ms < last.saturating_add(QUIET_MS) => Some((first, now_ms)),
             _ => Some((now_ms, now_ms)),
         };
-        self.add_wish(slot, wish);
+        self.add_change(slot, change);
         true
     }
 }

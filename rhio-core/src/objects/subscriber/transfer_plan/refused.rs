@@ -1,131 +1,134 @@
-//! What the local bucket refuses for now. Only another try tells whether it still does, and costs all of an object's content:
-//! so of those that are refused for one reason one is tried at a time. When it lands, all others are tried.
+//! Limits the retries of writes that the destination refuses.
+//!
+//! Each retry costs a whole transfer. So objects are grouped by cause, and each group has one trial at a time. When a
+//! trial succeeds, the whole group is retried.
 
 use std::collections::BTreeSet;
 
-use super::{TransferPlan, wait_after};
+use super::{TransferPlan, backoff_ms};
 use crate::object::ObjectKey;
 
-/// Why a bucket does not take an object now.
+/// Why the destination refuses a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// There is no room for it. The smallest is tried first.
+    /// The bucket is out of space. The smallest object is retried first.
     Full,
-    /// It may not be written. That is often so for all that is in a folder.
+    /// Access is denied, often for a whole folder.
     Forbidden,
-    /// What has its key must stay as it is.
+    /// The existing object is under retention and cannot be changed.
     Retained,
 }
 
-/// Whom a reason is about: for what is forbidden, objects in the same folder at the top.
-pub(super) type Reason = (Refusal, Box<str>);
+/// Identifies a group: the cause, and for [`Refusal::Forbidden`] the top-level folder.
+pub(super) type GroupKey = (Refusal, Box<str>);
 
-fn reason(why: Refusal, key: &ObjectKey) -> Reason {
-    let folder = match why {
+fn group_key(cause: Refusal, key: &ObjectKey) -> GroupKey {
+    let folder = match cause {
         Refusal::Forbidden => key.as_str().split_once('/').map_or("", |(folder, _)| folder),
         Refusal::Full | Refusal::Retained => "",
     };
-    (why, folder.into())
+    (cause, folder.into())
 }
 
 /// Objects that are refused for one reason.
 #[derive(Debug, Default)]
-pub(super) struct Refused {
-    /// The one that is tried, or is to be next.
+pub(super) struct RefusalGroup {
+    /// The slot whose trial is queued or in flight.
     trial: Option<usize>,
-    /// When that is due, and how often one was refused.
+    /// When the trial is due.
     due: u64,
+    /// The failure count that sets the group's backoff.
     failures: u32,
-    /// The others, in the order in which they are tried.
+    /// The other slots, by rank.
     waiting: BTreeSet<(u64, usize)>,
 }
 
 impl TransferPlan {
-    /// The bucket has refused an object, and may refuse others for the same reason.
-    pub fn refuse(&mut self, key: &ObjectKey, entry: u64, why: Refusal, now_ms: u64) {
+    /// Records a task that the destination refused for a cause that may affect other objects too.
+    pub fn refuse(&mut self, key: &ObjectKey, entry: u64, cause: Refusal, now_ms: u64) {
         // A marker that waits for its data cannot take a turn. Nor can a marker's delete wait for one: it may block the trial.
-        let wish = self.objects.slot(key).and_then(|slot| Some((slot, self.wish(slot)?)));
-        if wish.is_some_and(|(slot, wish)| wish.is_gated || self.withdrawn_folder(slot, wish).is_some()) {
+        let change = self.objects.slot(key).and_then(|slot| Some((slot, self.change(slot)?)));
+        if change.is_some_and(|(slot, change)| change.is_gated || self.withdrawn_folder(slot, change).is_some()) {
             return self.fail(key, entry, now_ms);
         }
-        let Some((slot, flying)) = self.land_flying(key, entry) else { return };
-        if !flying.wanted {
-            return self.free(slot, flying.is_deleted, None);
+        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
+        if !in_flight.is_current {
+            return self.end_superseded(slot, in_flight.is_deleted, None);
         }
-        if self.wish(slot).is_none() {
-            // A new epoch has begun, which has not said it yet.
-            return self.tidy(slot);
+        if self.change(slot).is_none() {
+            // A new epoch has started and has not repeated the key yet.
+            return self.prune(slot);
         }
-        if self.refusal(slot).is_some_and(|(before, _)| before != why) {
-            self.admit(slot, false);
+        if self.refusal(slot).is_some_and(|(before, _)| before != cause) {
+            self.clear_refusal(slot, false);
         }
-        let size = flying.here.map_or(0, |here| here.size());
-        // Else they take turns.
-        let rank = if why == Refusal::Full { size } else { now_ms };
-        if let Some(wish) = self.objects.get_mut(slot).and_then(|object| object.wish_mut()) {
-            (wish.refused, wish.failures) = (Some((why, rank)), wish.failures.saturating_add(1));
+        let size = in_flight.version.map_or(0, |stored| stored.size());
+        // Smallest first for a full bucket, otherwise round-robin.
+        let rank = if cause == Refusal::Full { size } else { now_ms };
+        if let Some(change) = self.objects.get_mut(slot).and_then(|object| object.change_mut()) {
+            (change.refused, change.failures) = (Some((cause, rank)), change.failures.saturating_add(1));
         }
-        let reason = reason(why, key);
-        let group = self.refused.entry(reason.clone()).or_default();
+        let id = group_key(cause, key);
+        let group = self.refused.entry(id.clone()).or_default();
         group.trial.take_if(|trial| *trial == slot);
         if group.trial.is_none() {
-            group.due = now_ms.saturating_add(wait_after(group.failures));
+            group.due = now_ms.saturating_add(backoff_ms(group.failures));
             group.failures = group.failures.saturating_add(1);
         }
         group.waiting.insert((rank, slot));
-        self.try_next(&reason);
+        self.schedule_trial(&id);
     }
 
-    /// Whether an object was refused and is tried to see whether it still is.
+    /// Whether the key was refused, so that its task probes whether the refusal persists.
     pub fn is_trial(&self, key: &ObjectKey) -> bool {
         self.objects.slot(key).is_some_and(|slot| self.refusal(slot).is_some())
     }
 
     fn refusal(&self, slot: usize) -> Option<(Refusal, u64)> {
-        self.wish(slot)?.refused
+        self.change(slot)?.refused
     }
 
-    /// Has another one tried if none is.
-    fn try_next(&mut self, reason: &Reason) {
-        let Some(group) = self.refused.get_mut(reason).filter(|group| group.trial.is_none()) else { return };
+    /// Schedules the group's next trial, unless it has one.
+    fn schedule_trial(&mut self, id: &GroupKey) {
+        let Some(group) = self.refused.get_mut(id).filter(|group| group.trial.is_none()) else { return };
         let due = group.due;
         match group.waiting.pop_first() {
             Some((_, slot)) => {
                 group.trial = Some(slot);
                 self.retry(slot, due, |_| ());
             }
-            None => drop(self.refused.remove(reason)),
+            None => drop(self.refused.remove(id)),
         }
     }
 
-    /// An object does not count as refused any more: it has landed, or something else has become of it.
-    pub(super) fn admit(&mut self, slot: usize, landed: bool) {
-        let Some((why, rank)) = self.refusal(slot) else { return };
-        let Some(reason) = self.objects.get(slot).map(|(key, _)| reason(why, key)) else { return };
-        if let Some(wish) = self.objects.get_mut(slot).and_then(|object| object.wish_mut()) {
-            wish.refused = None;
+    /// Removes a slot from its group. If the object was `stored`, the rest of the group is retried.
+    pub(super) fn clear_refusal(&mut self, slot: usize, stored: bool) {
+        let Some((cause, rank)) = self.refusal(slot) else { return };
+        let Some(id) = self.objects.get(slot).map(|(key, _)| group_key(cause, key)) else { return };
+        if let Some(change) = self.objects.get_mut(slot).and_then(|object| object.change_mut()) {
+            change.refused = None;
         }
-        if landed {
-            let group = self.refused.remove(&reason).unwrap_or_default();
-            return self.try_all(group);
+        if stored {
+            let group = self.refused.remove(&id).unwrap_or_default();
+            return self.retry_group(group);
         }
-        if let Some(group) = self.refused.get_mut(&reason) {
+        if let Some(group) = self.refused.get_mut(&id) {
             group.waiting.remove(&(rank, slot));
             group.trial.take_if(|trial| *trial == slot);
-            self.try_next(&reason);
+            self.schedule_trial(&id);
         }
     }
 
-    fn try_all(&mut self, group: Refused) {
+    fn retry_group(&mut self, group: RefusalGroup) {
         for (_, slot) in group.waiting {
-            self.retry(slot, 0, |wish| wish.refused = None);
+            self.retry(slot, 0, |change| change.refused = None);
         }
     }
 
-    /// Somebody wants everything to be tried now.
-    pub(super) fn admit_all(&mut self) {
+    /// Dissolves all groups and retries their waiting objects now.
+    pub(super) fn clear_refusals(&mut self) {
         for group in std::mem::take(&mut self.refused).into_values() {
-            self.try_all(group);
+            self.retry_group(group);
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::TransferPlan;
-use super::state::{Object, What, Wish};
+use super::state::{Change, ChangeKind, Object};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
 use crate::objects::index::hash_prefix;
@@ -17,11 +17,11 @@ const MAX_CANDIDATES: usize = 16;
 /// All by the prefix of the content's hash.
 #[derive(Debug, Default)]
 pub struct Renames {
-    /// Puts whose content is here under another key, until their first attempt ends.
+    /// Puts whose content is stored under another key, until their first attempt ends.
     copies: BTreeSet<(u64, usize)>,
-    /// Deletes that wait for one of those. A slot may have another wish by now.
+    /// Deletes that wait for one of those. A slot may have another change by now.
     sources: BTreeSet<(u64, usize)>,
-    /// Objects that the author has deleted, and that stay here.
+    /// Objects that the author has deleted and the destination keeps.
     kept: BTreeMap<u64, ObjectKey>,
 }
 
@@ -40,45 +40,47 @@ impl TransferPlan {
     /// must be checked before it is copied.
     pub fn copy_source(&self, hash: &BlobHash) -> Option<&ObjectKey> {
         let is_usable = |object: &Object| {
-            let is_deleted = object.wish().is_some_and(Wish::is_delete) && object.flying().is_none();
+            let is_deleted = object.change().is_some_and(Change::is_delete) && object.in_flight().is_none();
             (object.is_certain(self.replaying) || is_deleted)
-                && object.counts().is_some_and(|here| here.hash() == *hash)
+                && object.counted().is_some_and(|stored| stored.hash() == *hash)
         };
         let tracked = self.objects.candidates(hash).find(|(_, object)| is_usable(object)).map(|(key, _)| key);
         tracked.or_else(|| self.renames.kept.get(&hash_prefix(hash)))
     }
 
-    /// Pairs a new wish with the other half of a rename.
+    /// Pairs a new change with the other half of a rename.
     pub(super) fn pair(&mut self, slot: usize) {
         let Some((key, object)) = self.objects.get(slot) else { return };
-        // A marker may wait for a delete, and other wishes for a marker's delete. Neither may wait in turn.
+        // A marker may wait for a delete, and other changes for a marker's delete. Neither may wait in turn.
         if self.order.markers.contains(key.as_str()) {
             return;
         }
-        let (hash, others) = match (object.wish().map(|wish| &wish.what), object.counts()) {
-            (Some(What::Put(known)), _) if known.size() > 0 => {
-                let is_here =
-                    |other: &usize| self.objects.get(*other).is_some_and(|(_, other)| other.counts().is_some());
+        let (hash, others) = match (object.change().map(|change| &change.kind), object.counted()) {
+            (Some(ChangeKind::Put(known)), _) if known.size() > 0 => {
+                let is_stored =
+                    |other: &usize| self.objects.get(*other).is_some_and(|(_, other)| other.counted().is_some());
                 let candidates = self.objects.candidate_slots(&known.hash()).take(MAX_CANDIDATES);
-                let others: Vec<_> = candidates.filter(|other| *other != slot).filter(is_here).collect();
+                let others: Vec<_> = candidates.filter(|other| *other != slot).filter(is_stored).collect();
                 let hash = hash_prefix(&known.hash());
                 self.renames.copies.extend((!others.is_empty()).then_some((hash, slot)));
                 (hash, others)
             }
-            (Some(What::Delete), Some(here)) => (hash_prefix(&here.hash()), vec![slot]),
+            (Some(ChangeKind::Delete), Some(stored)) => (hash_prefix(&stored.hash()), vec![slot]),
             _ => return,
         };
         if self.renames.copies.range((hash, 0)..=(hash, usize::MAX)).next().is_none() {
             return;
         }
         for source in others {
-            if self.wish(source).is_some_and(|wish| self.withdrawn_folder(source, wish).is_some()) {
+            if self.change(source).is_some_and(|change| self.withdrawn_folder(source, change).is_some()) {
                 continue;
             }
-            let idle = self.objects.get_mut(source).filter(|object| object.flying().is_none());
-            if let Some(wish) = idle.and_then(Object::wish_mut).filter(|wish| wish.is_delete() && !wish.was_paired) {
-                (wish.is_gated, wish.was_paired) = (true, true);
-                self.queues.removals.remove(wish.due, (wish.entry, source));
+            let idle = self.objects.get_mut(source).filter(|object| object.in_flight().is_none());
+            if let Some(change) =
+                idle.and_then(Object::change_mut).filter(|change| change.is_delete() && !change.was_paired)
+            {
+                (change.is_gated, change.was_paired) = (true, true);
+                self.queues.removals.remove(change.due, (change.entry, source));
                 self.renames.sources.insert((hash, source));
             }
         }
@@ -92,9 +94,9 @@ impl TransferPlan {
         }
         while let Some((_, source)) = self.renames.sources.range((hash, 0)..=(hash, usize::MAX)).next().copied() {
             self.renames.sources.remove(&(hash, source));
-            let wish = self.objects.get_mut(source).and_then(Object::wish_mut);
-            if let Some(wish) = wish.filter(|wish| wish.is_delete() && wish.is_gated) {
-                wish.is_gated = false;
+            let change = self.objects.get_mut(source).and_then(Object::change_mut);
+            if let Some(change) = change.filter(|change| change.is_delete() && change.is_gated) {
+                change.is_gated = false;
                 self.enqueue(source);
             }
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::queue::Item;
-use super::state::{Object, What, Wish};
+use super::state::{Change, ChangeKind, Object};
 use super::{LiveObject, TransferPlan};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
@@ -16,8 +16,11 @@ use crate::objects::index::hash_prefix;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
+    /// The content may be stored.
     Granted,
+    /// There is no decision yet.
     Pending,
+    /// The content must not be stored.
     Denied,
 }
 
@@ -25,8 +28,11 @@ pub enum Admission {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Screened {
+    /// The number of puts that await a decision.
     pub pending: u64,
+    /// The number of denied puts.
     pub denied: u64,
+    /// The total size of the denied puts.
     pub denied_bytes: u64,
 }
 
@@ -40,35 +46,35 @@ pub(super) struct Screening {
 }
 
 impl Screened {
-    fn count(&mut self, admission: Admission, size: u64, change: fn(u64, u64) -> u64) {
+    fn count(&mut self, admission: Admission, size: u64, apply: fn(u64, u64) -> u64) {
         match admission {
             Admission::Granted => {}
-            Admission::Pending => self.pending = change(self.pending, 1),
+            Admission::Pending => self.pending = apply(self.pending, 1),
             Admission::Denied => {
-                (self.denied, self.denied_bytes) = (change(self.denied, 1), change(self.denied_bytes, size));
+                (self.denied, self.denied_bytes) = (apply(self.denied, 1), apply(self.denied_bytes, size));
             }
         }
     }
 }
 
-fn content(wish: &Wish) -> Option<&Known> {
-    if let What::Put(known) = &wish.what { Some(known) } else { None }
+fn content(change: &Change) -> Option<&Known> {
+    if let ChangeKind::Put(known) = &change.kind { Some(known) } else { None }
 }
 
 impl Screening {
-    pub fn add(&mut self, slot: usize, wish: &mut Wish) {
-        let Some(known) = content(wish).filter(|_| self.is_on) else { return };
+    pub fn add(&mut self, slot: usize, change: &mut Change) {
+        let Some(known) = content(change).filter(|_| self.is_on) else { return };
         self.puts.insert((hash_prefix(&known.hash()), slot));
-        self.unchecked.insert((wish.entry, slot));
+        self.unchecked.insert((change.entry, slot));
         self.counts.pending += 1;
-        wish.admission = Admission::Pending;
+        change.admission = Admission::Pending;
     }
 
-    pub fn remove(&mut self, slot: usize, wish: &Wish) {
-        let Some(known) = content(wish).filter(|_| self.is_on) else { return };
+    pub fn remove(&mut self, slot: usize, change: &Change) {
+        let Some(known) = content(change).filter(|_| self.is_on) else { return };
         self.puts.remove(&(hash_prefix(&known.hash()), slot));
-        self.unchecked.remove(&(wish.entry, slot));
-        self.counts.count(wish.admission, known.size(), u64::saturating_sub);
+        self.unchecked.remove(&(change.entry, slot));
+        self.counts.count(change.admission, known.size(), u64::saturating_sub);
     }
 }
 
@@ -86,7 +92,7 @@ impl TransferPlan {
     pub fn take_unchecked(&mut self, max: usize) -> Vec<(ObjectKey, BlobHash)> {
         let put = |(_, slot): Item| {
             let (key, object) = self.objects.get(slot)?;
-            Some((key.clone(), content(object.wish()?)?.hash()))
+            Some((key.clone(), content(object.change()?)?.hash()))
         };
         std::iter::from_fn(|| self.screening.unchecked.pop_first()).filter_map(put).take(max).collect()
     }
@@ -97,7 +103,9 @@ impl TransferPlan {
         let (first, last) = hash.map(hash_prefix).map_or((0, u64::MAX), |prefix| (prefix, prefix));
         let slots: Vec<_> = self.screening.puts.range((first, 0)..=(last, usize::MAX)).map(|(_, slot)| *slot).collect();
         for slot in slots {
-            let Some((entry, admission)) = self.wish(slot).map(|wish| (wish.entry, wish.admission)) else { continue };
+            let Some((entry, admission)) = self.change(slot).map(|change| (change.entry, change.admission)) else {
+                continue;
+            };
             self.screening.unchecked.insert((entry, slot));
             if admission == Admission::Granted {
                 self.change_admission(slot, Admission::Pending);
@@ -108,36 +116,38 @@ impl TransferPlan {
     /// Records a lookup. Returns `false`, and does nothing, unless the key still waits for this content.
     #[doc(hidden)]
     pub fn set_admission(&mut self, key: &ObjectKey, hash: &BlobHash, admission: Admission) -> bool {
-        let is_wanted = |slot: &usize| self.wish(*slot).and_then(content).is_some_and(|known| known.hash() == *hash);
+        let is_wanted = |slot: &usize| self.change(*slot).and_then(content).is_some_and(|known| known.hash() == *hash);
         let Some(slot) = self.objects.slot(key).filter(is_wanted) else { return false };
         self.change_admission(slot, admission);
         if admission != Admission::Granted {
             // The delete of a rename must not wait for a copy that may never be made.
             self.unpair(slot, hash);
-        } else if let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut).filter(|wish| wish.is_held) {
-            wish.is_held = false;
+        } else if let Some(change) =
+            self.objects.get_mut(slot).and_then(Object::change_mut).filter(|change| change.is_held)
+        {
+            change.is_held = false;
             self.enqueue(slot);
         }
         true
     }
 
     fn change_admission(&mut self, slot: usize, admission: Admission) {
-        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return };
-        let size = content(wish).map_or(0, Known::size);
-        self.screening.counts.count(std::mem::replace(&mut wish.admission, admission), size, u64::saturating_sub);
+        let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return };
+        let size = content(change).map_or(0, Known::size);
+        self.screening.counts.count(std::mem::replace(&mut change.admission, admission), size, u64::saturating_sub);
         self.screening.counts.count(admission, size, u64::saturating_add);
     }
 
     /// Takes a put out of its queue, unless it is admitted. Returns whether it did.
     pub(super) fn hold(&mut self, slot: usize) -> bool {
-        if self.wish(slot).is_none_or(|wish| wish.admission == Admission::Granted) {
+        if self.change(slot).is_none_or(|change| change.admission == Admission::Granted) {
             return false;
         }
         // It cannot be the trial for other refused objects.
-        self.admit(slot, false);
-        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return false };
-        self.queues.of(&wish.what).into_iter().for_each(|queue| queue.remove(wish.due, (wish.entry, slot)));
-        wish.is_held = true;
+        self.clear_refusal(slot, false);
+        let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return false };
+        self.queues.of(&change.kind).into_iter().for_each(|queue| queue.remove(change.due, (change.entry, slot)));
+        change.is_held = true;
         self.track(slot);
         true
     }
@@ -152,6 +162,7 @@ impl TransferPlan {
             .find(|object| object.known.is_some_and(|known| known.hash() == *hash))
     }
 
+    /// The totals of the puts that are held back.
     #[doc(hidden)]
     pub fn screened(&self) -> Screened {
         self.screening.counts
@@ -163,8 +174,8 @@ impl TransferPlan {
         let Screened { pending, denied, .. } = self.screening.counts;
         let puts = self.screening.puts.iter().filter_map(|(_, slot)| {
             let (key, object) = self.objects.get(*slot)?;
-            let wish = object.wish().filter(|wish| wish.admission != Admission::Granted)?;
-            Some((key, content(wish)?.hash(), wish.admission))
+            let change = object.change().filter(|change| change.admission != Admission::Granted)?;
+            Some((key, content(change)?.hash(), change.admission))
         });
         puts.take(usize::try_from(pending + denied).unwrap_or(usize::MAX))
     }

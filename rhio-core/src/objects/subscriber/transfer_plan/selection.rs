@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::state::{Object, Stock, Trust};
+use super::state::{Certainty, Object, Usage};
 use super::{Deletes, TransferPlan};
 use crate::id::BlobHash;
 use crate::log::catalog::CatalogEntry;
@@ -21,6 +21,7 @@ use crate::objects::index::ObjectTable;
 /// Decides which keys a replica stores.
 #[doc(hidden)]
 pub trait Selector: Debug + Send + Sync {
+    /// Whether the object under this key is stored.
     fn selects(&self, key: &str) -> bool;
 
     /// Whether [`Deletes::Follow`] also removes the stored copies of unselected keys.
@@ -73,7 +74,7 @@ pub(super) struct Selection {
     pub remote: ObjectTable<Remote>,
     /// The unselected entries whose objects are stored.
     pub stored: Progress,
-    pub stock: Stock,
+    pub usage: Usage,
     /// During a replay: the checkpoint's `stored`, and its selector if that is another one.
     restored: (Progress, Option<Arc<dyn Selector>>),
 }
@@ -103,7 +104,7 @@ impl Selection {
 
     fn take_copy(&mut self, slot: usize) -> Option<Box<Leftover>> {
         let copy = self.remote.get_mut(slot)?.copy.take()?;
-        self.stock.remove(Some(&copy.known));
+        self.usage.remove(Some(&copy.known));
         copy.entry.into_iter().for_each(|entry| self.stored.remove(entry));
         Some(copy)
     }
@@ -175,13 +176,13 @@ impl TransferPlan {
         };
         let is_settled = |slot: &usize| {
             let idle =
-                self.objects.get(*slot).filter(|(_, object)| object.wish().is_none() && object.flying().is_none());
-            idle.and_then(|(_, object)| object.counts()).is_some_and(|here| here.hash() == *hash)
+                self.objects.get(*slot).filter(|(_, object)| object.change().is_none() && object.in_flight().is_none());
+            idle.and_then(|(_, object)| object.counted()).is_some_and(|stored| stored.hash() == *hash)
         };
         if let Some(slot) = remote.slot(key).filter(has_content) {
             self.selection.take_copy(slot);
         } else if let Some(slot) = self.objects.slot(key).filter(is_settled) {
-            self.miss(slot, true);
+            self.requeue_missing(slot, true);
         }
     }
 
@@ -250,7 +251,7 @@ impl TransferPlan {
             self.nesting.add(key);
             self.objects.insert(key.clone(), Object::new(epoch))
         });
-        self.set_here(slot, Some(known), Trust::Belief);
+        self.set_stored(slot, Some(known), Certainty::MaybeChanged);
     }
 
     fn list_remote(&mut self, key: &ObjectKey, index: u64, listed: Result<Known, u64>, was_stored: bool) {
@@ -258,7 +259,7 @@ impl TransferPlan {
         let slot = selection.remote.slot(key);
         let before = slot.and_then(|slot| selection.take_copy(slot));
         slot.into_iter().for_each(|slot| selection.remove(slot));
-        // A new epoch repeats what is stored. Of a settled entry, the checkpoint tells.
+        // A new epoch repeats stored versions. For a settled entry, the checkpoint decides.
         let is_repeated =
             |known: &Known| is_new && before.as_ref().is_some_and(|copy| copy.is_current && copy.known.is_like(known));
         let copy = match listed.as_ref().ok().filter(|known| was_stored || is_repeated(known)) {
@@ -269,7 +270,7 @@ impl TransferPlan {
             None => before.map(|copy| Box::new(Leftover { is_current: false, ..*copy })),
         };
         if let Some(copy) = &copy {
-            selection.stock.add(Some(&copy.known));
+            selection.usage.add(Some(&copy.known));
             copy.entry.into_iter().for_each(|entry| selection.stored.insert(entry));
         }
         let remote = Remote { listed, entry: index, epoch, copy };

@@ -1,4 +1,4 @@
-//! What is remembered of each key, and the sums that are kept along with it.
+//! The plan's state for each key, and the totals derived from it.
 
 use super::folder_index::position_of;
 use super::refused::Refusal;
@@ -7,43 +7,44 @@ use crate::log::catalog::Put;
 use crate::object::ObjectKey;
 use crate::objects::Known;
 
-/// How much is known of what is here.
+/// How reliable [`Object::stored`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trust {
-    /// The object has exactly this; without one, nothing of the author's is there.
-    Sure,
-    /// While the log is replayed: this was settled, unless a later entry was only received and is why it counts as
-    /// settled. After the replay there is no such entry.
+pub enum Certainty {
+    /// The destination has exactly this version or, for `None`, no copy.
+    Certain,
+    /// The replayed put was settled, but perhaps only because a later entry superseded it. Once the replay ends without
+    /// such an entry, the state is certain.
     Presumed,
-    /// The same for an object that is gone.
+    /// Like `Presumed`, for a replayed delete.
     PresumedGone,
-    /// This was here. By now it may be another version of the author's, or nothing.
-    Belief,
-    /// Nothing was here, as far as is known. By now it may be this.
-    Maybe,
+    /// This version was stored, but may since have been replaced or deleted.
+    MaybeChanged,
+    /// No copy was known, but this version may since have been written.
+    MaybeWritten,
 }
 
 #[derive(Debug)]
 pub struct Object {
-    pub here: Option<Known>,
-    pub trust: Trust,
-    /// The last epoch that said anything about the key.
-    pub said: u32,
-    /// The last entry of that epoch that put an object there.
+    /// The version at the destination, subject to `certainty`.
+    pub stored: Option<Known>,
+    pub certainty: Certainty,
+    /// The last epoch with an entry for the key.
+    pub epoch: u32,
+    /// The index of the key's last put in that epoch.
     pub entry: u64,
-    /// Most objects have nothing to do.
+    /// Boxed, because most objects are idle.
     work: Option<Box<Work>>,
 }
 
 #[derive(Debug, Default)]
 struct Work {
-    wish: Option<Wish>,
-    flying: Option<Box<Flying>>,
+    change: Option<Change>,
+    in_flight: Option<Box<InFlight>>,
 }
 
-/// What the log says and is not settled.
+/// A key's pending change: its latest entry, until that is settled.
 #[derive(Debug)]
-pub struct Wish {
+pub struct Change {
     pub entry: u64,
     /// The oldest entry for the key that has not arrived.
     pub since: u64,
@@ -62,29 +63,29 @@ pub struct Wish {
     pub is_held: bool,
     /// It has waited for a copy.
     pub was_paired: bool,
-    pub what: What,
+    pub kind: ChangeKind,
     pub due: u64,
     pub failures: u32,
     pub conflict: bool,
-    /// It was tried, or an earlier version was: by now something may have the key.
+    /// This or an earlier version was attempted, so an object may exist under the key.
     pub tried: bool,
-    /// The bucket has refused it, and its place among others that it has refused.
+    /// Why the destination refused it, and its rank in that group.
     pub refused: Option<(Refusal, u64)>,
     pub confirmed: bool,
-    /// Its entry is the mark, which other keys may have to do with, too.
+    /// A delete implied by the end of a snapshot. Other keys may share its entry.
     pub implied: bool,
 }
 
 #[derive(Debug)]
-pub enum What {
+pub enum ChangeKind {
     Put(Known),
     Delete,
-    /// The author has an object that it can't read: bytes, and why. There is nothing to be done here but to wait.
+    /// The size of an object that the author cannot read, and the reason. It has no task.
     Unread(u64, Box<str>),
 }
 
-impl Wish {
-    pub fn new(entry: u64, what: What) -> Self {
+impl Change {
+    pub fn new(entry: u64, kind: ChangeKind) -> Self {
         Self {
             entry,
             since: entry,
@@ -96,7 +97,7 @@ impl Wish {
             admission: Admission::Granted,
             is_held: false,
             was_paired: false,
-            what,
+            kind,
             due: 0,
             failures: 0,
             conflict: false,
@@ -113,305 +114,309 @@ impl Wish {
     }
 
     pub fn is_put(&self) -> bool {
-        matches!(self.what, What::Put(_))
+        matches!(self.kind, ChangeKind::Put(_))
     }
 
     pub fn is_delete(&self) -> bool {
-        matches!(self.what, What::Delete)
+        matches!(self.kind, ChangeKind::Delete)
     }
 }
 
-/// A task that is out.
+/// A task in flight.
 #[derive(Debug)]
-pub struct Flying {
+pub struct InFlight {
     pub entry: u64,
-    pub wanted: bool,
+    pub is_current: bool,
     /// The author has deleted the object, so it is missed unless this task stores it.
     pub is_deleted: bool,
-    /// What it lands; `None` when it removes.
-    pub here: Option<Known>,
+    /// The version being written; `None` for a delete.
+    pub version: Option<Known>,
 }
 
-impl Flying {
+impl InFlight {
     pub fn is_large(&self) -> bool {
-        self.here.as_ref().is_some_and(|here| here.size() > SMALL)
+        self.version.as_ref().is_some_and(|version| version.size() > SMALL)
     }
 }
 
 impl Object {
     pub fn new(epoch: u32) -> Self {
-        Self { here: None, trust: Trust::Sure, said: epoch, entry: 0, work: None }
+        Self { stored: None, certainty: Certainty::Certain, epoch, entry: 0, work: None }
     }
 
-    pub fn wish(&self) -> Option<&Wish> {
-        self.work.as_ref()?.wish.as_ref()
+    pub fn change(&self) -> Option<&Change> {
+        self.work.as_ref()?.change.as_ref()
     }
 
-    pub fn wish_mut(&mut self) -> Option<&mut Wish> {
-        self.work.as_mut()?.wish.as_mut()
+    pub fn change_mut(&mut self) -> Option<&mut Change> {
+        self.work.as_mut()?.change.as_mut()
     }
 
-    pub fn flying(&self) -> Option<&Flying> {
-        self.work.as_ref()?.flying.as_deref()
+    pub fn in_flight(&self) -> Option<&InFlight> {
+        self.work.as_ref()?.in_flight.as_deref()
     }
 
-    pub fn flying_mut(&mut self) -> Option<&mut Flying> {
-        self.work.as_mut()?.flying.as_deref_mut()
+    pub fn in_flight_mut(&mut self) -> Option<&mut InFlight> {
+        self.work.as_mut()?.in_flight.as_deref_mut()
     }
 
-    /// A task that is out is not wanted any more.
-    pub fn disown(&mut self) {
-        if let Some(flying) = self.flying_mut() {
-            flying.wanted = false;
+    /// Marks the task in flight, if any, as no longer needed.
+    pub fn supersede_task(&mut self) {
+        if let Some(in_flight) = self.in_flight_mut() {
+            in_flight.is_current = false;
         }
     }
 
-    /// Whether what is here is known for certain.
+    /// Whether `stored` is known to match the destination.
     pub fn is_certain(&self, replaying: bool) -> bool {
-        match self.trust {
-            Trust::Sure => true,
-            Trust::Presumed => !replaying,
-            Trust::PresumedGone | Trust::Belief | Trust::Maybe => false,
+        match self.certainty {
+            Certainty::Certain => true,
+            Certainty::Presumed => !replaying,
+            Certainty::PresumedGone | Certainty::MaybeChanged | Certainty::MaybeWritten => false,
         }
     }
 
-    /// Whether the end of the replay decides.
+    /// Whether the state depends on the rest of the replay.
     pub fn is_presumed(&self) -> bool {
-        matches!(self.trust, Trust::Presumed | Trust::PresumedGone)
+        matches!(self.certainty, Certainty::Presumed | Certainty::PresumedGone)
     }
 
-    /// Whether it counts as here.
-    pub fn counts(&self) -> Option<&Known> {
-        self.here.as_ref().filter(|_| self.trust != Trust::Maybe)
+    /// The version that counts towards the stored totals.
+    pub fn counted(&self) -> Option<&Known> {
+        self.stored.as_ref().filter(|_| self.certainty != Certainty::MaybeWritten)
     }
 }
 
-/// How much is here.
+/// The number and size of stored copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stock {
+pub struct Usage {
     pub objects: usize,
     pub bytes: u64,
 }
 
-impl Stock {
-    pub fn add(&mut self, here: Option<&Known>) {
-        self.objects += usize::from(here.is_some());
-        self.bytes = self.bytes.saturating_add(here.map_or(0, Known::size));
+impl Usage {
+    pub fn add(&mut self, stored: Option<&Known>) {
+        self.objects += usize::from(stored.is_some());
+        self.bytes = self.bytes.saturating_add(stored.map_or(0, Known::size));
     }
 
-    pub fn remove(&mut self, here: Option<&Known>) {
-        self.objects -= usize::from(here.is_some());
-        self.bytes = self.bytes.saturating_sub(here.map_or(0, Known::size));
+    pub fn remove(&mut self, stored: Option<&Known>) {
+        self.objects -= usize::from(stored.is_some());
+        self.bytes = self.bytes.saturating_sub(stored.map_or(0, Known::size));
     }
 }
 
 impl TransferPlan {
-    pub(super) fn wish(&self, slot: usize) -> Option<&Wish> {
-        self.objects.get(slot).and_then(|(_, object)| object.wish())
+    pub(super) fn change(&self, slot: usize) -> Option<&Change> {
+        self.objects.get(slot).and_then(|(_, object)| object.change())
     }
 
-    pub(super) fn set_here(&mut self, slot: usize, here: Option<Known>, trust: Trust) {
+    pub(super) fn set_stored(&mut self, slot: usize, stored: Option<Known>, certainty: Certainty) {
         let Some(object) = self.objects.get_mut(slot) else { return };
-        let now = here.as_ref().map(Known::hash);
-        self.here.remove(object.counts());
-        let before = std::mem::replace(&mut object.here, here).map(|here| here.hash());
-        object.trust = trust;
-        self.here.add(object.counts());
+        let now = stored.as_ref().map(Known::hash);
+        self.stored.remove(object.counted());
+        let before = std::mem::replace(&mut object.stored, stored).map(|stored| stored.hash());
+        object.certainty = certainty;
+        self.stored.add(object.counted());
         if before != now {
             self.objects.index(slot, before, now);
         }
     }
 
-    pub(super) fn set_trust(&mut self, slot: usize, trust: Trust) {
+    pub(super) fn set_certainty(&mut self, slot: usize, certainty: Certainty) {
         let Some(object) = self.objects.get_mut(slot) else { return };
-        self.here.remove(object.counts());
-        object.trust = trust;
-        self.here.add(object.counts());
+        self.stored.remove(object.counted());
+        object.certainty = certainty;
+        self.stored.add(object.counted());
     }
 
-    /// Something may be done to a key: it may get what is wanted, or lose what it has.
-    pub(super) fn doubt(&mut self, slot: usize, wanted: Option<Known>) {
-        match self.objects.get(slot).map(|(_, object)| (object.here.is_some(), object.trust)) {
-            Some((true, trust)) if trust != Trust::Maybe => self.set_trust(slot, Trust::Belief),
-            Some((false, _)) if wanted.is_some() => self.set_here(slot, wanted, Trust::Maybe),
+    /// Marks a key's state as uncertain, because a task may write `wanted` or delete the copy.
+    pub(super) fn mark_uncertain(&mut self, slot: usize, wanted: Option<Known>) {
+        match self.objects.get(slot).map(|(_, object)| (object.stored.is_some(), object.certainty)) {
+            Some((true, certainty)) if certainty != Certainty::MaybeWritten => {
+                self.set_certainty(slot, Certainty::MaybeChanged)
+            }
+            Some((false, _)) if wanted.is_some() => self.set_stored(slot, wanted, Certainty::MaybeWritten),
             _ => {}
         }
     }
 
-    /// What was presumed of a key has no ground any more.
-    pub(super) fn presume_nothing(&mut self, slot: usize) {
-        match self.objects.get(slot).map(|(_, object)| object.trust) {
-            Some(Trust::Presumed) => self.set_trust(slot, Trust::Belief),
-            Some(Trust::PresumedGone) => self.set_trust(slot, Trust::Maybe),
+    /// Downgrades a presumed state after the log was found to be truncated.
+    pub(super) fn drop_presumption(&mut self, slot: usize) {
+        match self.objects.get(slot).map(|(_, object)| object.certainty) {
+            Some(Certainty::Presumed) => self.set_certainty(slot, Certainty::MaybeChanged),
+            Some(Certainty::PresumedGone) => self.set_certainty(slot, Certainty::MaybeWritten),
             _ => {}
         }
     }
 
-    /// Adds a wish to a key that has none.
-    pub(super) fn add_wish(&mut self, slot: usize, mut wish: Wish) {
-        self.order_wish(slot, &mut wish);
-        self.screening.add(slot, &mut wish);
-        self.begin_withdrawal(slot, &wish);
+    /// Adds a change to a key that has none.
+    pub(super) fn add_change(&mut self, slot: usize, mut change: Change) {
+        self.order_change(slot, &mut change);
+        self.screening.add(slot, &mut change);
+        self.begin_withdrawal(slot, &change);
         let Some(object) = self.objects.get_mut(slot) else { return };
-        self.overdue.extend((wish.since != wish.entry).then_some((wish.since, slot)));
-        match &wish.what {
-            What::Put(known) => {
+        self.overdue.extend((change.since != change.entry).then_some((change.since, slot)));
+        match &change.kind {
+            ChangeKind::Put(known) => {
                 self.lag.objects += 1;
                 self.lag.bytes = self.lag.bytes.saturating_add(known.size());
             }
-            What::Delete => {
+            ChangeKind::Delete => {
                 self.lag.removals += 1;
-                self.unconfirmed += usize::from(!wish.confirmed);
+                self.unconfirmed += usize::from(!change.confirmed);
             }
-            What::Unread(size, _) => {
+            ChangeKind::Unread(size, _) => {
                 self.lag.objects += 1;
                 self.lag.bytes = self.lag.bytes.saturating_add(*size);
             }
         }
-        object.work.get_or_insert_default().wish = Some(wish);
+        object.work.get_or_insert_default().change = Some(change);
         self.enqueue(slot);
         self.pair(slot);
     }
 
-    /// Queues a key's wish, unless it is gated or a task is in flight.
+    /// Queues a key's change, unless it is gated or a task is in flight.
     pub(super) fn enqueue(&mut self, slot: usize) {
-        let idle = self.objects.get(slot).filter(|(_, object)| object.flying().is_none());
-        if let Some(wish) = idle.and_then(|(_, object)| object.wish()).filter(|wish| !wish.is_parked())
-            && let Some(queue) = self.queues.of(&wish.what)
+        let idle = self.objects.get(slot).filter(|(_, object)| object.in_flight().is_none());
+        if let Some(change) = idle.and_then(|(_, object)| object.change()).filter(|change| !change.is_parked())
+            && let Some(queue) = self.queues.of(&change.kind)
         {
-            queue.push((wish.entry, slot));
+            queue.push((change.entry, slot));
         }
     }
 
-    /// Takes a key's wish back.
-    pub(super) fn clear_wish(&mut self, slot: usize) -> Option<Wish> {
-        self.admit(slot, false);
-        let wish = self.objects.get_mut(slot)?.work.as_mut()?.wish.take()?;
-        if let Some(queue) = self.queues.of(&wish.what) {
-            queue.remove(wish.due, (wish.entry, slot));
+    /// Removes a key's change without settling its entry.
+    pub(super) fn clear_change(&mut self, slot: usize) -> Option<Change> {
+        self.clear_refusal(slot, false);
+        let change = self.objects.get_mut(slot)?.work.as_mut()?.change.take()?;
+        if let Some(queue) = self.queues.of(&change.kind) {
+            queue.remove(change.due, (change.entry, slot));
         }
-        self.unorder(slot, &wish);
-        self.screening.remove(slot, &wish);
-        self.end_withdrawal(slot, &wish);
-        self.overdue.remove(&(wish.since, slot));
-        match &wish.what {
-            What::Put(known) => {
+        self.unorder(slot, &change);
+        self.screening.remove(slot, &change);
+        self.end_withdrawal(slot, &change);
+        self.overdue.remove(&(change.since, slot));
+        match &change.kind {
+            ChangeKind::Put(known) => {
                 self.unpair(slot, &known.hash());
                 self.lag.objects -= 1;
                 self.lag.bytes = self.lag.bytes.saturating_sub(known.size());
             }
-            What::Delete => {
+            ChangeKind::Delete => {
                 self.lag.removals -= 1;
-                self.unconfirmed -= usize::from(!wish.confirmed);
+                self.unconfirmed -= usize::from(!change.confirmed);
             }
-            What::Unread(size, _) => {
+            ChangeKind::Unread(size, _) => {
                 self.lag.objects -= 1;
                 self.lag.bytes = self.lag.bytes.saturating_sub(*size);
             }
         }
-        if wish.conflict {
+        if change.conflict {
             self.conflicts.remove(&slot);
         }
-        Some(wish)
+        Some(change)
     }
 
-    /// A key's wish is fulfilled, or its entry is superseded. Returns the wish.
-    pub(super) fn settle_wish(&mut self, slot: usize) -> Option<Wish> {
-        let wish = self.clear_wish(slot)?;
-        if !wish.implied {
-            self.progress.insert(wish.entry);
+    /// Removes and returns a change that was applied or superseded, and settles its entry.
+    pub(super) fn settle_change(&mut self, slot: usize) -> Option<Change> {
+        let change = self.clear_change(slot)?;
+        if !change.implied {
+            self.progress.insert(change.entry);
         } else if let Some((entry, removals)) = &mut self.complete {
             *removals -= 1;
             if *removals == 0 {
                 self.progress.insert(*entry);
             }
         }
-        Some(wish)
+        Some(change)
     }
 
-    /// Makes a task of a wish.
+    /// Creates the task for a key's change and marks it as in flight.
     pub(super) fn issue(&mut self, slot: usize) -> Option<Task> {
         let (key, object) = self.objects.get(slot)?;
-        let (key, wish) = (key.clone(), object.wish()?);
-        let (entry, due) = (wish.entry, wish.due);
-        let (task, landing) = match &wish.what {
-            What::Put(known) => {
+        let (key, change) = (key.clone(), object.change()?);
+        let (entry, due) = (change.entry, change.due);
+        let (task, version) = match &change.kind {
+            ChangeKind::Put(known) => {
                 let put: Put = known.put(key.clone());
-                // A look costs less than bringing it in vain.
-                let unknown = if wish.tried { Before::Other } else { Before::Nothing };
-                let before = match &object.here {
+                // A HEAD costs less than a wasted transfer.
+                let unknown = if change.tried { Before::Other } else { Before::Nothing };
+                let before = match &object.stored {
                     None => unknown,
-                    Some(_) if object.trust == Trust::Maybe => unknown,
+                    Some(_) if object.certainty == Certainty::MaybeWritten => unknown,
                     Some(_) if !object.is_certain(false) => Before::Other,
-                    Some(here) if here.is_like(known) => Before::Same,
-                    Some(here) if here.hash() == known.hash() => Before::Content,
+                    Some(stored) if stored.is_like(known) => Before::Same,
+                    Some(stored) if stored.hash() == known.hash() => Before::Content,
                     Some(_) => Before::Other,
                 };
                 (Task::Land { key, entry, put, before }, Some(known.clone()))
             }
-            What::Delete => {
-                let hash = object.here.as_ref()?.hash();
+            ChangeKind::Delete => {
+                let hash = object.stored.as_ref()?.hash();
                 (Task::Remove { key, entry, hash }, None)
             }
-            What::Unread(..) => return None,
+            ChangeKind::Unread(..) => return None,
         };
-        if let Some(queue) = self.queues.of(&wish.what) {
+        if let Some(queue) = self.queues.of(&change.kind) {
             queue.remove(due, (entry, slot));
         }
-        self.doubt(slot, landing.clone());
+        self.mark_uncertain(slot, version.clone());
         self.track(slot);
         let work = self.objects.get_mut(slot)?.work.as_mut()?;
-        let flying = work.flying.insert(Box::new(Flying { entry, wanted: true, is_deleted: false, here: landing }));
-        self.large += usize::from(flying.is_large());
+        let in_flight =
+            work.in_flight.insert(Box::new(InFlight { entry, is_current: true, is_deleted: false, version }));
+        self.large += usize::from(in_flight.is_large());
         Some(task)
     }
 
-    /// The task of this key and entry ends.
-    pub(super) fn land_flying(&mut self, key: &ObjectKey, entry: u64) -> Option<(usize, Flying)> {
+    /// Removes the task in flight for this key and entry, and returns it with its slot.
+    pub(super) fn take_in_flight(&mut self, key: &ObjectKey, entry: u64) -> Option<(usize, InFlight)> {
         let slot = self.objects.slot(key)?;
         let work = self.objects.get_mut(slot)?.work.as_mut()?;
-        let flying = work.flying.take_if(|flying| flying.entry == entry)?;
-        self.large -= usize::from(flying.is_large());
+        let in_flight = work.in_flight.take_if(|in_flight| in_flight.entry == entry)?;
+        self.large -= usize::from(in_flight.is_large());
         self.order.end_prefetch(slot);
-        if let Some(here) = &flying.here {
-            self.unpair(slot, &here.hash());
+        if let Some(stored) = &in_flight.version {
+            self.unpair(slot, &stored.hash());
         }
-        Some((slot, *flying))
+        Some((slot, *in_flight))
     }
 
-    /// A task that was not wanted any more has ended, and may have landed something.
-    pub(super) fn free(&mut self, slot: usize, is_deleted: bool, landed: Option<Known>) {
-        match landed {
+    /// Releases the key of a superseded task. `stored` is the version that the task wrote, if any.
+    pub(super) fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<Known>) {
+        match stored {
             Some(_) => self.advance(slot),
             None => self.missed.extend(self.objects.get(slot).filter(|_| is_deleted).map(|(key, _)| key.clone())),
         }
         let Some(object) = self.objects.get_mut(slot) else { return };
-        // With deletes: keep, a key that was said and has no wish was deleted, and so is no longer ours.
-        let forgotten = self.deletes == Deletes::Keep && object.said == self.epoch && object.wish().is_none();
+        // With `Deletes::Keep`, a key of this epoch without a change was deleted by the author and is no longer
+        // tracked.
+        let forgotten = self.deletes == Deletes::Keep && object.epoch == self.epoch && object.change().is_none();
         if forgotten {
-            self.set_here(slot, None, Trust::Sure);
-        } else if landed.is_some() {
-            self.set_here(slot, landed, Trust::Belief);
+            self.set_stored(slot, None, Certainty::Certain);
+        } else if stored.is_some() {
+            self.set_stored(slot, stored, Certainty::MaybeChanged);
         }
         self.enqueue(slot);
-        self.tidy(slot);
+        self.prune(slot);
     }
 
-    /// A wish waits for another try.
-    pub(super) fn retry(&mut self, slot: usize, due: u64, change: impl FnOnce(&mut Wish)) {
-        let Some(wish) = self.objects.get_mut(slot).and_then(|object| object.wish_mut()) else { return };
-        change(wish);
-        (wish.due, wish.tried) = (due, true);
-        if let Some(queue) = self.queues.of(&wish.what).filter(|_| !wish.is_parked()) {
-            queue.push_later(due, (wish.entry, slot));
+    /// Applies `update` to a key's change and schedules its retry.
+    pub(super) fn retry(&mut self, slot: usize, due: u64, update: impl FnOnce(&mut Change)) {
+        let Some(change) = self.objects.get_mut(slot).and_then(|object| object.change_mut()) else { return };
+        update(change);
+        (change.due, change.tried) = (due, true);
+        if let Some(queue) = self.queues.of(&change.kind).filter(|_| !change.is_parked()) {
+            queue.push_later(due, (change.entry, slot));
         }
     }
 
-    /// Forgets what needs no memory any more.
-    pub(super) fn tidy(&mut self, slot: usize) {
+    /// Frees an idle key's work state, and its slot if it has no copy.
+    pub(super) fn prune(&mut self, slot: usize) {
         let Some(object) = self.objects.get_mut(slot) else { return };
-        object.work.take_if(|work| work.wish.is_none() && work.flying.is_none());
-        if object.work.is_none() && object.here.is_none() {
+        object.work.take_if(|work| work.change.is_none() && work.in_flight.is_none());
+        if object.work.is_none() && object.stored.is_none() {
             self.objects.remove(slot);
         }
     }

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use super::TransferPlan;
-use super::state::{Object, Wish};
+use super::state::{Change, Object};
 use crate::log::catalog::Put;
 use crate::object::ObjectKey;
 use crate::objects::markers;
 
 #[derive(Debug, Default)]
 pub struct Withdrawals {
-    /// By the folder of each marker that is to be removed: the slots that wait for it. A slot may have another wish by now.
+    /// By the folder of each marker that is to be removed: the slots that wait for it. A slot may have another change by now.
     blocked: BTreeMap<Box<str>, Vec<usize>>,
     /// The next version of such a marker, with its entry.
     successors: BTreeMap<ObjectKey, (u64, Put)>,
@@ -26,39 +26,41 @@ impl Withdrawals {
 }
 
 impl TransferPlan {
-    /// The folder whose marker this wish removes.
-    pub(super) fn withdrawn_folder(&self, slot: usize, wish: &Wish) -> Option<&str> {
+    /// The folder whose marker this change removes.
+    pub(super) fn withdrawn_folder(&self, slot: usize, change: &Change) -> Option<&str> {
         let key = self.objects.get(slot)?.0.as_str();
-        (wish.is_delete() && self.order.markers.is_completion(key)).then(|| markers::split(key).0)
+        (change.is_delete() && self.order.markers.is_completion(key)).then(|| markers::split(key).0)
     }
 
-    pub(super) fn begin_withdrawal(&mut self, slot: usize, wish: &Wish) {
-        if let Some(folder) = self.withdrawn_folder(slot, wish).map(Box::from) {
+    pub(super) fn begin_withdrawal(&mut self, slot: usize, change: &Change) {
+        if let Some(folder) = self.withdrawn_folder(slot, change).map(Box::from) {
             self.withdrawals.blocked.entry(folder).or_default();
         }
     }
 
-    pub(super) fn end_withdrawal(&mut self, slot: usize, wish: &Wish) {
-        let Some(folder) = self.withdrawn_folder(slot, wish).map(Box::<str>::from) else { return };
+    pub(super) fn end_withdrawal(&mut self, slot: usize, change: &Change) {
+        let Some(folder) = self.withdrawn_folder(slot, change).map(Box::<str>::from) else { return };
         for slot in self.withdrawals.blocked.remove(&folder).unwrap_or_default() {
-            if let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut).filter(|wish| wish.is_blocked) {
-                wish.is_blocked = false;
+            if let Some(change) =
+                self.objects.get_mut(slot).and_then(Object::change_mut).filter(|change| change.is_blocked)
+            {
+                change.is_blocked = false;
                 self.enqueue(slot);
             }
         }
     }
 
-    /// Takes a wish out of its queue, if a marker above it is to be removed. Returns whether it did.
+    /// Takes a change out of its queue, if a marker above it is to be removed. Returns whether it did.
     pub(super) fn block(&mut self, slot: usize) -> bool {
         let blocked = &mut self.withdrawals.blocked;
         let Some((key, _)) = self.objects.get(slot).filter(|_| !blocked.is_empty()) else { return false };
         let own = usize::from(self.order.markers.is_completion(key.as_str()));
         let folder = markers::folders(key.as_str()).skip(own).find(|folder| blocked.contains_key(*folder));
         let Some(slots) = folder.and_then(|folder| blocked.get_mut(folder)) else { return false };
-        let Some(wish) = self.objects.get_mut(slot).and_then(Object::wish_mut) else { return false };
-        let Some(queue) = self.queues.of(&wish.what) else { return false };
-        queue.remove(wish.due, (wish.entry, slot));
-        wish.is_blocked = true;
+        let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return false };
+        let Some(queue) = self.queues.of(&change.kind) else { return false };
+        queue.remove(change.due, (change.entry, slot));
+        change.is_blocked = true;
         slots.push(slot);
         self.track(slot);
         true
@@ -67,10 +69,10 @@ impl TransferPlan {
     /// Sets a put aside, if its key is a marker that is to be removed. Returns whether it did.
     pub(super) fn defer(&mut self, index: u64, put: &Put) -> bool {
         let slot = self.order.markers.is_completion(put.key.as_str()).then(|| self.objects.slot(&put.key)).flatten();
-        let wish = slot.and_then(|slot| self.objects.get_mut(slot)).and_then(Object::wish_mut);
-        let Some(wish) = wish.filter(|wish| wish.is_delete()) else { return false };
+        let change = slot.and_then(|slot| self.objects.get_mut(slot)).and_then(Object::change_mut);
+        let Some(change) = change.filter(|change| change.is_delete()) else { return false };
         // The marker returns, so its delete is no part of a mass delete.
-        self.unconfirmed -= usize::from(!std::mem::replace(&mut wish.confirmed, true));
+        self.unconfirmed -= usize::from(!std::mem::replace(&mut change.confirmed, true));
         self.withdrawals.successors.insert(put.key.clone(), (index, put.clone()));
         true
     }

@@ -42,7 +42,7 @@ fn put(name: &str, version: u8) -> CatalogEntry {
 }
 
 fn open(node: &Node, letters: &str) -> CatalogReplica<u32> {
-    now(CatalogReplica::load_with(
+    block_on(CatalogReplica::load_with(
         node,
         || TransferPlan::new(Deletes::Follow).with_selector(Arc::new(Letters(letters.into()))),
         0,
@@ -50,32 +50,33 @@ fn open(node: &Node, letters: &str) -> CatalogReplica<u32> {
 }
 
 /// Receives what the copy lacks of this log.
-fn follow(node: &Node, held: &mut CatalogReplica<u32>, epoch: u64, log: &[&[CatalogEntry]]) {
+fn follow(node: &Node, replica: &mut CatalogReplica<u32>, epoch: u64, log: &[&[CatalogEntry]]) {
     let (state, operations) = signed(epoch, log);
-    now(held.hear(node, Some(state), false));
-    let received = held.plan.received();
+    block_on(replica.on_log_state(node, Some(state), false));
+    let received = replica.plan.received();
     for operation in operations.into_iter().filter(|operation| operation.before().items >= received) {
-        held.receive(operation).unwrap();
+        replica.receive(operation).unwrap();
     }
-    store(node, held, 1);
+    store(node, replica, 1);
 }
 
 /// Runs all tasks and stores the checkpoint. Returns the keys that were written, and in upper case those that were removed.
-fn work(node: &Node, held: &mut CatalogReplica<u32>) -> String {
+fn work(node: &Node, replica: &mut CatalogReplica<u32>) -> String {
     let mut done = String::new();
-    while let Some(task) = held.plan.next(1_000_000) {
+    while let Some(task) = replica.plan.next(1_000_000) {
         let name = task.key().as_str();
         done += &if matches!(task, Task::Land { .. }) { name.to_owned() } else { name.to_uppercase() };
-        held.settle(&task, Outcome::Done, 0);
+        replica.settle(&task, Outcome::Done, 0);
     }
-    held.has_changed();
-    finish(node, held);
+    replica.mark_dirty();
+    finish(node, replica);
     done
 }
 
 /// The live keys; stored ones in upper case.
-fn listing(held: &CatalogReplica<u32>) -> String {
-    let mut objects: Vec<_> = held.plan.live_objects().map(|object| (object.key.as_str(), object.is_stored)).collect();
+fn listing(replica: &CatalogReplica<u32>) -> String {
+    let mut objects: Vec<_> =
+        replica.plan.live_objects().map(|object| (object.key.as_str(), object.is_stored)).collect();
     objects.sort_unstable();
     objects.iter().map(|(key, is_stored)| if *is_stored { key.to_uppercase() } else { (*key).to_owned() }).collect()
 }
@@ -87,24 +88,24 @@ fn first() -> [CatalogEntry; 5] {
 #[test]
 fn a_changed_selection_fetches_what_is_missing_and_keeps_what_is_stored() {
     let node = Node::default();
-    let mut held = open(&node, "a");
-    follow(&node, &mut held, 1, &[&first()]);
-    assert_eq!((held.plan.lag().objects, work(&node, &mut held).as_str()), (1, "a"));
-    assert_eq!((listing(&open(&node, "a")).as_str(), held.plan.settled_below()), ("Abcd", 5));
+    let mut replica = open(&node, "a");
+    follow(&node, &mut replica, 1, &[&first()]);
+    assert_eq!((replica.plan.lag().objects, work(&node, &mut replica).as_str()), (1, "a"));
+    assert_eq!((listing(&open(&node, "a")).as_str(), replica.plan.settled_below()), ("Abcd", 5));
 
     // A crash before the first checkpoint changes nothing.
     assert_eq!(open(&node, "bc").plan.lag().objects, 2);
-    let mut held = open(&node, "bc");
-    assert_eq!(work(&node, &mut held), "bc");
-    for held in [held, open(&node, "bc"), open(&node, "")] {
-        assert_eq!(listing(&held), "ABCd");
-        assert_eq!((held.plan.find(&hash("a", 0)), held.plan.find(&hash("d", 0))), (Some(&key("a")), None));
-        assert_eq!(held.plan.locate(&hash("d", 0)).unwrap().key, &key("d"));
+    let mut replica = open(&node, "bc");
+    assert_eq!(work(&node, &mut replica), "bc");
+    for replica in [replica, open(&node, "bc"), open(&node, "")] {
+        assert_eq!(listing(&replica), "ABCd");
+        assert_eq!((replica.plan.find(&hash("a", 0)), replica.plan.find(&hash("d", 0))), (Some(&key("a")), None));
+        assert_eq!(replica.plan.locate(&hash("d", 0)).unwrap().key, &key("d"));
     }
 
     // A copy that was not selected is checked again.
-    let mut held = open(&node, "*");
-    assert_eq!(work(&node, &mut held), "ad");
+    let mut replica = open(&node, "*");
+    assert_eq!(work(&node, &mut replica), "ad");
     assert_eq!((listing(&open(&node, "")).as_str(), open(&node, "").plan.lag().objects), ("ABCD", 0));
 }
 
@@ -112,40 +113,43 @@ fn a_changed_selection_fetches_what_is_missing_and_keeps_what_is_stored() {
 fn an_unselected_copy_lasts_until_it_is_replaced_evicted_or_lost() {
     for (letters, removed) in [("", ""), ("!", "B")] {
         let node = Node::default();
-        let mut held = open(&node, "*");
-        follow(&node, &mut held, 1, &[&first()]);
-        work(&node, &mut held);
-        let mut held = open(&node, letters);
-        follow(&node, &mut held, 1, &[&first(), &[put("a", 1), CatalogEntry::Delete(key("b"))]]);
-        held.plan.evict(&key("c"), &hash("c", 0));
-        finish_checkpoint(&node, &mut held);
-        let mut held = open(&node, letters);
-        assert_eq!((listing(&held).as_str(), work(&node, &mut held).as_str()), ("acD", removed));
-        let mut held = open(&node, letters);
-        let copies: Vec<_> = held.plan.unselected_copies().map(|(_, known)| known.hash()).collect();
-        assert_eq!((copies.len(), copies.contains(&hash("a", 0)), held.plan.lag().removals), (2, true, 0));
-        held.plan.begin_check();
-        assert_eq!((held.plan.end_check().objects, listing(&held).as_str(), held.plan.landed()), (0, "acd", 0));
+        let mut replica = open(&node, "*");
+        follow(&node, &mut replica, 1, &[&first()]);
+        work(&node, &mut replica);
+        let mut replica = open(&node, letters);
+        follow(&node, &mut replica, 1, &[&first(), &[put("a", 1), CatalogEntry::Delete(key("b"))]]);
+        replica.plan.evict(&key("c"), &hash("c", 0));
+        finish_checkpoint(&node, &mut replica);
+        let mut replica = open(&node, letters);
+        assert_eq!((listing(&replica).as_str(), work(&node, &mut replica).as_str()), ("acD", removed));
+        let mut replica = open(&node, letters);
+        let copies: Vec<_> = replica.plan.unselected_copies().map(|(_, known)| known.hash()).collect();
+        assert_eq!((copies.len(), copies.contains(&hash("a", 0)), replica.plan.lag().removals), (2, true, 0));
+        replica.plan.begin_check();
+        assert_eq!(
+            (replica.plan.end_check().objects, listing(&replica).as_str(), replica.plan.stored_objects()),
+            (0, "acd", 0)
+        );
     }
 }
 
-fn finish_checkpoint(node: &Node, held: &mut CatalogReplica<u32>) {
-    let (note, payload) = held.note().unwrap();
+fn finish_checkpoint(node: &Node, replica: &mut CatalogReplica<u32>) {
+    let (handle, payload) = replica.begin_checkpoint().unwrap();
     node.logs.borrow_mut().last_mut().unwrap().2 = Some(payload);
-    held.noted(note);
+    replica.end_checkpoint(handle);
 }
 
 #[test]
 fn a_new_epoch_keeps_the_copies_and_an_old_one_does_not_revive_an_evicted_one() {
     let node = Node::default();
-    let mut held = open(&node, "abc");
-    follow(&node, &mut held, 1, &[&first()]);
-    work(&node, &mut held);
-    let mut held = open(&node, "!");
-    follow(&node, &mut held, 2, &[&[put("d", 0), put("b", 0), put("a", 0), CatalogEntry::Complete]]);
-    assert_eq!((listing(&held).as_str(), work(&node, &mut held).as_str()), ("ABd", "C"));
-    held.plan.evict(&key("a"), &hash("a", 0));
-    work(&node, &mut held);
+    let mut replica = open(&node, "abc");
+    follow(&node, &mut replica, 1, &[&first()]);
+    work(&node, &mut replica);
+    let mut replica = open(&node, "!");
+    follow(&node, &mut replica, 2, &[&[put("d", 0), put("b", 0), put("a", 0), CatalogEntry::Complete]]);
+    assert_eq!((listing(&replica).as_str(), work(&node, &mut replica).as_str()), ("ABd", "C"));
+    replica.plan.evict(&key("a"), &hash("a", 0));
+    work(&node, &mut replica);
     assert_eq!(listing(&open(&node, "!")), "aBd");
     assert_eq!(work(&node, &mut open(&node, "abc")), "ba");
 }
@@ -153,9 +157,9 @@ fn a_new_epoch_keeps_the_copies_and_an_old_one_does_not_revive_an_evicted_one() 
 #[test]
 fn an_expedited_put_overtakes_the_queue_once() {
     let node = Node::default();
-    let mut held = open(&node, "abc");
-    follow(&node, &mut held, 1, &[&first()]);
-    assert_eq!(held.plan.expedite(&key("c")).map(|task| task.entry()), Some(2));
-    assert_eq!((held.plan.expedite(&key("c")), held.plan.expedite(&key("d"))), (None, None));
-    assert_eq!(work(&node, &mut held), "ab");
+    let mut replica = open(&node, "abc");
+    follow(&node, &mut replica, 1, &[&first()]);
+    assert_eq!(replica.plan.expedite(&key("c")).map(|task| task.entry()), Some(2));
+    assert_eq!((replica.plan.expedite(&key("c")), replica.plan.expedite(&key("d"))), (None, None));
+    assert_eq!(work(&node, &mut replica), "ab");
 }

@@ -19,7 +19,7 @@ fn names(tasks: &[Task]) -> Vec<&str> {
 
 fn restart(plan: &TransferPlan, mut new: TransferPlan, log: &[CatalogEntry]) -> TransferPlan {
     new.restore(plan.progress().clone());
-    say(&mut new, log);
+    receive(&mut new, log);
     new.start();
     new
 }
@@ -30,16 +30,16 @@ fn stuck_data_holds_only_the_markers_of_its_table_also_after_a_restart() {
     let mut log =
         vec![unread("t/day=1/a"), put(commits[0], 1), put(commits[1], 2), put("u/a", 3), put("u/_SUCCESS", 4)];
     let mut plan = ordered();
-    say(&mut plan, &log);
+    receive(&mut plan, &log);
     assert_eq!(names(&work(&mut plan, 0)), ["u/a", "u/_SUCCESS"]);
     assert_eq!(plan.held_markers().collect::<Vec<_>>(), [(&key(commits[0]), &key("t/day=1/a"))]);
     assert_eq!(plan.next_due(), None);
 
     log.push(put("t/day=1/a", 5));
-    say(&mut plan, &log[5..]);
+    receive(&mut plan, &log[5..]);
     let mut plan = restart(&plan, ordered(), &log);
     for expected in ["t/day=1/a", commits[0], commits[1]] {
-        let (name, entry, _) = land(&mut plan, 0);
+        let (name, entry, _) = next_put(&mut plan, 0);
         assert_eq!((name.as_str(), plan.next(0)), (expected, None));
         done(&mut plan, &name, entry);
     }
@@ -48,48 +48,48 @@ fn stuck_data_holds_only_the_markers_of_its_table_also_after_a_restart() {
 #[test]
 fn later_writes_do_not_hold_a_marker() {
     let mut plan = ordered();
-    say(&mut plan, &[put("t/a", 1), put("t/_SUCCESS", 2), put("t/b", 3)]);
-    assert_eq!([land(&mut plan, 0).1, land(&mut plan, 0).1], [0, 2]);
-    say(&mut plan, &[put("t/a", 4)]);
+    receive(&mut plan, &[put("t/a", 1), put("t/_SUCCESS", 2), put("t/b", 3)]);
+    assert_eq!([next_put(&mut plan, 0).1, next_put(&mut plan, 0).1], [0, 2]);
+    receive(&mut plan, &[put("t/a", 4)]);
     assert_eq!(plan.next(0), None);
     done(&mut plan, "t/a", 0);
-    assert_eq!(land(&mut plan, 0).0, "t/_SUCCESS");
+    assert_eq!(next_put(&mut plan, 0).0, "t/_SUCCESS");
 }
 
 #[test]
 fn a_marker_that_keeps_being_rewritten_is_issued_early_and_released_after_its_data() {
     let (mut plan, hint) = (ordered(), "t/metadata/version-hint.text");
-    say(&mut plan, &[put("t/a", 1), put(hint, 2), put("t/b", 3), put(hint, 4)]);
-    assert_eq!([(); 3].map(|()| land(&mut plan, 0).1), [3, 0, 2]);
-    say(&mut plan, &[put("t/c", 5), put(hint, 6)]);
+    receive(&mut plan, &[put("t/a", 1), put(hint, 2), put("t/b", 3), put(hint, 4)]);
+    assert_eq!([(); 3].map(|()| next_put(&mut plan, 0).1), [3, 0, 2]);
+    receive(&mut plan, &[put("t/c", 5), put(hint, 6)]);
     for (name, entry) in [("t/a", 0), ("t/b", 2)] {
         assert_eq!(plan.is_released(&key(hint)), Some(false));
         done(&mut plan, name, entry);
     }
     assert_eq!(plan.is_released(&key(hint)), Some(true));
-    assert_eq!(TransferPlan::succeed(plan).is_released(&key(hint)), None);
+    assert_eq!(TransferPlan::next_epoch(plan).is_released(&key(hint)), None);
 }
 
 #[test]
 fn a_custom_marker_waits_for_the_authors_backlog_up_to_a_timeout() {
     let mut plan = follow().with_markers(CommitMarkers::matching(|key| key.ends_with("DONE")));
     plan.set_backlog(Backlog::Changes);
-    say(&mut plan, &[put("t/DONE", 1)]);
+    receive(&mut plan, &[put("t/DONE", 1)]);
     assert_eq!((plan.next(0), plan.next_due()), (None, Some(30_000)));
-    say(&mut plan, &[put("t/a", 2)]);
+    receive(&mut plan, &[put("t/a", 2)]);
     plan.set_backlog(Backlog::None);
     assert_eq!(names(&work(&mut plan, 0)), ["t/a", "t/DONE"]);
     plan.set_backlog(Backlog::Changes);
-    say(&mut plan, &[put("u/DONE", 3)]);
+    receive(&mut plan, &[put("u/DONE", 3)]);
     assert_eq!(names(&work(&mut plan, 30_000)), ["u/DONE"]);
 }
 
 #[test]
 fn a_superseded_entry_is_outstanding_until_some_version_arrives() {
     let mut plan = follow();
-    say(&mut plan, &[put("a", 1), put("a", 2)]);
-    let (_, entry, _) = land(&mut plan, 0);
-    say(&mut plan, &[put("a", 3), put("a", 4)]);
+    receive(&mut plan, &[put("a", 1), put("a", 2)]);
+    let (_, entry, _) = next_put(&mut plan, 0);
+    receive(&mut plan, &[put("a", 3), put("a", 4)]);
     assert_eq!(plan.settled_below(), 0);
     done(&mut plan, "a", entry);
     assert_eq!(plan.settled_below(), 2);
@@ -101,11 +101,11 @@ fn a_superseded_entry_is_outstanding_until_some_version_arrives() {
 fn an_object_deleted_before_it_arrives_is_missed_unless_that_was_before_the_subscription() {
     let mut plan = follow();
     plan.set_backlog(Backlog::Entries);
-    say(&mut plan, &[put("history", 1), delete("history")]);
+    receive(&mut plan, &[put("history", 1), delete("history")]);
     plan.set_backlog(Backlog::None);
-    say(&mut plan, &[put("arrives", 2), put("fails", 3), put("queued", 4)]);
-    let (arrives, fails) = (land(&mut plan, 0).1, land(&mut plan, 0).1);
-    say(&mut plan, &["arrives", "fails", "queued"].map(delete));
+    receive(&mut plan, &[put("arrives", 2), put("fails", 3), put("queued", 4)]);
+    let (arrives, fails) = (next_put(&mut plan, 0).1, next_put(&mut plan, 0).1);
+    receive(&mut plan, &["arrives", "fails", "queued"].map(delete));
     done(&mut plan, "arrives", arrives);
     plan.fail(&key("fails"), fails, 0);
     assert_eq!(plan.take_missed(), ["queued", "fails"].map(key));
@@ -116,11 +116,11 @@ fn a_renamed_object_is_copied_before_it_is_removed() {
     for deletes in [Deletes::Follow, Deletes::Keep] {
         for rename in [[delete("old"), put("new", 1)], [put("new", 1), delete("old")]] {
             let mut plan = TransferPlan::new(deletes);
-            say(&mut plan, &[put("old", 1)]);
+            receive(&mut plan, &[put("old", 1)]);
             work(&mut plan, 0);
             let mut plan = restart(&plan, TransferPlan::new(deletes), &[put("old", 1)]);
-            say(&mut plan, &rename);
-            let (name, entry, _) = land(&mut plan, QUIET);
+            receive(&mut plan, &rename);
+            let (name, entry, _) = next_put(&mut plan, QUIET);
             assert_eq!((plan.copy_source(&hash(1)), name.as_str()), (Some(&key("old")), "new"));
             assert_eq!(plan.next(QUIET), None);
             done(&mut plan, "new", entry);
@@ -144,7 +144,7 @@ fn replaced_folder(parts: usize) -> (TransferPlan, Vec<CatalogEntry>) {
     let old: Vec<_> = (0..parts).map(|number| format!("t/{number}")).collect();
     let mut log: Vec<_> = old.iter().map(|name| put(name, 1)).chain([put("t/_SUCCESS", 2)]).collect();
     let mut plan = ordered();
-    say(&mut plan, &log);
+    receive(&mut plan, &log);
     work(&mut plan, 0);
     log.extend([delete("t/_SUCCESS"), put("t/new", 3)]);
     log.extend(old.iter().map(|name| delete(name)).chain([put_again("t/_SUCCESS", 2, 9)]));
@@ -182,10 +182,10 @@ fn a_held_mass_delete_leaves_the_old_folder_whole() {
 #[test]
 fn a_refused_marker_delete_does_not_wait_for_the_objects_that_it_blocks() {
     let mut plan = ordered();
-    say(&mut plan, &[put("t/_SUCCESS", 1)]);
+    receive(&mut plan, &[put("t/_SUCCESS", 1)]);
     work(&mut plan, 0);
     for (entry, now) in [(put("t/a", 2), 0), (delete("t/_SUCCESS"), QUIET)] {
-        say(&mut plan, &[entry]);
+        receive(&mut plan, &[entry]);
         let task = plan.next(now).unwrap();
         plan.refuse(task.key(), task.entry(), Refusal::Full, now);
     }
@@ -195,9 +195,9 @@ fn a_refused_marker_delete_does_not_wait_for_the_objects_that_it_blocks() {
 #[test]
 fn only_a_success_marker_waits_for_deletes() {
     let mut plan = ordered();
-    say(&mut plan, &[put("t/a", 1), put("u/a", 2)]);
+    receive(&mut plan, &[put("t/a", 1), put("u/a", 2)]);
     work(&mut plan, 0);
-    say(&mut plan, &[delete("t/a"), delete("u/a"), put("t/_SUCCESS", 1), put("u/_delta_log/1.json", 3)]);
+    receive(&mut plan, &[delete("t/a"), delete("u/a"), put("t/_SUCCESS", 1), put("u/_delta_log/1.json", 3)]);
     assert_eq!(names(&work(&mut plan, 0)), ["u/_delta_log/1.json"]);
     assert_eq!(plan.held_markers().collect::<Vec<_>>(), [(&key("t/_SUCCESS"), &key("t/a"))]);
     assert_eq!(names(&work(&mut plan, QUIET)), ["t/a", "u/a", "t/_SUCCESS"]);

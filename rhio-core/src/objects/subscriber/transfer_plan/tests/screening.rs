@@ -20,7 +20,7 @@ fn keys(plan: &mut TransferPlan) -> Vec<String> {
 #[test]
 fn only_admitted_content_is_stored_and_the_rest_blocks_nothing() {
     let mut plan = screened();
-    say(&mut plan, &[put("a", 1), put("b", 2), put("c", 3)]);
+    receive(&mut plan, &[put("a", 1), put("b", 2), put("c", 3)]);
     assert_eq!(plan.expedite(&key("a")), None);
     assert!(keys(&mut plan).is_empty());
     decide(&mut plan, &[2], Admission::Denied);
@@ -31,16 +31,16 @@ fn only_admitted_content_is_stored_and_the_rest_blocks_nothing() {
     plan.recheck_admission(Some(&hash(3)));
     decide(&mut plan, &[1, 3], Admission::Denied);
     assert_eq!(keys(&mut plan), ["c"]);
-    say(&mut plan, &[delete("a")]);
+    receive(&mut plan, &[delete("a")]);
     assert_eq!((plan.screened(), plan.unadmitted().count()), (Screened::default(), 0));
 }
 
 #[test]
 fn a_grant_covers_one_version_and_can_be_withdrawn() {
     let mut plan = screened();
-    say(&mut plan, &[put("a", 1), put("b", 2)]);
+    receive(&mut plan, &[put("a", 1), put("b", 2)]);
     decide(&mut plan, &[1, 2], Admission::Pending);
-    say(&mut plan, &[put("a", 3)]);
+    receive(&mut plan, &[put("a", 3)]);
     assert!(!plan.set_admission(&key("a"), &hash(1), Admission::Granted));
     plan.recheck_admission(Some(&hash(2)));
     assert!(keys(&mut plan).is_empty());
@@ -50,15 +50,15 @@ fn a_grant_covers_one_version_and_can_be_withdrawn() {
 #[test]
 fn a_marker_waits_for_held_data_and_needs_its_own_grant() {
     let mut plan = screened();
-    say(&mut plan, &[put("t/part", 1), put("t/_SUCCESS", 2), put("t/_SUCCESS", 3)]);
+    receive(&mut plan, &[put("t/part", 1), put("t/_SUCCESS", 2), put("t/_SUCCESS", 3)]);
     assert!(keys(&mut plan).is_empty(), "not even an early download");
     decide(&mut plan, &[3], Admission::Pending);
-    say(&mut plan, &[put("t/_SUCCESS", 4)]);
+    receive(&mut plan, &[put("t/_SUCCESS", 4)]);
     decide(&mut plan, &[], Admission::Pending);
     assert!(keys(&mut plan).is_empty());
     plan.recheck_admission(None);
     decide(&mut plan, &[1, 4], Admission::Pending);
-    let marker = land(&mut plan, 0);
+    let marker = next_put(&mut plan, 0);
     assert_eq!(marker, ("t/_SUCCESS".to_owned(), 3, 4), "downloaded ahead of its data");
     assert_eq!(plan.is_released(&key("t/_SUCCESS")), Some(false));
     assert_eq!(keys(&mut plan), ["t/part"]);
@@ -68,10 +68,10 @@ fn a_marker_waits_for_held_data_and_needs_its_own_grant() {
 #[test]
 fn a_rename_to_denied_content_still_deletes() {
     let mut plan = screened();
-    say(&mut plan, &[put("old", 1)]);
+    receive(&mut plan, &[put("old", 1)]);
     decide(&mut plan, &[1], Admission::Denied);
     assert_eq!(keys(&mut plan), ["old"]);
-    say(&mut plan, &[put("new", 1), delete("old")]);
+    receive(&mut plan, &[put("new", 1), delete("old")]);
     decide(&mut plan, &[], Admission::Denied);
     assert_eq!(keys(&mut plan), ["old"]);
 }
