@@ -39,7 +39,7 @@ pub enum Verdict {
 pub struct Holding {
     /// It has replicated the requested version.
     pub is_stored: bool,
-    /// A delete from an earlier configuration may still land.
+    /// A delete from an earlier configuration may still take effect.
     pub is_deleting: bool,
 }
 

@@ -1,44 +1,44 @@
-//! Whose an object is that has the key of one of the author's, and so what rhio may do with it:
+//! Decides what rhio may do with a destination object that has the key of one of the author's:
 //!
-//! - What rhio has brought is replaced by what the author says now.
-//! - What somebody else has put there is left alone when it has another content. The key counts as missing.
-//! - With the very same content it is adopted: it gets the author's note and attributes, and is the author's from then on,
-//!   as if rhio had brought it. Later versions replace it, and where deletes are followed it goes with the author's.
-//! - In a bucket that this node publishes itself it stays an own one, and counts as here. Two nodes that feed each other
-//!   would else both take theirs for the other's, both tell that it is gone, and both delete it.
+//! - A copy that rhio wrote is replaced by the author's current version.
+//! - Another writer's object with different content is left unchanged. The key counts as missing.
+//! - One with the same content is adopted: it gets rhio's metadata and the author's attributes. From then on it is
+//!   replaced and deleted like any other copy.
+//! - In a bucket that this node publishes, an object with the same content stays local and counts as stored. Otherwise
+//!   two nodes that subscribe to each other would both adopt theirs, publish its deletion, and delete it.
 
-/// An object that is there under the key.
+/// An existing object at the destination.
 pub trait Occupant {
-    /// Why it can't be looked at.
+    /// A failure to inspect the object.
     type Error;
 
-    /// Whether rhio has brought it, for whatever author, and nobody has written over it since.
+    /// Whether rhio wrote the object, for any author, and it has not been overwritten since.
     fn is_brought(&self) -> impl Future<Output = Result<bool, Self::Error>>;
 
-    /// Whether it has the content that the author's has. This may read all of it.
+    /// Whether its content equals the author's. May read the whole object.
     fn is_alike(&self) -> impl Future<Output = Result<bool, Self::Error>>;
 
-    /// Whether this node publishes the bucket that it is in.
+    /// Whether this node publishes the destination bucket.
     fn is_published(&self) -> bool;
 }
 
-/// What becomes of it.
+/// What happens to an existing object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
-    /// The author's takes its place.
+    /// The author's version overwrites it.
     Replaced,
-    /// It is left alone, and the author's can't be here.
+    /// It is left unchanged, and the key is a conflict.
     Spared,
-    /// It is left alone, and counts as the author's.
+    /// It stays a local object, and the author's version counts as stored.
     Own,
-    /// It becomes the author's.
+    /// It becomes a copy of the author's object.
     Adopted,
 }
 
-/// Decides it.
+/// Applies the [ownership rules](self) to an existing object.
 ///
 /// # Errors
-/// When it can't be looked at.
+/// If the object cannot be inspected.
 pub async fn judge<O: Occupant>(occupant: &O) -> Result<Ruling, O::Error> {
     if occupant.is_brought().await? {
         return Ok(Ruling::Replaced);

@@ -128,7 +128,7 @@ impl BucketCapabilities {
         preferred.max(self.min_part).max(smallest).next_multiple_of(PART_ALIGNMENT)
     }
 
-    /// The same for a caller that holds whole parts in memory, whatever size is configured.
+    /// Like [`part_size`](Self::part_size), but caps the configured size for a caller that holds whole parts in memory.
     pub fn buffered_part_size(&self, size: u64) -> u64 {
         Self { configured_part: self.configured_part.map(|part| part.min(MAX_BUFFERED_PART)), ..*self }.part_size(size)
     }
@@ -240,7 +240,7 @@ impl WriteStrategy {
         !self.skips_head || before != Before::Nothing || self.is_multipart(size)
     }
 
-    /// Whether an object of this size is uploaded in parts.
+    /// Whether an object of this size needs a multipart upload.
     pub fn is_multipart(self, size: u64) -> bool {
         size > self.max_single_put
     }

@@ -1,7 +1,7 @@
 //! Decides when to recheck a key that an earlier leader may still write, and whether to repair it.
 //!
-//! S3 has no fencing token, so a request can land long after its sender has lost the lease. Each key that was in flight is
-//! checked with backoff for an hour, and compared with the catalog's latest entry for it.
+//! S3 has no fencing token, so a request can take effect long after its sender has lost the lease. Each key that was in
+//! flight is checked with backoff for an hour, and compared with the catalog's latest entry for it.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub enum Mutation {
     Delete(KeyId),
 }
 
-/// A key on which a request may still land.
+/// A key that a late request may still change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspect {
     /// When it was last reported, in milliseconds since the Unix epoch.
@@ -233,7 +233,7 @@ impl Rechecks {
     pub fn passed(&mut self, check: &Recheck, repaired: Option<Damage>, now_ms: u64) {
         self.failed(check, now_ms);
         let Some(watched) = self.watched.get_mut(&check.id) else { return };
-        // A delete lands once. Any further one is an application's.
+        // A delete takes effect once. Any further one is an application's.
         watched.suspect.may_delete &= repaired != Some(Damage::Missing);
         watched.is_done = watched.is_expired(check.started);
     }
