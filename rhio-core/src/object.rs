@@ -5,6 +5,13 @@ use std::fmt;
 
 use thiserror::Error;
 
+#[cfg(not(feature = "unstable"))]
+pub(crate) use side_files::is_side_file;
+#[cfg(feature = "unstable")]
+pub use side_files::{SIDE_FILE_FOLDER, is_side_file};
+
+mod side_files;
+
 /// Maximum length of an S3 key, in bytes of UTF-8.
 pub const MAX_KEY_LEN: usize = 1024;
 /// Maximum length of a bucket name. S3 allows 63 characters, older and other servers up to 255.
@@ -30,17 +37,6 @@ pub const MTIME_ATTRIBUTE: &str = "x-amz-meta-mtime";
 
 /// An object's tags in S3's header format: URL-encoded `name=value&…`. See [`Attributes::tagged`].
 pub const TAGS_ATTRIBUTE: &str = "x-amz-tagging";
-
-/// The folder in which the original rhio keeps two side files for each object. See [`is_side_file`].
-#[doc(hidden)]
-pub const SIDE_FILE_FOLDER: &str = ".rhio/";
-
-/// Whether a key is reserved for a side file of the original rhio: `.rhio/KEY.rhio.json` or `.rhio/KEY.rhio.bao4`. These are
-/// never replicated. Keys with the same endings elsewhere, and other keys in that folder, are ordinary ones.
-#[doc(hidden)]
-pub fn is_side_file(key: &str) -> bool {
-    key.strip_prefix(SIDE_FILE_FOLDER).is_some_and(|name| name.ends_with(".rhio.json") || name.ends_with(".rhio.bao4"))
-}
 
 /// The system attributes that are replicated: content headers and tags.
 const SYSTEM_ATTRIBUTES: [&str; 7] = [

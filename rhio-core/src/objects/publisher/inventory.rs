@@ -243,12 +243,6 @@ impl Inventory {
         self.objects.slot(key).is_some() || self.is_unread(key)
     }
 
-    /// The readable objects, in no order.
-    #[doc(hidden)]
-    pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
-        self.objects.iter_from(0).map(|(_, key, object)| (key, &object.known))
-    }
-
     /// The keys of all objects, readable or not.
     pub fn keys(&self) -> impl Iterator<Item = &ObjectKey> {
         self.objects.iter_from(0).map(|(_, key, _)| key).chain(self.unread.keys())
@@ -332,6 +326,14 @@ impl Inventory {
     pub fn worth_new_epoch(&self, logged: &Total) -> bool {
         logged.items.saturating_sub(self.tombstones)
             > (self.len() as u64).saturating_mul(2).saturating_add(COMPACTION_SLACK)
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl Inventory {
+    /// The readable objects, in no order.
+    pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
+        self.objects.iter_from(0).map(|(_, key, object)| (key, &object.known))
     }
 }
 

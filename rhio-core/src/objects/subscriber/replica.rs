@@ -188,7 +188,7 @@ impl<N> CatalogReplica<N> {
             if !checkpoint.covers(plan.prefix()) {
                 checkpoint.widen(copies.read(&descriptor).await?).await?;
             }
-            is_reselected = payload.is_some() && checkpoint.selection != plan.selection();
+            is_reselected = payload.is_some() && checkpoint.selection != plan.encoded_selector();
             let is_known = plan.restore_selection(&checkpoint.selection, checkpoint.stored_unselected);
             plan.restore(if is_known { checkpoint.progress } else { Progress::default() });
             let mut commits = copies.read(&descriptor).await?;
@@ -238,12 +238,6 @@ impl<N> CatalogReplica<N> {
     /// The copy of the newest catalog.
     pub fn copy(&self) -> Option<&CatalogCopy> {
         self.copy.as_ref()
-    }
-
-    /// The newest catalog's last durable operation. The plan has received it.
-    #[doc(hidden)]
-    pub fn stored_head(&self) -> Option<Head> {
-        self.stored_head
     }
 
     /// All copies, oldest epoch first.
@@ -418,6 +412,14 @@ impl<N> CatalogReplica<N> {
         let settled = self.plan.settled_below();
         while self.unsettled.pop_front_if(|(end, _)| *end <= settled).is_some() {}
         self.unsettled.front().map(|(_, at)| *at)
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl<N> CatalogReplica<N> {
+    /// The newest catalog's last durable operation. The plan has received it.
+    pub fn stored_head(&self) -> Option<Head> {
+        self.stored_head
     }
 }
 

@@ -30,7 +30,7 @@ use crate::object::{ObjectKey, is_side_file};
 use crate::objects::index::ObjectTable;
 use crate::objects::known::AttributePool;
 use check::Check;
-#[doc(hidden)]
+#[cfg(feature = "unstable")]
 pub use listing::LiveObject;
 use nesting::Nesting;
 use order::Order;
@@ -39,17 +39,20 @@ use recent_deletes::RecentDeletes;
 pub use refused::Refusal;
 use refused::{GroupKey, RefusalGroup};
 use renames::Renames;
+#[cfg(not(feature = "unstable"))]
+use screening::Admission;
 use screening::Screening;
-#[doc(hidden)]
+#[cfg(feature = "unstable")]
 pub use screening::{Admission, Screened};
 use selection::Selection;
-#[doc(hidden)]
+#[cfg(feature = "unstable")]
 pub use selection::Selector;
 use state::{Certainty, Change, ChangeKind, Object, Usage};
 use withdrawals::Withdrawals;
 
 mod check;
 mod folder_index;
+#[cfg(feature = "unstable")]
 mod listing;
 mod nesting;
 mod order;
@@ -410,18 +413,6 @@ impl TransferPlan {
         }
     }
 
-    /// The task of a new put, ahead of the queue. `None` if it has started, has failed before, or has to wait for another.
-    #[doc(hidden)]
-    pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
-        let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
-        let (_, object) = self.objects.get(slot).filter(|(_, object)| object.in_flight().is_none())?;
-        let is_ready = |change: &Change| change.is_put() && !change.tried && !change.is_parked();
-        if !object.change().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
-            return None;
-        }
-        self.issue(slot)
-    }
-
     fn next_queued(&mut self, now_ms: u64) -> Option<usize> {
         let removes = self.deletes_held().is_none() && self.quiet_until().is_none_or(|until| until <= now_ms);
         let Queues { small, large, removals } = &mut self.queues;
@@ -536,12 +527,6 @@ impl TransferPlan {
         self.complete.is_none_or(|(_, removals)| removals > 0)
     }
 
-    /// Whether this key is to be deleted only because the current epoch omits it.
-    #[doc(hidden)]
-    pub fn is_omitted(&self, key: &ObjectKey) -> bool {
-        self.objects.slot(key).and_then(|slot| self.change(slot)).is_some_and(|change| change.implied)
-    }
-
     /// How often the key's pending change has failed.
     pub fn failures(&self, key: &ObjectKey) -> u32 {
         self.objects.slot(key).and_then(|slot| self.change(slot)).map_or(0, |change| change.failures)
@@ -650,6 +635,25 @@ impl TransferPlan {
         let (first, last) = self.delete_burst?;
         let quiet = if self.backlog == Backlog::Entries { u64::MAX } else { last.saturating_add(QUIET_MS) };
         Some(quiet.min(first.saturating_add(LONGEST_QUIET_MS)))
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl TransferPlan {
+    /// The task of a new put, ahead of the queue. `None` if it has started, has failed before, or has to wait for another.
+    pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
+        let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
+        let (_, object) = self.objects.get(slot).filter(|(_, object)| object.in_flight().is_none())?;
+        let is_ready = |change: &Change| change.is_put() && !change.tried && !change.is_parked();
+        if !object.change().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
+            return None;
+        }
+        self.issue(slot)
+    }
+
+    /// Whether this key is to be deleted only because the current epoch omits it.
+    pub fn is_omitted(&self, key: &ObjectKey) -> bool {
+        self.objects.slot(key).and_then(|slot| self.change(slot)).is_some_and(|change| change.implied)
     }
 }
 

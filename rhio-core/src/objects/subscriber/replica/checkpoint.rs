@@ -29,11 +29,11 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     pub fn of(plan: &TransferPlan) -> Bytes {
         let progress = Self::encode(plan.prefix(), plan.progress());
-        if plan.selection().is_empty() {
+        if plan.encoded_selector().is_empty() {
             return progress;
         }
         let mut out = vec![SELECTION];
-        for field in [plan.selection(), &plan.stored_unselected().encode()] {
+        for field in [plan.encoded_selector(), &plan.stored_unselected().encode()] {
             out.extend((field.len() as u32).to_be_bytes());
             out.extend(field);
         }

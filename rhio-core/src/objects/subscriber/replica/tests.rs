@@ -11,6 +11,7 @@ use crate::log::catalog::{Catalog, CatalogEntry};
 use crate::log::record::Position;
 use crate::log::writer::Writer;
 
+#[cfg(feature = "unstable")]
 mod selection;
 
 /// Signs a catalog with one operation for each list of entries.

@@ -8,7 +8,6 @@ use crate::object::ObjectKey;
 use crate::objects::Known;
 
 /// An object that the author has.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LiveObject<'a> {
     /// The object key.
@@ -45,14 +44,12 @@ impl TransferPlan {
     }
 
     /// All live objects, in no order.
-    #[doc(hidden)]
     pub fn live_objects(&self) -> impl Iterator<Item = LiveObject<'_>> {
         let remote = self.selection.remote.iter_from(0).map(|(_, key, remote)| self.live_remote(key, remote));
         self.objects.iter_from(0).filter_map(|(_, key, object)| self.live(key, object)).chain(remote)
     }
 
     /// The live object under a key.
-    #[doc(hidden)]
     pub fn live_object(&self, key: &ObjectKey) -> Option<LiveObject<'_>> {
         let remote = &self.selection.remote;
         match remote.slot(key).and_then(|slot| remote.get(slot)) {
@@ -62,7 +59,6 @@ impl TransferPlan {
     }
 
     /// A live object with this content, preferably a stored one.
-    #[doc(hidden)]
     pub fn locate(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
         let matches = |object: &LiveObject| object.known.is_some_and(|known| known.hash() == *hash);
         let remote = self.selection.remote.candidates(hash).map(|(key, remote)| self.live_remote(key, remote));
@@ -76,7 +72,6 @@ impl TransferPlan {
     }
 
     /// Whether the current epoch has listed everything that the bucket held when it began.
-    #[doc(hidden)]
     pub fn is_complete(&self) -> bool {
         self.complete.is_some()
     }

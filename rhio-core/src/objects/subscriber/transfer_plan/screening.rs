@@ -4,16 +4,19 @@
 
 use std::collections::BTreeSet;
 
+#[cfg(feature = "unstable")]
+use super::LiveObject;
+use super::TransferPlan;
 use super::queue::Item;
 use super::state::{Change, ChangeKind, Object};
-use super::{LiveObject, TransferPlan};
+#[cfg(feature = "unstable")]
 use crate::id::BlobHash;
+#[cfg(feature = "unstable")]
 use crate::object::ObjectKey;
 use crate::objects::Known;
 use crate::objects::index::hash_prefix;
 
 /// Whether content may be stored.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// The content may be stored.
@@ -25,7 +28,6 @@ pub enum Admission {
 }
 
 /// The puts that are held back.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Screened {
     /// The number of puts that await a decision.
@@ -79,8 +81,24 @@ impl Screening {
 }
 
 impl TransferPlan {
+    /// Takes a put out of its queue, unless it is admitted. Returns whether it did.
+    pub(super) fn hold(&mut self, slot: usize) -> bool {
+        if self.change(slot).is_none_or(|change| change.admission == Admission::Granted) {
+            return false;
+        }
+        // It cannot be the trial for other refused objects.
+        self.clear_refusal(slot, false);
+        let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return false };
+        self.queues.of(&change.kind).into_iter().for_each(|queue| queue.remove(change.due, (change.entry, slot)));
+        change.is_held = true;
+        self.track(slot);
+        true
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl TransferPlan {
     /// Starts no put before [`TransferPlan::set_admission`] grants it. To be called before anything is received.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_screening(mut self, is_on: bool) -> Self {
         self.screening.is_on = is_on;
@@ -88,7 +106,6 @@ impl TransferPlan {
     }
 
     /// The oldest puts whose admission has to be looked up.
-    #[doc(hidden)]
     pub fn take_unchecked(&mut self, max: usize) -> Vec<(ObjectKey, BlobHash)> {
         let put = |(_, slot): Item| {
             let (key, object) = self.objects.get(slot)?;
@@ -98,7 +115,6 @@ impl TransferPlan {
     }
 
     /// The admission of this content may have changed; with `None`, that of any. A grant is suspended until it is set again.
-    #[doc(hidden)]
     pub fn recheck_admission(&mut self, hash: Option<&BlobHash>) {
         let (first, last) = hash.map(hash_prefix).map_or((0, u64::MAX), |prefix| (prefix, prefix));
         let slots: Vec<_> = self.screening.puts.range((first, 0)..=(last, usize::MAX)).map(|(_, slot)| *slot).collect();
@@ -114,7 +130,6 @@ impl TransferPlan {
     }
 
     /// Records a lookup. Returns `false`, and does nothing, unless the key still waits for this content.
-    #[doc(hidden)]
     pub fn set_admission(&mut self, key: &ObjectKey, hash: &BlobHash, admission: Admission) -> bool {
         let is_wanted = |slot: &usize| self.change(*slot).and_then(content).is_some_and(|known| known.hash() == *hash);
         let Some(slot) = self.objects.slot(key).filter(is_wanted) else { return false };
@@ -138,22 +153,7 @@ impl TransferPlan {
         self.screening.counts.count(admission, size, u64::saturating_add);
     }
 
-    /// Takes a put out of its queue, unless it is admitted. Returns whether it did.
-    pub(super) fn hold(&mut self, slot: usize) -> bool {
-        if self.change(slot).is_none_or(|change| change.admission == Admission::Granted) {
-            return false;
-        }
-        // It cannot be the trial for other refused objects.
-        self.clear_refusal(slot, false);
-        let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return false };
-        self.queues.of(&change.kind).into_iter().for_each(|queue| queue.remove(change.due, (change.entry, slot)));
-        change.is_held = true;
-        self.track(slot);
-        true
-    }
-
     /// An object with this content that is stored, or else one that awaits admission. Unlike [`TransferPlan::locate`], it never scans.
-    #[doc(hidden)]
     pub fn locate_selected(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
         let prefix = hash_prefix(hash);
         let screened = self.screening.puts.range((prefix, 0)..=(prefix, usize::MAX));
@@ -163,13 +163,11 @@ impl TransferPlan {
     }
 
     /// The totals of the puts that are held back.
-    #[doc(hidden)]
     pub fn screened(&self) -> Screened {
         self.screening.counts
     }
 
     /// The puts that are not admitted, in no order.
-    #[doc(hidden)]
     pub fn unadmitted(&self) -> impl Iterator<Item = (&ObjectKey, BlobHash, Admission)> {
         let Screened { pending, denied, .. } = self.screening.counts;
         let puts = self.screening.puts.iter().filter_map(|(_, slot)| {

@@ -19,7 +19,6 @@ use crate::objects::Known;
 use crate::objects::index::ObjectTable;
 
 /// Decides which keys a replica stores.
-#[doc(hidden)]
 pub trait Selector: Debug + Send + Sync {
     /// Whether the object under this key is stored.
     fn selects(&self, key: &str) -> bool;
@@ -142,48 +141,8 @@ impl Selection {
 }
 
 impl TransferPlan {
-    /// Stores only the selected keys, and lists the others. To be called before anything is received.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_selector(mut self, selector: Arc<dyn Selector>) -> Self {
-        self.selection.encoded = selector.encode();
-        self.selection.selector = Some(selector);
-        self
-    }
-
-    /// The encoding of its selector.
-    #[doc(hidden)]
-    pub fn selection(&self) -> &Bytes {
+    pub(in crate::objects) fn encoded_selector(&self) -> &Bytes {
         &self.selection.encoded
-    }
-
-    /// The stored objects under unselected keys. The author may have replaced them since. It scans every key.
-    #[doc(hidden)]
-    pub fn unselected_copies(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
-        let current = self.selection.remote.iter_from(0).filter(|(.., remote)| remote.epoch == self.epoch);
-        current.filter_map(|(_, key, remote)| Some((key, &remote.copy.as_ref()?.known)))
-    }
-
-    /// The object with this content is removed from the bucket. If its key is selected, it is wanted again.
-    #[doc(hidden)]
-    pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash) {
-        let remote = &self.selection.remote;
-        let has_content = |slot: &usize| {
-            remote
-                .get(*slot)
-                .and_then(|(_, remote)| remote.copy.as_ref())
-                .is_some_and(|copy| copy.known.hash() == *hash)
-        };
-        let is_settled = |slot: &usize| {
-            let idle =
-                self.objects.get(*slot).filter(|(_, object)| object.change().is_none() && object.in_flight().is_none());
-            idle.and_then(|(_, object)| object.counted()).is_some_and(|stored| stored.hash() == *hash)
-        };
-        if let Some(slot) = remote.slot(key).filter(has_content) {
-            self.selection.take_copy(slot);
-        } else if let Some(slot) = self.objects.slot(key).filter(is_settled) {
-            self.requeue_missing(slot, true);
-        }
     }
 
     pub(in crate::objects) fn stored_unselected(&self) -> &Progress {
@@ -299,6 +258,49 @@ impl TransferPlan {
         let omitted = remote.filter(|(_, key, remote)| remote.epoch != self.epoch && !self.is_hidden(key));
         for slot in omitted.map(|(slot, ..)| slot).collect::<Vec<_>>() {
             self.unlist(slot, was_settled);
+        }
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl TransferPlan {
+    /// Stores only the selected keys, and lists the others. To be called before anything is received.
+    #[must_use]
+    pub fn with_selector(mut self, selector: Arc<dyn Selector>) -> Self {
+        self.selection.encoded = selector.encode();
+        self.selection.selector = Some(selector);
+        self
+    }
+
+    /// The encoding of its selector.
+    pub fn selection(&self) -> &Bytes {
+        self.encoded_selector()
+    }
+
+    /// The stored objects under unselected keys. The author may have replaced them since. It scans every key.
+    pub fn unselected_copies(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
+        let current = self.selection.remote.iter_from(0).filter(|(.., remote)| remote.epoch == self.epoch);
+        current.filter_map(|(_, key, remote)| Some((key, &remote.copy.as_ref()?.known)))
+    }
+
+    /// The object with this content is removed from the bucket. If its key is selected, it is wanted again.
+    pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash) {
+        let remote = &self.selection.remote;
+        let has_content = |slot: &usize| {
+            remote
+                .get(*slot)
+                .and_then(|(_, remote)| remote.copy.as_ref())
+                .is_some_and(|copy| copy.known.hash() == *hash)
+        };
+        let is_settled = |slot: &usize| {
+            let idle =
+                self.objects.get(*slot).filter(|(_, object)| object.change().is_none() && object.in_flight().is_none());
+            idle.and_then(|(_, object)| object.counted()).is_some_and(|stored| stored.hash() == *hash)
+        };
+        if let Some(slot) = remote.slot(key).filter(has_content) {
+            self.selection.take_copy(slot);
+        } else if let Some(slot) = self.objects.slot(key).filter(is_settled) {
+            self.requeue_missing(slot, true);
         }
     }
 }

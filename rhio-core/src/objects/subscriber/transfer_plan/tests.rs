@@ -6,6 +6,7 @@ mod epochs;
 mod pipelines;
 mod refused;
 mod restart;
+#[cfg(feature = "unstable")]
 mod screening;
 
 const QUIET: u64 = QUIET_MS;
