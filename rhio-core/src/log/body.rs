@@ -1,4 +1,4 @@
-//! What an operation says, told apart by its kind.
+//! The body of an operation: a manifest or catalog entries.
 //!
 //! | field | bytes |
 //! | --- | --- |
@@ -18,10 +18,10 @@ use crate::log::manifest::{MAX_MANIFEST_LEN, Manifest};
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 2;
-/// Longest body: a full manifest is longer than a catalog's operation can be.
+/// Maximum encoded body length, in bytes. A full manifest is longer than any catalog operation.
 pub const MAX_BODY_LEN: usize = 2 + 2 * 10 + MAX_MANIFEST_LEN;
 
-/// What an operation is about.
+/// The kind-specific part of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BodyContent {
     /// Messages of a stream.
@@ -30,12 +30,12 @@ pub enum BodyContent {
     Bucket(Catalog),
 }
 
-/// What an operation says.
+/// The signed content of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Body {
-    /// What the log held before.
+    /// Log totals before this operation.
     pub before: Total,
-    /// What is added.
+    /// The items that this operation appends.
     pub content: BodyContent,
 }
 
@@ -52,7 +52,7 @@ impl From<Catalog> for BodyContent {
 }
 
 impl BodyContent {
-    /// Its kind.
+    /// The kind of log that the content belongs to.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Messages(_) => Kind::Messages,
@@ -60,7 +60,7 @@ impl BodyContent {
         }
     }
 
-    /// How much it adds to the log.
+    /// Items and bytes added to the log's totals.
     pub fn amount(&self) -> Total {
         match self {
             Self::Messages(manifest) => manifest.amount(),
@@ -70,12 +70,12 @@ impl BodyContent {
 }
 
 impl Body {
-    /// What the log holds with this operation.
+    /// Log totals including this operation.
     pub fn after(&self) -> Total {
         self.before.plus(self.content.amount())
     }
 
-    /// The records that it covers; none when it is about a bucket.
+    /// The manifest; `None` in a bucket log.
     pub fn manifest(&self) -> Option<&Manifest> {
         match &self.content {
             BodyContent::Messages(manifest) => Some(manifest),
@@ -83,7 +83,7 @@ impl Body {
         }
     }
 
-    /// The entries that it has for a catalog; none when it is about messages.
+    /// The catalog entries; empty in a message log.
     pub fn entries(&self) -> &[CatalogEntry] {
         match &self.content {
             BodyContent::Bucket(catalog) => catalog.entries(),
@@ -105,10 +105,10 @@ impl Body {
         out.freeze()
     }
 
-    /// Reads them.
+    /// Decodes a body.
     ///
     /// # Errors
-    /// When they do not follow the layout or break a bound.
+    /// When the bytes are malformed or exceed a limit.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Decoder::new(bytes);
         let version = reader.u8("body version")?;
@@ -142,7 +142,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_decodes_encodes_to_the_same_bytes(kind in 1u8..3, bytes in prop::collection::vec(any::<u8>(), 0..120)) {
+        fn encoding_is_canonical(kind in 1u8..3, bytes in prop::collection::vec(any::<u8>(), 0..120)) {
             let bytes = Bytes::from([&[VERSION, kind], &bytes[..]].concat());
             if let Ok(body) = Body::decode(bytes.clone()) {
                 prop_assert_eq!(body.encode(), bytes);

@@ -1,12 +1,12 @@
-//! What must hold between one operation of a log and the next. Whoever takes operations from somewhere else checks them
-//! here: a subscriber, and an author that takes back what it lost.
+//! Validates that each operation continues its log. Subscribers use it, as does an author that reclaims lost
+//! operations.
 
 use super::descriptor::Kind;
 use super::operation::{Head, Operation, OperationError};
 use super::total::Total;
 use crate::id::{LogId, OpSeq, PublicKey};
 
-/// One log as far as it is known, to check what comes next.
+/// The validated head of a log, against which the next operation is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chain {
     author: PublicKey,
@@ -14,17 +14,17 @@ pub struct Chain {
     kind: Kind,
     head: Option<Head>,
     total: Total,
-    /// Where the next operation may begin although the ones before it never came: the author pruned them.
-    begins: Option<OpSeq>,
+    /// The first operation after a pruned range, which is accepted without its predecessor.
+    pruned_until: Option<OpSeq>,
 }
 
 impl Chain {
-    /// A log of which nothing is known yet.
+    /// Starts before the log's first operation.
     pub fn new(author: PublicKey, log: LogId, kind: Kind) -> Self {
-        Self { author, log, kind, head: None, total: Total::default(), begins: None }
+        Self { author, log, kind, head: None, total: Total::default(), pruned_until: None }
     }
 
-    /// The same log, known up to here.
+    /// Resumes at a known head and its totals.
     #[must_use]
     pub fn at(self, head: Option<Head>, total: Total) -> Self {
         Self { head, total, ..self }
@@ -40,39 +40,38 @@ impl Chain {
         self.head
     }
 
-    /// What the log holds up to there.
+    /// Log totals including the head.
     pub fn total(&self) -> Total {
         self.total
     }
 
-    /// The number that comes next.
+    /// The next expected sequence number.
     pub fn next(&self) -> OpSeq {
         self.head.map_or(OpSeq(0), |head| head.seq.next())
     }
 
-    /// Whether the next operation may be a later one than the number that comes next.
+    /// Whether a [skip](Self::skip_to) over pruned operations is pending.
     pub fn is_cut(&self) -> bool {
-        self.begins.is_some()
+        self.pruned_until.is_some()
     }
 
-    /// The author no longer has the operations before `first`.
+    /// Records that the author has pruned the operations before `first`.
     ///
     /// # Errors
-    /// When that would go back.
+    /// When `first` precedes the next expected operation.
     pub fn skip_to(&mut self, first: OpSeq) -> Result<(), OperationError> {
         let expected = self.next();
         if first < expected {
             return Err(OperationError::Sequence { expected, got: first });
         }
-        self.begins = (first > expected).then_some(first);
+        self.pruned_until = (first > expected).then_some(first);
         Ok(())
     }
 
-    /// Checks that an operation, whose signature is verified, is the next one of this log.
+    /// Checks that `operation` is the next one of this log. The caller must have verified its signature.
     ///
     /// # Errors
-    /// When it is another author's or log's, of another kind, out of order, not linked to the one before, or says less
-    /// than was said before.
+    /// When the author, log, kind, sequence number, backlink or totals do not match.
     pub fn check(&self, operation: &Operation) -> Result<(), OperationError> {
         let (expected, got) = (self.author, operation.author());
         if got != expected {
@@ -84,7 +83,7 @@ impl Chain {
         if operation.kind() != self.kind {
             return Err(OperationError::Kind);
         }
-        let in_order = match self.begins {
+        let in_order = match self.pruned_until {
             Some(first) if operation.seq() == first => operation.before().covers(self.total),
             _ => {
                 let (expected, got) = (self.next(), operation.seq());
@@ -100,15 +99,15 @@ impl Chain {
         if in_order { Ok(()) } else { Err(OperationError::Backwards(operation.seq())) }
     }
 
-    /// Goes on behind an operation that [`check`](Self::check) has let pass.
+    /// Moves the head to an operation that has passed [`check`](Self::check).
     pub fn advance(&mut self, operation: &Operation) {
-        (self.head, self.total, self.begins) = (Some(operation.head()), operation.after(), None);
+        (self.head, self.total, self.pruned_until) = (Some(operation.head()), operation.after(), None);
     }
 
-    /// Checks an operation and goes on behind it.
+    /// Checks an operation and makes it the head.
     ///
     /// # Errors
-    /// See [`check`](Self::check); nothing has changed then.
+    /// See [`check`](Self::check). The chain is unchanged on error.
     pub fn accept(&mut self, operation: &Operation) -> Result<(), OperationError> {
         self.check(operation)?;
         self.advance(operation);
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_that_follow_each_other_are_accepted() {
+    fn consecutive_operations_are_accepted() {
         let mut chain = chain();
         let mut previous = None;
         for items in 0..3 {
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_does_not_follow_is_refused_and_changes_nothing() {
+    fn rejected_operation_leaves_the_chain_unchanged() {
         let mut chain = chain();
         let first = sign(1, LOG, None, 0);
         chain.accept(&first).unwrap();
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beginning_that_was_pruned_is_passed_over_once() {
+    fn pruned_prefix_is_skipped_once() {
         let mut chain = chain();
         chain.skip_to(OpSeq(2)).unwrap();
         let mut writer = Writer::new(
@@ -190,7 +189,7 @@ mod tests {
         let later = writer.stage(content(), 0).unwrap().clone();
         writer.appended().unwrap();
         let last = writer.stage(content(), 0).unwrap().clone();
-        assert!(chain.check(&last).is_err(), "only the one that was said");
+        assert!(chain.check(&last).is_err(), "only the announced operation may follow the gap");
         chain.accept(&later).unwrap();
         assert!(!chain.is_cut());
         chain.accept(&last).unwrap();

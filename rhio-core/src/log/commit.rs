@@ -1,17 +1,17 @@
-//! What a node writes into its own state stream: operations, and where they left the local stream. One state message is
-//! one commit: all of it or nothing.
+//! Commits: operations as stored in the state stream, with the destination sequence that they reached. Each commit is
+//! one message, so it is atomic.
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | format version | u8, 1 without omissions, else [`VERSION`] |
-//! | last sequence number of the local stream that this log wrote, 0 for none | u64 |
-//! | records that were gone at the source before they were sent, ever | u64 |
+//! | last destination sequence that this log wrote, 0 for none | u64 |
+//! | cumulative count of records lost at the source before they were sent | u64 |
 //! | operation count, 1..=[`MAX_OPERATIONS`] | u16 |
 //! | per operation: length, bytes | u32, n |
-//! | version 2, per operation: length, bytes of what its author left out, see [`crate::log::omission`] | u16, n |
+//! | version 2, per operation: length, bytes of the signed omission, see [`crate::log::omission`] | u16, n |
 //!
-//! An author commits each operation of its own log before anyone sees it, with nothing written locally. A subscriber
-//! commits operations once all their records are in its local stream: the last commit of a log is the cursor.
+//! An author commits each operation before sending it, and writes to no destination. A subscriber commits operations
+//! once the destination has all their records; a log's last commit is its checkpoint.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -23,7 +23,7 @@ use crate::statement;
 
 /// The latest format version. Version 1 has no omissions, and is written when there are none.
 pub const VERSION: u8 = 2;
-/// Most operations in one commit.
+/// Maximum operations per commit.
 pub const MAX_OPERATIONS: usize = 256;
 /// A commit takes no further operation once it holds this many bytes, so that it fits a small `max_payload`.
 pub const TARGET_LEN: usize = 64 * 1024;
@@ -33,19 +33,17 @@ const MAX_OMISSION_LEN: usize = statement::max_len::<Omission>();
 /// One message of the state stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// Where the log's records end in the local stream.
+    /// Destination sequence of the log's last written record.
     pub local: LocalSeq,
     /// Records skipped so far because their source no longer had them.
     pub gone: u64,
     /// The operations, in the log's order.
     pub operations: Vec<Bytes>,
-    /// What the author signed to have left out of each of them; empty where that is nothing, and without any entry when it
-    /// is nothing of all.
+    /// The signed omission of each operation, or empty bytes if it has none. The list is empty if no operation has one.
     pub omissions: Vec<Bytes>,
 }
 
-/// How many of these operations, given by their lengths in bytes, go into one commit: as many as stay within both
-/// bounds, and one at least.
+/// How many operations of these byte lengths fit within [`MAX_OPERATIONS`] and [`TARGET_LEN`]. The first always fits.
 pub fn pack(lengths: impl Iterator<Item = usize>) -> usize {
     let mut len = 0;
     lengths
@@ -59,12 +57,12 @@ pub fn pack(lengths: impl Iterator<Item = usize>) -> usize {
 }
 
 impl Commit {
-    /// One operation of an own log, with nothing written locally.
+    /// An author's commit of one operation, without a destination sequence.
     pub fn own(operation: Bytes) -> Self {
         Self { local: LocalSeq::default(), gone: 0, operations: vec![operation], omissions: Vec::new() }
     }
 
-    /// What was left out of the operation with this index, when its author has signed that.
+    /// The signed omission of the operation at `index`, if any.
     pub fn omission(&self, index: usize) -> Option<&Bytes> {
         self.omissions.get(index).filter(|omission| !omission.is_empty())
     }
@@ -92,10 +90,10 @@ impl Commit {
         out.freeze()
     }
 
-    /// Reads a payload.
+    /// Decodes a state message's payload.
     ///
     /// # Errors
-    /// When it does not follow the layout.
+    /// When the bytes are malformed or exceed a limit.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Decoder::new(bytes);
         let version = reader.u8("commit version")?;
@@ -138,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_takes_what_stays_within_both_bounds_and_one_at_least() {
+    fn pack_respects_both_limits_and_takes_at_least_one() {
         assert_eq!(pack([].into_iter()), 0);
         assert_eq!(pack([TARGET_LEN * 2, 1].into_iter()), 1);
         assert_eq!(pack([1, TARGET_LEN - 1, 1].into_iter()), 2);
@@ -147,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_the_one_that_was_agreed() {
+    fn encoding_matches_test_vector() {
         let commit = Commit {
             local: LocalSeq(258),
             gone: 3,

@@ -1,5 +1,7 @@
-//! What a log is about. Its hash names the log, so that a stream deleted and created again is another log, and so is a
-//! log begun anew because the old one could not be continued safely.
+//! Log descriptors: a log's author, epoch and source.
+//!
+//! The descriptor's hash is the log ID. A re-created stream therefore gets a new log, and so does a new epoch, which
+//! starts when a log cannot be continued safely.
 //!
 //! | field | bytes |
 //! | --- | --- |
@@ -19,12 +21,12 @@ use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 2;
-/// Longest stream name that NATS takes.
+/// Maximum length of a NATS stream name, in bytes.
 pub const MAX_STREAM_NAME_LEN: usize = 255;
-/// Longest descriptor.
+/// Maximum encoded descriptor length, in bytes.
 pub const MAX_DESCRIPTOR_LEN: usize = 2 + 32 + 8 + 8 + 2 + MAX_STREAM_NAME_LEN + 2 + MAX_SUBJECT_LEN;
 
-/// What a log describes, as its bodies say in their kind byte.
+/// The kind of data that a log replicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// Messages of a stream.
@@ -34,10 +36,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// Every kind.
     pub const ALL: [Self; 2] = [Self::Messages, Self::Bucket];
 
-    /// The byte that stands for it in formats.
+    /// The kind byte in stored and wire formats.
     pub const fn byte(self) -> u8 {
         match self {
             Self::Messages => 1,
@@ -45,10 +47,10 @@ impl Kind {
         }
     }
 
-    /// Reads the byte.
+    /// Decodes a kind byte. `what` names the field in errors.
     ///
     /// # Errors
-    /// When no kind has it.
+    /// When the byte is missing or unknown.
     pub fn read(reader: &mut Decoder, what: &'static str) -> Result<Self, DecodeError> {
         let byte = reader.u8(what)?;
         Self::ALL.into_iter().find(|kind| kind.byte() == byte).ok_or(DecodeError::Invalid(what))
@@ -66,7 +68,7 @@ pub struct Source {
     pub filter: Filter,
 }
 
-/// The thing that a log is about.
+/// The stream or bucket that a log replicates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum About {
     /// Messages of a stream.
@@ -76,7 +78,7 @@ pub enum About {
 }
 
 impl About {
-    /// Its kind.
+    /// The kind of log.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Messages(_) => Kind::Messages,
@@ -85,29 +87,29 @@ impl About {
     }
 }
 
-/// Names a log by what it is about.
+/// The identity of a log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LogDescriptor {
-    /// Who signs it.
+    /// The node that signs the log.
     pub author: PublicKey,
-    /// When this log was begun, in milliseconds since the Unix epoch. Later logs about one thing have larger ones.
+    /// When the log started, in milliseconds since the Unix epoch. Increases with each log of the same source.
     pub epoch: u64,
-    /// What it is about.
+    /// The replicated stream or bucket.
     pub about: About,
 }
 
 impl LogDescriptor {
-    /// A log about messages.
+    /// Describes a message log.
     pub fn messages(author: PublicKey, epoch: u64, source: Source) -> Self {
         Self { author, epoch, about: About::Messages(source) }
     }
 
-    /// A log about a bucket: its catalog.
+    /// Describes a bucket log, or catalog.
     pub fn bucket(author: PublicKey, epoch: u64, bucket: impl Into<String>) -> Self {
         Self { author, epoch, about: About::Bucket(bucket.into()) }
     }
 
-    /// The log's name.
+    /// The log ID: a hash of the encoded descriptor.
     pub fn id(&self) -> LogId {
         LogId::from_bytes(blake3::derive_key("rhio log descriptor 2", &self.encode()))
     }
@@ -117,7 +119,7 @@ impl LogDescriptor {
         self.about.kind()
     }
 
-    /// The messages that it is about, if it is about messages.
+    /// The source stream; `None` for a bucket log.
     pub fn source(&self) -> Option<&Source> {
         match &self.about {
             About::Messages(source) => Some(source),
@@ -125,7 +127,7 @@ impl LogDescriptor {
         }
     }
 
-    /// The bucket that it is about, if it is about one.
+    /// The source bucket; `None` for a message log.
     pub fn bucket_name(&self) -> Option<&str> {
         match &self.about {
             About::Bucket(bucket) => Some(bucket),
@@ -133,8 +135,7 @@ impl LogDescriptor {
         }
     }
 
-    /// Whether both are about the same things, whatever the filter: same author, and same stream and life of that
-    /// stream, or same bucket.
+    /// Whether both logs have the same author and the same stream incarnation or bucket. Filters are ignored.
     pub fn same_origin(&self, other: &Self) -> bool {
         self.author == other.author
             && match (&self.about, &other.about) {
@@ -145,13 +146,13 @@ impl LogDescriptor {
             }
     }
 
-    /// The filter of the messages that it is about, if it is about messages.
+    /// The publication's filter; `None` for a bucket log.
     pub fn filter(&self) -> Option<&Filter> {
         self.source().map(|source| &source.filter)
     }
 
-    /// Whether one item may stand in both: the same bucket, or streams of one name, whatever their lives, under filters
-    /// that overlap.
+    /// Whether an item can appear in both logs: they share the author, and either the bucket, or the stream name with
+    /// overlapping filters. Stream incarnations are ignored.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.author == other.author
             && match (&self.about, &other.about) {
@@ -162,7 +163,7 @@ impl LogDescriptor {
             }
     }
 
-    /// Names what it is about, whatever log covers it: the life of the author's stream, or the bucket. 16 hex digits.
+    /// Identifies the author's stream incarnation or bucket in 16 hex digits, independently of epoch and filter.
     pub fn life(&self) -> String {
         let mut text = self.author.as_bytes().to_vec();
         match &self.about {
@@ -175,7 +176,7 @@ impl LogDescriptor {
         hex::encode(&blake3::derive_key("rhio stream life 1", &text)[..8])
     }
 
-    /// The bytes.
+    /// Encodes the descriptor.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(128);
         out.put_u8(VERSION);
@@ -193,10 +194,10 @@ impl LogDescriptor {
         out.freeze()
     }
 
-    /// Reads a descriptor.
+    /// Decodes a descriptor.
     ///
     /// # Errors
-    /// When the bytes do not follow the layout.
+    /// When the bytes are malformed.
     pub fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let version = reader.u8("descriptor version")?;
         if version != VERSION {
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn descriptors_have_the_bytes_that_were_agreed_and_read_back() {
+    fn descriptors_match_test_vectors_and_round_trip() {
         let bucket = LogDescriptor::bucket(author(), 1_700_000_000_123, "bucket-out");
         let vectors = include_str!("../../tests/vectors/descriptors.txt");
         let line = |descriptor: &LogDescriptor| format!("{} {}\n", descriptor.id(), hex::encode(descriptor.encode()));
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_before_is_told_from_damage() {
+    fn previous_format_is_a_version_error() {
         let mut bytes = messages().encode().to_vec();
         bytes[0] = 1;
         let read = LogDescriptor::read(&mut Decoder::new(bytes.into()));
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_created_again_is_another_log() {
+    fn recreated_stream_gets_a_new_log_id() {
         let mut again = messages();
         if let About::Messages(source) = &mut again.about {
             source.created += 1;

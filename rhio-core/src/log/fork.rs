@@ -1,11 +1,11 @@
-//! A fork: two operations that an author has signed and that can't both be in one log. Whoever has both can show them to
-//! anybody, who needs nothing else to check it.
+//! Fork proofs: two operations of one author that cannot both belong to their log. A proof is self-contained, so any
+//! node can verify it.
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | format version | u8, [`VERSION`] |
 //! | length of the first operation | u32 |
-//! | the operations, one behind the other | as [`crate::log::operation`] has them |
+//! | the operations, concatenated | see [`crate::log::operation`] |
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -15,28 +15,28 @@ use crate::log::operation::{MAX_OPERATION_LEN, Operation, OperationError};
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 1;
-/// Longest fork.
+/// Maximum encoded fork proof length, in bytes.
 pub const MAX_FORK_LEN: usize = 1 + 4 + 2 * MAX_OPERATION_LEN;
 
-/// What is wrong with two operations.
+/// How two operations conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contradiction {
-    /// They have one number.
+    /// They have the same sequence number.
     SameNumber,
-    /// The second has the next number, and follows another operation than the first.
+    /// They are consecutive, but the second's backlink or totals do not match the first.
     BrokenChain,
 }
 
-/// Bytes that prove nothing.
+/// An invalid fork proof.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ForkError {
-    /// They do not follow the layout.
+    /// The proof is malformed.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// One of them is no operation, or nobody signed it.
+    /// An operation is malformed or has an invalid signature.
     #[error(transparent)]
     Operation(#[from] OperationError),
-    /// Both can be in one log.
+    /// The operations do not conflict.
     #[error("invalid fork proof: the two operations do not conflict")]
     Harmless,
 }
@@ -50,12 +50,12 @@ pub struct Fork {
 }
 
 impl Fork {
-    /// Compares two operations whose signatures are known to be good. `None` when both can be in one log, or are of two.
+    /// Builds a proof from two verified operations. `None` if they do not conflict or belong to different logs.
     pub fn of(one: Operation, other: Operation) -> Option<Self> {
         if (one.author(), one.log()) != (other.author(), other.log()) {
             return None;
         }
-        // So that two operations prove one thing in one way, whoever found which one first.
+        // Order the pair so that the proof has one canonical encoding.
         let is_first = (one.seq(), one.hash().as_bytes()) <= (other.seq(), other.hash().as_bytes());
         let (first, second) = if is_first { (one, other) } else { (other, one) };
         let contradiction = if first.seq() == second.seq() {
@@ -67,10 +67,10 @@ impl Fork {
         Some(Self { contradiction: contradiction?, first, second })
     }
 
-    /// Reads a fork, and checks everything about it.
+    /// Decodes a proof, and verifies both signatures and the conflict.
     ///
     /// # Errors
-    /// When it proves nothing.
+    /// When the proof is invalid.
     pub fn read(raw: Bytes) -> Result<Self, ForkError> {
         if raw.len() > MAX_FORK_LEN {
             let (got, max) = (raw.len() as u64, MAX_FORK_LEN as u64);
@@ -91,7 +91,7 @@ impl Fork {
         Ok(fork)
     }
 
-    /// The bytes to store and to show.
+    /// Encodes the proof for storage and transfer.
     pub fn encode(&self) -> Bytes {
         let (first, second) = (self.first.raw(), self.second.raw());
         let mut out = BytesMut::with_capacity(5 + first.len() + second.len());
@@ -102,17 +102,17 @@ impl Fork {
         out.freeze()
     }
 
-    /// The one with the smaller number, or hash.
+    /// The operation that sorts first by sequence number, then by hash.
     pub fn first(&self) -> &Operation {
         &self.first
     }
 
-    /// The other one.
+    /// The operation that conflicts with [`first`](Self::first).
     pub fn second(&self) -> &Operation {
         &self.second
     }
 
-    /// What is wrong.
+    /// How the operations conflict.
     pub fn contradiction(&self) -> Contradiction {
         self.contradiction
     }
@@ -131,7 +131,7 @@ mod tests {
 
     const LOG: LogId = LogId::from_bytes([5; 32]);
 
-    /// An operation of one entry, behind `previous`, signed at this time.
+    /// Signs a single-entry operation that follows `previous`.
     fn sign(by: u8, log: LogId, previous: Option<&Operation>, time: u64) -> Operation {
         let before = previous.map_or_else(Total::default, Operation::after);
         let body = Body { before, content: Catalog::new(vec![CatalogEntry::Complete]).unwrap().into() };
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn two_operations_with_one_number_prove_a_fork_in_either_order() {
+    fn duplicate_sequence_proves_a_fork_in_either_order() {
         let (one, other) = (sign(1, LOG, None, 1), sign(1, LOG, None, 2));
         let fork = Fork::of(one.clone(), other.clone()).unwrap();
         assert_eq!(Fork::of(other, one), Some(fork.clone()));
@@ -149,17 +149,17 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_follows_another_one_proves_it_too() {
+    fn mismatched_backlink_proves_a_fork() {
         let (one, other) = (sign(1, LOG, None, 1), sign(1, LOG, None, 2));
         let next = sign(1, LOG, Some(&other), 3);
         let fork = Fork::of(next.clone(), one).unwrap();
         assert_eq!((fork.contradiction(), fork.second()), (Contradiction::BrokenChain, &next));
         assert_eq!(Fork::read(fork.encode()), Ok(fork));
-        assert_eq!(Fork::of(other, next), None, "it follows that one");
+        assert_eq!(Fork::of(other, next), None, "the backlink matches");
     }
 
     #[test]
-    fn nothing_is_proven_by_operations_that_can_both_be() {
+    fn compatible_operations_prove_no_fork() {
         let first = sign(1, LOG, None, 1);
         let far = sign(1, LOG, Some(&sign(1, LOG, Some(&first), 2)), 3);
         let others = [first.clone(), far, sign(2, LOG, None, 2), sign(1, LogId::from_bytes([6; 32]), None, 2)];
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_bit_is_turned_it_proves_nothing_any_more() {
+    fn corrupted_or_truncated_proof_is_rejected() {
         let raw = Fork::of(sign(1, LOG, None, 1), sign(1, LOG, None, 2)).unwrap().encode();
         for at in 0..raw.len() {
             let mut raw = raw.to_vec();

@@ -1,17 +1,17 @@
-//! What a [body](crate::log::body) says of messages: which records of the source's stream it covers, and their digests.
+//! Manifests: the [body](crate::log::body) of a message log's operation, which lists source positions and digests.
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | canonical bytes of this operation's records | varint |
 //! | record count, 1..=[`MAX_RECORDS`] | varint |
 //! | first record: sequence number, time in ns | varint, varint |
-//! | every later record: sequence number less the one before (at least 1), time less the one before | varint, zigzag varint |
+//! | every later record: sequence delta (at least 1), time delta | varint, zigzag varint |
 //! | every record, after its position: digest | 32 |
-//! | messages between the operation before and the last of these records that the stream no longer held | varint |
-//! | messages there that can't be replicated | varint |
-//! | numbers there that may have been further messages which the stream no longer held; left out where that is 0 | varint |
+//! | messages lost at the source between the previous operation and the last record | varint |
+//! | messages in that range that cannot be replicated | varint |
+//! | upper bound on further losses; omitted if 0 | varint |
 
-#![expect(clippy::indexing_slicing, reason = "windows of two have two")]
+#![expect(clippy::indexing_slicing, reason = "`windows(2)` yields two elements")]
 
 use bytes::{BufMut, BytesMut};
 
@@ -20,10 +20,9 @@ use crate::id::{Digest, SourceSeq};
 use crate::log::record::Position;
 use crate::log::total::Total;
 
-/// Most records that one operation covers. With 40 bytes each, a full manifest stays far below the smallest usual
-/// `max_payload`.
+/// Maximum records per operation. At about 40 bytes each, a full manifest stays far below any usual `max_payload`.
 pub const MAX_RECORDS: usize = 1024;
-/// Longest manifest: every varint at its longest.
+/// Maximum encoded manifest length in bytes, with every varint at its longest.
 pub const MAX_MANIFEST_LEN: usize = 5 * 10 + MAX_RECORDS * (10 + 10 + 32);
 
 /// One record of a manifest.
@@ -35,20 +34,19 @@ pub struct ManifestEntry {
     pub digest: Digest,
 }
 
-/// Messages of a publication that no operation covers, because they could not be sealed.
+/// Messages of a publication that could not be signed, so no operation lists them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
-    /// The stream no longer held them when their turn came: expired, discarded or deleted.
+    /// Messages that expired, or were discarded or deleted, before the publisher read them.
     pub gone: u64,
-    /// They can't be replicated.
+    /// Messages that cannot be replicated.
     pub unreplicable: u64,
-    /// Beyond those so many may be gone at most: the stream does not hold them, and nobody knows whether they were messages of
-    /// the publication.
+    /// Upper bound on further losses: missing sequence numbers that may or may not have belonged to the publication.
     pub unclear: u64,
 }
 
 impl Losses {
-    /// All together. Saturates: an author may have signed any number.
+    /// The sum. Saturates, because the counts are untrusted.
     #[must_use]
     pub fn plus(self, more: Self) -> Self {
         Self {
@@ -73,10 +71,10 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Describes `entries`, of `bytes` canonical bytes in all.
+    /// Lists `entries`, whose records total `bytes` canonical bytes.
     ///
     /// # Errors
-    /// When there is none, too many, or they are not in the stream's order.
+    /// When `entries` is empty, exceeds [`MAX_RECORDS`], or is not in sequence order.
     pub fn new(bytes: u64, entries: Vec<ManifestEntry>) -> Result<Self, DecodeError> {
         check_count(entries.len() as u64)?;
         if entries.windows(2).any(|pair| pair[0].position.seq >= pair[1].position.seq) {
@@ -85,28 +83,28 @@ impl Manifest {
         Ok(Self { bytes, entries, losses: Losses::default() })
     }
 
-    /// The same, saying what was lost between the operation before and the last of these records.
+    /// Sets the [losses](Self::losses).
     #[must_use]
     pub fn with_losses(self, losses: Losses) -> Self {
         Self { losses, ..self }
     }
 
-    /// What was lost between the operation before and the last of these records.
+    /// Losses between the previous operation and this manifest's last record.
     pub fn losses(&self) -> Losses {
         self.losses
     }
 
-    /// What it covers; never empty.
+    /// The listed records; never empty.
     pub fn entries(&self) -> &[ManifestEntry] {
         &self.entries
     }
 
-    /// How much it adds to the log: what was lost counts among the items.
+    /// Items and bytes added to the log's totals. Certain losses count as items.
     pub fn amount(&self) -> Total {
         Total { items: (self.entries.len() as u64).saturating_add(self.losses.items()), bytes: self.bytes }
     }
 
-    /// Appends its bytes.
+    /// Appends the encoded manifest to `out`.
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.reserve(32 + self.entries.len() * 40);
         put_varint(out, self.bytes);
@@ -133,10 +131,10 @@ impl Manifest {
         }
     }
 
-    /// Reads a manifest, which is the last there is to read.
+    /// Decodes a manifest. It must end the input, because its last field is optional.
     ///
     /// # Errors
-    /// When the bytes do not follow the layout or break a bound.
+    /// When the bytes are malformed or exceed a limit.
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let total_bytes = reader.varint("bytes")?;
         let count = reader.varint("record count")?;
@@ -161,7 +159,7 @@ impl Manifest {
         let (gone, unreplicable) = (reader.varint("gone")?, reader.varint("unreplicable")?);
         let unclear = match reader.remaining() {
             0 => 0,
-            // One manifest has one encoding.
+            // The canonical encoding omits a zero count.
             _ => Some(reader.varint("unclear")?).filter(|n| *n > 0).ok_or(DecodeError::Invalid("unclear"))?,
         };
         let losses = Losses { gone, unreplicable, unclear };
@@ -211,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_the_one_that_was_agreed() {
+    fn encoding_matches_test_vector() {
         let entries = vec![entry(7, 1_000, 0xaa), entry(9, 1_300, 0xbb), entry(10, 1_299, 0xcc)];
         let losses = Losses { gone: 900, unreplicable: 1, unclear: 0 };
         let manifest = Manifest::new(700, entries).unwrap().with_losses(losses);
@@ -220,10 +218,10 @@ mod tests {
         assert_eq!(hex::encode(encode(&manifest)), expected);
         assert_eq!(decode(encode(&manifest)), Ok(manifest.clone()));
 
-        let unsure = manifest.with_losses(Losses { unclear: 300, ..losses });
-        assert_eq!(unsure.amount().items, 904, "what may not have been a message is none of the log's");
-        assert_eq!(hex::encode(encode(&unsure)), format!("{expected}ac02"));
-        assert_eq!(decode(encode(&unsure)), Ok(unsure));
+        let uncertain = manifest.with_losses(Losses { unclear: 300, ..losses });
+        assert_eq!(uncertain.amount().items, 904, "possible losses do not count as items");
+        assert_eq!(hex::encode(encode(&uncertain)), format!("{expected}ac02"));
+        assert_eq!(decode(encode(&uncertain)), Ok(uncertain));
         let none = hex::decode(format!("{expected}00")).unwrap();
         assert_eq!(decode(none.into()), Err(DecodeError::Invalid("unclear")));
     }
@@ -238,7 +236,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn manifests_read_back(
+        fn manifests_round_trip(
             own in any::<u64>(),
             (gone, unreplicable, unclear) in any::<(u64, u64, u64)>(),
             steps in prop::collection::vec((1u64..1_000_000, any::<u64>(), any::<u8>()), 1..50),

@@ -1,9 +1,8 @@
-//! What is the same for every log, whatever it is about.
+//! Signed append-only logs, shared by message and bucket replication.
 //!
-//! A log is a chain of signed operations that one author writes about one thing: a [`descriptor`] names it, a [`body`]
-//! is what an [`operation`] says. [`chain`] checks what must hold between one operation and the next; whoever reads a
-//! log uses it. [`writer`] keeps the one invariant of whoever writes one. [`session`] serves a log from a number on,
-//! [`commit`] is how operations stand in the state stream, and [`start`] tells a reader which log's turn it is.
+//! A log is one author's chain of [`operation`]s for one stream or bucket. A [`descriptor`] identifies the log, and
+//! each operation carries a [`body`]. [`writer`] signs operations, and [`chain`] validates them on receipt. [`commit`]
+//! is their format in the state stream, [`session`] serves them to a subscriber, and [`start`] orders successive logs.
 
 pub mod append;
 pub mod body;

@@ -1,15 +1,14 @@
-//! What an author left out of an operation for somebody who wants less than the log covers, with its signature.
+//! Omissions: an author's signed list of the records that it left out under a filter narrower than the log's.
 //!
-//! A subscriber takes its author's word for the records that it does not get. Whoever gets the log from that subscriber
-//! takes nobody's word but the author's. So the author signs what it left out; the subscriber keeps that with the operation
-//! and hands it on. An omission is a [`Statement`]:
+//! A subscriber trusts the author about records that it does not receive, but does not trust a replica. So the author
+//! signs each omission, and a replica stores and forwards it with the operation. An omission is a [`Statement`]:
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | hash of the operation | 32 |
-//! | filter of whoever asked | string16 |
-//! | index before which what is left out was dropped by the author's stream | u16 |
-//! | which records were left out, by their index in the operation, a bit each, the lowest first: byte count, bytes | u8, n |
+//! | the subscriber's filter | string16 |
+//! | index before which the omitted records were dropped by the source stream | u16 |
+//! | bitmap of the omitted record indexes, least significant bit first: byte count, bytes | u8, n |
 
 use bytes::{BufMut, BytesMut};
 
@@ -24,7 +23,7 @@ const MAX_BITS_LEN: usize = MAX_RECORDS / 8;
 /// An omission with its author's signature.
 pub type SignedOmission = Signed<Omission>;
 
-/// The author had nothing under a filter for these records of an operation: their subjects are others, or they are gone.
+/// The records of an operation that the author did not send under a filter, because they do not match it or are gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Omission {
     operation: OpHash,
@@ -34,7 +33,7 @@ pub struct Omission {
 }
 
 impl Omission {
-    /// Leaves these records of an operation out, given by their indexes.
+    /// Marks the records at `indexes` as omitted.
     pub fn new(operation: OpHash, filter: Filter, indexes: impl Iterator<Item = usize>) -> Self {
         let mut bits = Vec::new();
         for index in indexes.filter(|index| *index < MAX_RECORDS) {
@@ -48,23 +47,23 @@ impl Omission {
         Self { operation, filter, dropped: 0, bits }
     }
 
-    /// The same where the author's stream had dropped what is left out before this index. A stream drops from its beginning.
+    /// Marks the omitted records before `index` as dropped by the source stream, which drops its oldest messages first.
     #[must_use]
     pub fn dropped_before(self, index: usize) -> Self {
         Self { dropped: index.min(MAX_RECORDS) as u16, ..self }
     }
 
-    /// Whether a record is left out because it was dropped: it may have been under the filter.
+    /// Whether the record was omitted because the source dropped it. It may have matched the filter.
     pub fn is_dropped(&self, index: usize) -> bool {
         index < usize::from(self.dropped) && self.has(index)
     }
 
-    /// Whether it says something about this operation to whoever wants what is under this filter.
+    /// Whether the omission applies to `operation` for a subscriber with `filter`.
     pub fn concerns(&self, operation: OpHash, filter: &Filter) -> bool {
         self.operation == operation && self.filter.covers(filter)
     }
 
-    /// Whether a record is left out.
+    /// Whether the record at `index` is omitted.
     pub fn has(&self, index: usize) -> bool {
         self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
     }
@@ -89,7 +88,7 @@ impl Statement for Omission {
         let dropped = reader.u16("dropped records")?;
         let len = usize::from(reader.u8("record bits")?);
         let bits = reader.take(len, "record bits")?.to_vec();
-        // One set of records has one encoding.
+        // The canonical bitmap has no trailing zero byte.
         if len > MAX_BITS_LEN || bits.last() == Some(&0) {
             return Err(DecodeError::Invalid("record bits"));
         }
@@ -111,35 +110,35 @@ mod tests {
     }
 
     #[test]
-    fn it_has_what_was_left_out_and_nothing_else() {
+    fn contains_exactly_the_omitted_indexes() {
         let omission = Omission::new(OPERATION, filter("a.*"), [0, 9, 1023, MAX_RECORDS].into_iter());
         let has: Vec<usize> = (0..2 * MAX_RECORDS).filter(|index| omission.has(*index)).collect();
         assert_eq!(has, [0, 9, 1023]);
     }
 
     #[test]
-    fn it_speaks_to_whoever_wants_as_much_or_less() {
+    fn applies_to_equal_or_narrower_filters() {
         let omission = Omission::new(OPERATION, filter("a.*"), [1].into_iter());
         assert!(omission.concerns(OPERATION, &filter("a.*")) && omission.concerns(OPERATION, &filter("a.x")));
-        assert!(!omission.concerns(OPERATION, &filter("a.>")), "of the others it says nothing");
+        assert!(!omission.concerns(OPERATION, &filter("a.>")), "a wider filter is not covered");
         assert!(!omission.concerns(OpHash::from_bytes([8; 32]), &filter("a.*")));
     }
 
     #[test]
-    fn the_encoding_is_the_one_that_was_agreed() {
-        let said = Omission::new(OPERATION, filter("a.*"), [0, 9].into_iter()).dropped_before(1);
+    fn encoding_matches_test_vector() {
+        let omission = Omission::new(OPERATION, filter("a.*"), [0, 9].into_iter()).dropped_before(1);
         let mut out = BytesMut::new();
-        said.put(&mut out);
+        omission.put(&mut out);
         assert_eq!(hex::encode(&out), format!("{}0003612e2a0001020102", "07".repeat(32)));
-        let signed = SignedOmission::sign(&SigningKey::from_bytes(&[1; 32]), said.clone());
-        assert_eq!(SignedOmission::read(signed.raw().clone()).unwrap().said(), &said);
+        let signed = SignedOmission::sign(&SigningKey::from_bytes(&[1; 32]), omission.clone());
+        assert_eq!(SignedOmission::read(signed.raw().clone()).unwrap().said(), &omission);
         let mut altered = signed.raw().to_vec();
         altered[40] ^= 1;
         assert!(SignedOmission::read(Bytes::from(altered)).is_err());
     }
 
     #[test]
-    fn one_set_of_records_has_one_encoding() {
+    fn non_canonical_bitmap_is_rejected() {
         let read = |bits: &[u8]| {
             let mut out = BytesMut::new();
             Omission::new(OPERATION, filter("a"), std::iter::empty()).put(&mut out);

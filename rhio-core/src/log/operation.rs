@@ -24,49 +24,49 @@ use crate::log::record::Position;
 
 /// Format version that this program writes.
 pub const VERSION: u8 = 2;
-/// Longest header: p2panda's fields and our extension take about 270 bytes.
+/// Maximum header length, in bytes. p2panda's fields and our extension take about 270.
 pub const MAX_HEADER_LEN: usize = 512;
-/// Longest operation.
+/// Maximum encoded operation length, in bytes.
 pub const MAX_OPERATION_LEN: usize = 3 + MAX_HEADER_LEN + MAX_BODY_LEN;
 
 /// Why bytes are not a valid operation, or not the next one.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum OperationError {
-    /// The bytes do not follow the layout.
+    /// The bytes are malformed.
     #[error("operation {0}")]
     Decode(#[from] DecodeError),
-    /// The header is no p2panda header, or not in its canonical form.
+    /// The header is not a canonical p2panda header.
     #[error("operation header is not a canonical p2panda header")]
     Header,
-    /// p2panda's own checks: signature, version, payload hash.
+    /// The signature, p2panda version or payload hash is invalid.
     #[error("invalid operation: {0}")]
     Invalid(String),
-    /// Not the number that comes next.
+    /// The sequence number is not the next one.
     #[error("operation has sequence number {got}, expected {expected}")]
     Sequence {
-        /// What comes next.
+        /// The next sequence number.
         expected: OpSeq,
-        /// What came.
+        /// The received sequence number.
         got: OpSeq,
     },
-    /// Not chained to the operation before it.
+    /// The backlink does not match the previous operation.
     #[error("backlink of operation {0} does not match the previous operation")]
     Backlink(OpSeq),
-    /// Another author's.
+    /// The signer is not the log's author.
     #[error("operation is signed by {got}, expected {expected}")]
     Author {
-        /// Whose log it is.
+        /// The log's author.
         expected: PublicKey,
-        /// Who signed.
+        /// The signer.
         got: PublicKey,
     },
-    /// Another log's.
+    /// The operation belongs to another log.
     #[error("operation belongs to a different log")]
     Log,
-    /// Not about what its log is about.
+    /// The body's kind differs from the log's.
     #[error("operation kind does not match the kind of its log")]
     Kind,
-    /// Its totals or positions go back behind the operation before it.
+    /// The totals or source positions do not follow from the previous operation.
     #[error("position or totals of operation {0} do not follow from the previous operation")]
     Backwards(OpSeq),
 }
@@ -74,7 +74,7 @@ pub enum OperationError {
 /// The last operation of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Its number.
+    /// Its sequence number.
     pub seq: OpSeq,
     /// Its hash.
     pub hash: OpHash,
@@ -123,8 +123,9 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Signs the next operation of a log. `time` is in microseconds since the Unix epoch. Whoever signs goes through
-    /// [`super::writer::Writer`], which signs no number twice.
+    /// Signs the next operation of a log. `time` is in microseconds since the Unix epoch.
+    ///
+    /// Authors must go through [`Writer`](super::writer::Writer), which never signs a sequence number twice.
     pub fn sign(key: &SigningKey, log: LogId, previous: Option<Head>, time: u64, body: Body) -> Self {
         let encoded = p2panda_core::Body::from(body.encode().to_vec());
         let seq = previous.map_or(OpSeq(0), |head| head.seq.next());
@@ -158,10 +159,10 @@ impl Operation {
         }
     }
 
-    /// Reads an operation that comes from outside and checks its signature, its payload's hash and its form.
+    /// Decodes an untrusted operation, and verifies its signature and payload hash.
     ///
     /// # Errors
-    /// When anything about it is not as it must be.
+    /// When the operation is malformed or fails verification.
     pub fn verify(raw: Bytes) -> Result<Self, OperationError> {
         let (header, operation) = Self::parse(raw)?;
         p2panda_core::validate_header(&header).map_err(|e| OperationError::Invalid(e.to_string()))?;
@@ -195,7 +196,7 @@ impl Operation {
         let body = reader.peek();
         let header: Header<Extensions> =
             p2panda_core::cbor::decode_cbor(&header_bytes[..]).map_err(|_| OperationError::Header)?;
-        // The hash names the bytes and the signature covers a re-encoding: both must be about one thing.
+        // The hash covers the received bytes and the signature covers a re-encoding, so the two must be equal.
         if header.to_bytes() != header_bytes {
             return Err(OperationError::Header);
         }
@@ -223,12 +224,12 @@ impl Operation {
         self.hash
     }
 
-    /// Its number in the log.
+    /// The sequence number in the log.
     pub fn seq(&self) -> OpSeq {
         self.seq
     }
 
-    /// Number and hash.
+    /// The sequence number and hash.
     pub fn head(&self) -> Head {
         Head { seq: self.seq, hash: self.hash }
     }
@@ -243,7 +244,7 @@ impl Operation {
         self.time
     }
 
-    /// Who signed it.
+    /// The signer.
     pub fn author(&self) -> PublicKey {
         self.author
     }
@@ -253,42 +254,42 @@ impl Operation {
         self.log
     }
 
-    /// What it says.
+    /// The decoded body.
     pub fn body(&self) -> &Body {
         &self.body
     }
 
-    /// Its kind.
+    /// The kind of the body.
     pub fn kind(&self) -> Kind {
         self.body.content.kind()
     }
 
-    /// What the log held before it.
+    /// Log totals before this operation.
     pub fn before(&self) -> Total {
         self.body.before
     }
 
-    /// What the log holds with it.
+    /// Log totals including this operation.
     pub fn after(&self) -> Total {
         self.body.after()
     }
 
-    /// The records that it covers, in the stream's order; none when it is about a bucket.
+    /// The listed records, in source order; empty in a bucket log.
     pub fn records(&self) -> &[ManifestEntry] {
         self.body.manifest().map_or(&[], |manifest| manifest.entries())
     }
 
-    /// Position of its first record; zero when it is about a bucket.
+    /// Source position of the first record; zero in a bucket log.
     pub fn first(&self) -> Position {
         self.records().first().map_or_else(Position::default, |entry| entry.position)
     }
 
-    /// Position of its last record; zero when it is about a bucket.
+    /// Source position of the last record; zero in a bucket log.
     pub fn through(&self) -> Position {
         self.records().last().map_or_else(Position::default, |entry| entry.position)
     }
 
-    /// What it says of objects; nothing when it is about messages.
+    /// The catalog entries; empty in a message log.
     pub fn entries(&self) -> &[CatalogEntry] {
         self.body.entries()
     }

@@ -1,5 +1,5 @@
-//! A record is one NATS message as it is replicated. Its canonical bytes are what the author's digest covers, and what
-//! travels: one encoding per record, whoever makes it. They are the message's own bytes, and nothing is read into them.
+//! Records: NATS messages in the canonical encoding that is hashed and sent. The subject, headers and payload are
+//! copied verbatim, so every node encodes a message identically.
 //!
 //! | field | bytes |
 //! | --- | --- |
@@ -7,8 +7,8 @@
 //! | header length, block of headers as it was sent; empty for none | u16, n |
 //! | payload length, payload | u32, n |
 //!
-//! The digest is `H(H(subject) ‖ H(the other fields))`, with BLAKE3, so that whoever gets the subject and the second
-//! hash can tell that a record has that subject without getting the rest of it.
+//! The digest is `H(H(subject) ‖ H(the other fields))`, with BLAKE3. The subject and the second hash therefore prove a
+//! record's subject without revealing its content.
 
 #![expect(clippy::indexing_slicing, reason = "only this module makes canonical bytes, so their lengths are right")]
 
@@ -22,7 +22,7 @@ use crate::subject::{MAX_SUBJECT_LEN, SubjectError, check_subject};
 /// Largest NATS message: the server caps `max_payload` at 64 MiB.
 pub const MAX_MESSAGE_LEN: usize = 64 * 1024 * 1024;
 
-/// Most header bytes of one message that JetStream stores (its header length is a 16-bit number).
+/// Maximum header block length, in bytes. JetStream stores the length in 16 bits.
 pub const MAX_HEADERS_LEN: usize = 65_535;
 
 /// Largest canonical encoding: a message at both limits, and the lengths between its fields.
@@ -31,7 +31,7 @@ pub const MAX_RECORD_LEN: usize = MAX_MESSAGE_LEN + MAX_HEADERS_LEN + MAX_SUBJEC
 /// A message that can't become a record.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum RecordError {
-    /// The subject is none that NATS takes.
+    /// The subject is invalid in NATS.
     #[error("subject {0}")]
     Subject(#[from] SubjectError),
     /// Headers above [`MAX_HEADERS_LEN`].
@@ -51,12 +51,12 @@ pub struct CanonicalRecord(Bytes);
 pub struct SourceRecord {
     /// Where the author's stream holds it.
     pub position: Position,
-    /// What it says.
+    /// The message.
     pub record: CanonicalRecord,
 }
 
-/// Where and when the author's stream stored a message. JetStream never gives one pair twice within a stream, also not
-/// when a power cut took back the sequence numbers: the time is another.
+/// A message's sequence number and timestamp in the source stream. The pair is unique within a stream: a sequence
+/// number that is reused after a power cut has a different timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// Sequence number in the author's stream.
@@ -70,23 +70,24 @@ pub struct Position {
 pub struct RecordParts {
     /// The subject that it was published to.
     pub subject: Bytes,
-    /// The block of headers; empty for none.
+    /// The header block; empty if there are no headers.
     pub headers: Bytes,
     /// The payload.
     pub payload: Bytes,
 }
 
-/// That a record has some subject: with it, the digest of the record can be made without the rest.
+/// The hash of a record's headers and payload. With the subject it yields the record's digest, which proves that
+/// subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SubjectProof(Digest);
 
 impl SubjectProof {
-    /// From its bytes.
+    /// Wraps a received hash.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(Digest::from_bytes(bytes))
     }
 
-    /// Its bytes.
+    /// The hash.
     pub fn as_bytes(&self) -> &[u8; 32] {
         self.0.as_bytes()
     }
@@ -104,7 +105,7 @@ impl CanonicalRecord {
     /// Encodes a message.
     ///
     /// # Errors
-    /// When the message is none that NATS could have stored.
+    /// When the subject is invalid, or the headers or payload exceed the limits of NATS.
     pub fn encode(subject: impl AsRef<[u8]>, headers: &[u8], payload: &[u8]) -> Result<Self, RecordError> {
         let subject = subject.as_ref();
         check_subject(subject)?;
@@ -133,34 +134,34 @@ impl CanonicalRecord {
         Ok((Self(whole.slice(..len)), parts))
     }
 
-    /// The bytes.
+    /// The canonical encoding.
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
     }
 
-    /// What a manifest says about this record.
+    /// The digest that a manifest lists for this record.
     pub fn digest(&self) -> Digest {
         self.proof().digest(self.subject())
     }
 
-    /// What proves this record's subject to who does not get the record.
+    /// Proves the subject to a peer that does not receive the record.
     pub fn proof(&self) -> SubjectProof {
         SubjectProof(Digest::from_bytes(*blake3::hash(&self.0[2 + self.subject_len()..]).as_bytes()))
     }
 
-    /// The subject alone, without looking at the rest.
+    /// The subject, without decoding the other fields.
     pub fn subject(&self) -> &[u8] {
         &self.0[2..2 + self.subject_len()]
     }
 
-    /// The block of headers alone; empty for none.
+    /// The header block; empty if there are no headers.
     pub fn headers(&self) -> &[u8] {
         let at = 4 + self.subject_len();
         let len = usize::from(u16::from_be_bytes([self.0[at - 2], self.0[at - 1]]));
         &self.0[at..at + len]
     }
 
-    /// The payload alone.
+    /// The payload.
     pub fn payload(&self) -> &[u8] {
         &self.0[4 + self.subject_len() + self.headers().len() + 4..]
     }
@@ -182,10 +183,10 @@ fn read_parts(reader: &mut Decoder) -> Result<RecordParts, DecodeError> {
     Ok(RecordParts { subject, headers, payload })
 }
 
-/// Takes a record's subject off the reader. It is written into a line of the NATS protocol, which it must not end.
+/// Decodes and validates a subject. It is later written into a NATS protocol line, which it must not terminate.
 ///
 /// # Errors
-/// When it is none that NATS takes.
+/// When the subject is truncated or invalid in NATS.
 pub(crate) fn read_subject(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
     let len = usize::from(reader.u16("subject length")?);
     let subject = reader.take(len, "subject")?;

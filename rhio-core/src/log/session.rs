@@ -1,7 +1,7 @@
-//! A provider's session: serves one log to one subscriber, from the operation that it names.
+//! A provider's session, which serves one log to one subscriber.
 //!
-//! The subscriber pulls: it says what it holds, the session decides whether its copy and the log are one chain, and what
-//! to send next, from where. It keeps a position, never data, so a slow subscriber costs nothing but its own stream.
+//! The subscriber's pull names its head. The session checks that head against the log, then decides which operation to
+//! send next and where to read it. It holds a position and no data, so a slow subscriber costs only its own stream.
 
 use crate::id::{OpHash, OpSeq};
 
@@ -10,9 +10,9 @@ use super::operation::Head;
 /// Why a pull is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch {
-    /// The subscriber holds operations that this node signed and does not have: it forgot them, and must take them back.
+    /// The subscriber has operations that this node signed and lost. They must be reclaimed.
     Behind,
-    /// The subscriber holds another operation under the same number.
+    /// The subscriber has a different operation at the same sequence number.
     Diverged,
 }
 
@@ -21,13 +21,13 @@ pub enum Mismatch {
 pub enum Step {
     /// The ring of recent batches has it.
     Ring(OpSeq),
-    /// Read the operation from the state stream, from this number on.
+    /// Read the state stream, starting at this operation.
     Log(OpSeq),
     /// Everything has been sent.
     Wait,
 }
 
-/// More was acknowledged than was sent: a breach of the protocol.
+/// A protocol violation: the subscriber acknowledged an operation that was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsent;
 
@@ -39,12 +39,11 @@ pub struct Session {
 }
 
 impl Session {
-    /// Opens a session for a subscriber that lacks `next` and what follows, and holds the operation `held` before it.
-    /// `head` is the log's last durable operation, `before` the hash that the log has for the operation before `next`
-    /// (`None` when that is the first, or pruned).
+    /// Opens a session at `next`. `held` is the subscriber's hash of the preceding operation, and `before` is the log's
+    /// (`None` if there is none or it is pruned). `head` is the log's last durable operation.
     ///
     /// # Errors
-    /// When the subscriber's copy is not a beginning of this log.
+    /// When the subscriber's copy is not a prefix of this log.
     pub fn open(
         (next, held): (OpSeq, Option<OpHash>),
         head: Option<Head>,
@@ -78,20 +77,20 @@ impl Session {
         self.next
     }
 
-    /// An operation is on its way.
+    /// Records that the operation `seq` was sent.
     pub fn sent(&mut self, seq: OpSeq) {
         self.next = seq.next();
     }
 
-    /// The operations before `first` have been pruned; the subscriber must be told.
+    /// Skips the pruned operations before `first`. The caller must notify the subscriber.
     pub fn skip_to(&mut self, first: OpSeq) {
         self.next = self.next.max(first);
     }
 
-    /// The subscriber says that everything up to here is durable on its side.
+    /// Records the subscriber's acknowledgement that everything up to `head` is durable.
     ///
     /// # Errors
-    /// When it was never sent that far.
+    /// When `head` has not been sent.
     pub fn applied(&mut self, head: Head) -> Result<(), Unsent> {
         if head.seq >= self.next {
             return Err(Unsent);
@@ -102,7 +101,7 @@ impl Session {
         Ok(())
     }
 
-    /// How far the subscriber has it durably, as far as this session knows.
+    /// The highest operation that the subscriber has acknowledged in this session.
     pub fn durable(&self) -> Option<Head> {
         self.applied
     }
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_that_holds_more_or_other_than_the_log_is_not_served() {
+    fn subscriber_that_is_ahead_or_diverged_is_rejected() {
         let open = |pull, log: Option<u64>, before: Option<u8>| {
             let before = before.map(|fill| OpHash::from_bytes([fill; 32]));
             Session::open(pull, log.map(head), before).map(|session| session.next())
@@ -130,11 +129,11 @@ mod tests {
         assert_eq!(open(pull(4, Some(3)), Some(3), Some(3)), Ok(OpSeq(4)));
         assert_eq!(open(pull(5, Some(4)), Some(3), None), Err(Mismatch::Behind));
         assert_eq!(open(pull(4, Some(9)), Some(3), Some(3)), Err(Mismatch::Diverged));
-        assert_eq!(open(pull(1, Some(0)), Some(3), None), Ok(OpSeq(1)), "what was pruned can't be compared");
+        assert_eq!(open(pull(1, Some(0)), Some(3), None), Ok(OpSeq(1)), "a pruned operation cannot be compared");
     }
 
     #[test]
-    fn what_is_recent_comes_from_the_ring_and_the_rest_from_the_log() {
+    fn ring_serves_recent_operations_and_log_serves_the_rest() {
         let session = Session::open(pull(4, None), Some(head(9)), None).unwrap();
         assert_eq!(session.step(Some(head(9)), Some(OpSeq(5))), Step::Log(OpSeq(4)));
         assert_eq!(session.step(Some(head(9)), Some(OpSeq(4))), Step::Ring(OpSeq(4)));
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_of_what_was_not_sent_is_a_violation() {
+    fn acknowledging_an_unsent_operation_is_a_violation() {
         let mut session = Session::open(pull(0, None), Some(head(0)), None).unwrap();
         assert_eq!(session.applied(head(0)), Err(Unsent));
         session.sent(OpSeq(0));

@@ -1,15 +1,15 @@
-//! In which order logs begin: which epoch a new one has, and which ones it is time to read.
+//! Orders successive logs: assigns epochs, and selects the logs that a subscriber may start.
 
 use crate::wire::state::LogState;
 
-/// The epoch of a log that begins now (in milliseconds since the Unix epoch), when `last` is the latest that its author
-/// knows of: greater than that, and than those that it has forgotten.
+/// The epoch of a log that starts at `now`, in milliseconds since the Unix epoch. It exceeds `last`, the latest known
+/// epoch; using the clock also puts it after epochs that the author has lost.
 pub fn next_epoch(now: u64, last: Option<u64>) -> u64 {
     now.max(last.map_or(0, |last| last.saturating_add(1)))
 }
 
-/// Logs whose turn it is: they are not done, and every closed log of an earlier epoch in which the same items may stand
-/// is done. So what is held of the earlier one is known, and can be left out, before the later one begins.
+/// The unfinished logs for which every earlier, closed, overlapping log is done. Waiting fixes the earlier logs'
+/// watermarks, so that the later log can skip duplicates.
 pub fn startable(logs: &[LogState], is_done: impl Fn(&LogState) -> bool) -> Vec<&LogState> {
     let is_before = |earlier: &LogState, log: &LogState| {
         earlier.closed
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_is_later_than_the_one_before_whatever_the_clock_says() {
+    fn epoch_increases_regardless_of_the_clock() {
         assert_eq!(
             [next_epoch(7, None), next_epoch(7, Some(3)), next_epoch(7, Some(7)), next_epoch(1, Some(9))],
             [7, 7, 8, 10]
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_waits_for_those_that_were_closed_before_it() {
+    fn log_waits_for_earlier_closed_logs() {
         let logs = [log(3, ">", false), log(1, ">", true), log(2, ">", true)];
         assert_eq!(epochs(&logs, &[]), [1]);
         assert_eq!(epochs(&logs, &[1]), [2]);
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_does_not_wait_for_one_that_is_open_or_about_something_else() {
+    fn log_does_not_wait_for_open_or_disjoint_logs() {
         assert_eq!(epochs(&[log(1, ">", false), log(2, ">", false)], &[]), [1, 2]);
         assert_eq!(epochs(&[log(1, "a.>", true), log(2, "b.>", false)], &[]), [1, 2]);
         assert_eq!(epochs(&[log(1, "a.>", true), log(2, "*.x", false)], &[]), [1]);

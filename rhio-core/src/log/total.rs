@@ -1,4 +1,4 @@
-//! How much a log holds.
+//! Running totals of a log.
 
 /// Items and their bytes: records of messages, or entries of a catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -10,13 +10,13 @@ pub struct Total {
 }
 
 impl Total {
-    /// Both together. Saturates: an author may have signed any number.
+    /// The sum. Saturates, because the counts are untrusted.
     #[must_use]
     pub fn plus(self, more: Self) -> Self {
         Self { items: self.items.saturating_add(more.items), bytes: self.bytes.saturating_add(more.bytes) }
     }
 
-    /// What is in this one and not in `before`; nothing where that has more.
+    /// The increase since `before`, saturating at zero.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         Self { items: self.items.saturating_sub(before.items), bytes: self.bytes.saturating_sub(before.bytes) }

@@ -1,10 +1,9 @@
-//! Writes a log.
+//! Signs a log's operations, one at a time.
 //!
-//! The invariant it keeps: **an operation leaves the node only after the state stream has acknowledged it**, and the
-//! next one is signed only then. So a crash between any two steps leaves either nothing of an operation, or the whole of
-//! it in the state stream, from where every reader gets it; and no two operations with one number are ever signed. The
-//! state stream takes an operation only behind the one that the writer knows as last (compare-and-set), so of two
-//! processes with one key one is refused.
+//! Invariant: **an operation leaves the node only after the state stream has acknowledged it**, and only then is the
+//! next one signed. A crash therefore leaves either no trace of an operation, or all of it in the state stream, from
+//! which every subscriber is served. No sequence number is used twice. Appends use compare-and-set on the writer's
+//! head, so if two processes share a key, one of them is rejected.
 
 use p2panda_core::SigningKey;
 
@@ -40,7 +39,7 @@ impl Writer {
         self.head
     }
 
-    /// What the log holds durably.
+    /// Log totals including the durable head.
     pub fn total(&self) -> Total {
         self.total
     }
@@ -50,9 +49,10 @@ impl Writer {
         self.staged.as_ref()
     }
 
-    /// Signs the next operation, unless one is staged. It must go to the state stream, which answers with
-    /// [`Writer::appended`]; on any other answer this writer is dropped and the log recovered. `now` is in microseconds
-    /// since the Unix epoch.
+    /// Signs the next operation; `None` if one is already staged. `now` is in microseconds since the Unix epoch.
+    ///
+    /// The caller appends it to the state stream and calls [`Writer::appended`]. If the append fails, the caller must
+    /// drop this writer and recover the log.
     pub fn stage(&mut self, content: impl Into<BodyContent>, now: u64) -> Option<&Operation> {
         if self.staged.is_some() {
             return None;
@@ -61,7 +61,7 @@ impl Writer {
         Some(self.staged.insert(Operation::sign(&self.key, self.log, self.head, now, body)))
     }
 
-    /// The state stream has the operation: it may leave the node now.
+    /// Records that the staged operation is durable, and returns it for sending.
     pub fn appended(&mut self) -> Option<Operation> {
         let operation = self.staged.take()?;
         (self.head, self.total) = (Some(operation.head()), operation.after());
@@ -77,7 +77,7 @@ mod tests {
     use crate::log::descriptor::Kind;
 
     #[test]
-    fn one_operation_is_under_way_at_a_time_and_the_next_one_follows_it() {
+    fn stages_one_operation_at_a_time_and_chains_them() {
         let key = SigningKey::from_bytes(&[1; 32]);
         let mut chain = Chain::new(key.verifying_key().into(), LogId::from_bytes([5; 32]), Kind::Bucket);
         let mut writer = Writer::new(key, chain.log(), None, Total::default());
@@ -85,7 +85,7 @@ mod tests {
         assert!(writer.appended().is_none());
         for _ in 0..3 {
             assert!(writer.stage(content(), 0).is_some());
-            assert!(writer.stage(content(), 0).is_none(), "the one before is not durable yet");
+            assert!(writer.stage(content(), 0).is_none(), "the previous operation is not durable yet");
             assert_eq!(writer.head(), chain.head());
             chain.accept(&writer.appended().unwrap()).unwrap();
         }

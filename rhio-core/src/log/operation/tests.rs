@@ -22,14 +22,14 @@ fn pair() -> (Operation, Operation) {
 }
 
 #[test]
-fn the_formats_are_the_ones_that_were_agreed() {
+fn encoding_matches_test_vectors() {
     let (first, second) = pair();
     assert_eq!(hex::encode(first.raw()), include_str!("../../../tests/vectors/operation-0.hex").trim());
     assert_eq!(hex::encode(second.raw()), include_str!("../../../tests/vectors/operation-1.hex").trim());
 }
 
 #[test]
-fn an_operation_reads_back() {
+fn operations_round_trip() {
     let (first, second) = pair();
     for operation in [&first, &second] {
         assert_eq!(&Operation::verify(operation.raw().clone()).unwrap(), operation);
@@ -39,7 +39,7 @@ fn an_operation_reads_back() {
 }
 
 #[test]
-fn the_format_before_is_told_from_damage() {
+fn previous_format_is_a_version_error() {
     let mut bytes = pair().0.raw().to_vec();
     bytes[0] = 1;
     let version = DecodeError::Version { what: "operation", got: 1, known: VERSION };
@@ -47,12 +47,12 @@ fn the_format_before_is_told_from_damage() {
 }
 
 #[test]
-fn whatever_byte_is_changed_the_operation_is_refused() {
+fn corrupted_or_truncated_operation_is_rejected() {
     let (_, second) = pair();
     for at in 0..second.raw().len() {
         let mut bytes = second.raw().to_vec();
         bytes[at] ^= 1;
-        assert!(Operation::verify(bytes.into()).is_err(), "byte {at} was changed and nobody noticed");
+        assert!(Operation::verify(bytes.into()).is_err(), "corruption of byte {at} was not detected");
     }
     for len in 0..second.raw().len() {
         assert!(Operation::verify(second.raw().slice(..len)).is_err());

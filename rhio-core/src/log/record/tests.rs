@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn the_encoding_is_the_one_that_was_agreed() {
+fn encoding_matches_test_vector() {
     let record = CanonicalRecord::encode("a.b", b"NATS/1.0\r\nZeta: 1\r\n\r\n", b"hi").unwrap();
     assert_eq!(hex::encode(record.as_bytes()), "0003612e6200154e4154532f312e300d0a5a6574613a20310d0a0d0a000000026869");
     assert_eq!(record.digest().to_string(), "1219c1f148789a9f07311e14075bb24195bb2bc6a5b46627fd1b5f2538f700db");
@@ -12,7 +12,7 @@ fn the_encoding_is_the_one_that_was_agreed() {
 }
 
 #[test]
-fn what_no_nats_server_stores_is_no_record() {
+fn invalid_nats_message_is_rejected() {
     assert_eq!(CanonicalRecord::encode("a..b", b"", b""), Err(RecordError::Subject(SubjectError::EmptyToken)));
     assert_eq!(CanonicalRecord::encode("a b", b"", b""), Err(RecordError::Subject(SubjectError::Whitespace)));
     let long = vec![b'x'; MAX_HEADERS_LEN + 1];
@@ -20,7 +20,7 @@ fn what_no_nats_server_stores_is_no_record() {
 }
 
 #[test]
-fn a_subject_that_would_end_its_line_is_refused() {
+fn subject_cannot_break_a_protocol_line() {
     for subject in [&b"a b"[..], b"a\r\nPUB x 0", b"a\tb", b"", b"a..b"] {
         let mut out = BytesMut::new();
         out.put_u16(subject.len() as u16);
@@ -32,7 +32,7 @@ fn a_subject_that_would_end_its_line_is_refused() {
 }
 
 #[test]
-fn every_byte_counts() {
+fn digest_covers_every_field_and_boundary() {
     let record = |subject: &[u8], headers: &[u8], payload: &[u8]| {
         CanonicalRecord::encode(subject, headers, payload).unwrap().digest()
     };
@@ -55,7 +55,7 @@ fn subjects() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn records_read_back(
+    fn records_round_trip(
         subject in subjects(),
         headers in prop::collection::vec(any::<u8>(), 0..60),
         payload in prop::collection::vec(any::<u8>(), 0..300),
@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn a_subject_is_proved_without_the_record_and_no_other_is(subject in subjects(), other in subjects()) {
+    fn subject_proof_verifies_only_the_real_subject(subject in subjects(), other in subjects()) {
         let record = CanonicalRecord::encode(&subject, b"", b"payload").unwrap();
         let proof = SubjectProof::from_bytes(*record.proof().as_bytes());
         prop_assert_eq!(proof.digest(&subject), record.digest());
