@@ -1,28 +1,28 @@
-//! Headers as apps write them: what NATS can carry, and what would mean nothing to whoever reads it.
+//! Validates the headers that an application publishes.
 
 use thiserror::Error;
 
 use super::BLOB;
 use crate::id::BlobHash;
 
-/// A header that NATS can't carry, or that says nothing.
+/// A header that NATS cannot carry, or a malformed blob announcement.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Unsendable {
-    /// Its name.
+    /// The name is empty, or has a colon, a space or a character outside printable ASCII.
     #[error("invalid header name {0:?}: use printable ASCII characters without spaces or colons")]
     Name(String),
-    /// Its value.
+    /// The named header's value has a control character.
     #[error("invalid value for header '{0}': control characters are not allowed")]
     Value(String),
-    /// It announces no blob.
+    /// The value of [`BLOB`] is not a blob hash.
     #[error("invalid value for header '{BLOB}': expected a blob hash (64 hex digits)")]
     Blob,
 }
 
-/// Whether an app can send a header.
+/// Checks that an application can publish this header.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// When the name or value is invalid.
 pub fn check(name: &str, value: &str) -> Result<(), Unsendable> {
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':') {
         return Err(Unsendable::Name(name.to_owned()));
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_break_a_block_or_say_nothing_is_refused() {
+    fn invalid_names_values_and_blob_hashes_are_rejected() {
         for (name, value) in [("Unit", "kWh"), ("a-b_c", ""), ("x", "tab\tand ümlaut"), (BLOB, &"ab".repeat(32))] {
             assert_eq!(check(name, value), Ok(()), "{name}");
         }

@@ -1,26 +1,25 @@
-//! What becomes of a message's block of headers where it arrives, and how the block at the source is got back from
-//! that.
+//! Rewrites a header block for the destination, and restores the source's block from the result.
 //!
-//! Behind the block's first line come three of rhio's own: [`PUBLIC_KEY`], [`OPERATION`] and [`SOURCE`]. What steered
-//! JetStream at the source must not steer it again: such a line, and any that looks like one of rhio's own, gets
-//! [`PREFIX`] put before it, and `Nats-Msg-Id:` becomes `X-Rhio-Msg-Id:`. All else stays as it is, byte for byte.
-//! `Nats-TTL` and `Nats-Rollup: sub` stay too, where the destination is to apply them. [`MQTT_QOS`] gets the prefix as well.
+//! [`PUBLIC_KEY`], [`OPERATION`] and [`SOURCE`] are inserted after the first line. JetStream control headers must not
+//! take effect a second time, so they are escaped with [`PREFIX`], as are [`MQTT_QOS`] and any line that resembles one
+//! of rhio's. `Nats-Msg-Id:` becomes `X-Rhio-Msg-Id:`. `Nats-TTL` and `Nats-Rollup: sub` are kept where the destination
+//! should apply them. Everything else is copied byte for byte.
 //!
-//! Where a record may only follow what was last under its subject, [`EXPECTED`] comes behind ours. It is a condition for the
-//! server, which keeps it in the message. No line of the source has that name here, so it is told apart.
+//! A conditional write adds [`EXPECTED`] after rhio's headers, and the server stores it with the message. It is
+//! unambiguous, because a source header of that name is escaped.
 //!
-//! Lines are told apart as a server does it: anything between two `CR LF`, wherever in the block. A server finds a
-//! header by its name and colon behind a `CR LF`, and does not stop at the empty line.
+//! Lines are split as the server splits them: it searches for a name and colon after any `CR LF`, even past the empty
+//! line.
 //!
-//! The order of rhio's lines tells how the block at the source began, so that it is got back to the byte:
+//! The order of rhio's headers encodes the shape of the source block, so that it can be restored exactly:
 //!
 //! | order | the source's block |
 //! | --- | --- |
-//! | key, operation, source | has a first line: ours are put behind it |
-//! | key, source, operation | none: the message has no headers, and all of the block is ours |
-//! | source, key, operation | has no `CR LF` at all: everything from the first one on is ours |
+//! | key, operation, source | has a first line: rhio's headers follow it |
+//! | key, source, operation | none: the message has no headers, and rhio wrote the whole block |
+//! | source, key, operation | has no `CR LF` at all: rhio wrote everything from the first one on |
 
-#![expect(clippy::indexing_slicing, reason = "cut where something was found")]
+#![expect(clippy::indexing_slicing, reason = "indexes come from searches of the same slice")]
 
 use std::cell::LazyCell;
 
@@ -29,10 +28,9 @@ use crate::codec::{decimal, put_decimal};
 use crate::id::{LocalSeq, OpHash, PublicKey, SourceSeq};
 use crate::log::record::{MAX_HEADERS_LEN, Position};
 
-/// `Nats-` headers that only inform, so that they travel unchanged. Every other one may steer a server, today's or a
-/// later one.
-const HARMLESS: [&str; 10] = [
-    // Why a server put an end to a key. What it says is what makes the message an end rather than an empty value.
+/// Informational `Nats-` headers, which are copied unchanged. Any other may control a current or future server.
+const INFORMATIONAL: [&str; 10] = [
+    // Distinguishes a server's delete marker from an empty value.
     "Nats-Marker-Reason",
     "Nats-Service-Error",
     "Nats-Service-Error-Code",
@@ -45,7 +43,7 @@ const HARMLESS: [&str; 10] = [
     "Nats-Msg-Size",
 ];
 
-/// The number that the last message under the subject must have, for the server to store this one.
+/// Makes a write conditional on the sequence of the subject's last message.
 const EXPECTED: &str = "Nats-Expected-Last-Subject-Sequence";
 
 /// The header with which a message removes earlier ones.
@@ -55,15 +53,15 @@ const ROLLUP: &str = "Nats-Rollup";
 /// it from the server's own MQTT stream. Only the source has it there.
 const MQTT_QOS: &[u8] = b"Nmqtt-Pub:";
 
-/// How the source's block begins.
+/// The shape of the source's header block.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// A first line, and more.
+    /// At least one terminated line.
     Lines,
     /// There is no block.
     None,
-    /// A block without an end of a line.
-    Unended,
+    /// A block without any `CR LF`.
+    Unterminated,
 }
 
 impl Shape {
@@ -73,7 +71,7 @@ impl Shape {
         } else if memchr::memmem::find(block, CRLF).is_some() {
             Self::Lines
         } else {
-            Self::Unended
+            Self::Unterminated
         }
     }
 
@@ -81,41 +79,46 @@ impl Shape {
         match self {
             Self::Lines => [PUBLIC_KEY, OPERATION, SOURCE],
             Self::None => [PUBLIC_KEY, SOURCE, OPERATION],
-            Self::Unended => [SOURCE, PUBLIC_KEY, OPERATION],
+            Self::Unterminated => [SOURCE, PUBLIC_KEY, OPERATION],
         }
     }
 }
 
-/// Which records keep the lifetime that they have of their own (`Nats-TTL`).
+/// Which records keep their per-message TTL (`Nats-TTL`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetimes {
-    /// None: the local stream takes no lifetimes (`allow_msg_ttl`).
+    /// None: the destination does not have `allow_msg_ttl`.
     None,
-    /// Values. The end of a key stays: at its source what it ends is gone; at the destination that is still there below, and
-    /// would be the newest again as soon as the end had expired. One whose rollup is applied has nothing below it, and expires.
+    /// Values, but not tombstones. The destination still holds the deleted value, which would reappear when the
+    /// tombstone expired. A tombstone whose rollup is applied hides no value, and keeps its TTL.
     OfValues,
-    /// All: the local stream keeps one message of each subject, so nothing is below an end.
+    /// All: the destination keeps one message per subject, so a tombstone hides no value.
     OfAll,
 }
 
-/// What the headers that rhio adds to an operation's records have in common.
+/// Adds rhio's headers to the records of one operation.
 #[derive(Clone, Debug)]
 pub struct Stamp {
     author: String,
     operation: String,
-    life: String,
+    incarnation: String,
     /// Sorted indexes of the records that keep `Nats-Rollup: sub`.
     rollups: Vec<usize>,
 }
 
 impl Stamp {
-    /// For the records of one operation. `life` is the life of the author's stream.
-    pub fn new(author: PublicKey, life: &str, operation: OpHash) -> Self {
-        Self { author: author.to_string(), operation: operation.mark(), life: life.to_owned(), rollups: Vec::new() }
+    /// Creates the stamp for `operation`. `incarnation` identifies the source stream.
+    pub fn new(author: PublicKey, incarnation: &str, operation: OpHash) -> Self {
+        Self {
+            author: author.to_string(),
+            operation: operation.mark(),
+            incarnation: incarnation.to_owned(),
+            rollups: Vec::new(),
+        }
     }
 
-    /// The same, where the records with these indexes keep `Nats-Rollup: sub`, so that the destination applies it. Their subjects
-    /// must have no wildcard: the server would purge all that it matches.
+    /// Keeps `Nats-Rollup: sub` on the records at `indexes`, so that the destination applies it. Their subjects must
+    /// have no wildcard: the server would purge every match.
     #[doc(hidden)]
     #[must_use]
     pub fn applying_rollups(mut self, indexes: &[usize]) -> Self {
@@ -129,7 +132,8 @@ impl Stamp {
         self.put_behind(out, block, index, position, lifetimes, None);
     }
 
-    /// The same for a record that is stored only if the last message under its subject has the number `last`; 0 for none.
+    /// Like [`put`](Self::put). With `last`, the server stores the record only if its subject's last message has that
+    /// sequence; 0 requires an empty subject.
     pub fn put_behind(
         &self,
         out: &mut Vec<u8>,
@@ -156,7 +160,7 @@ impl Stamp {
                 out.extend_from_slice(self.operation.as_bytes());
                 number(out, index as u64);
             } else {
-                out.extend_from_slice(self.life.as_bytes());
+                out.extend_from_slice(self.incarnation.as_bytes());
                 number(out, position.seq.0);
                 number(out, position.time);
             }
@@ -176,7 +180,7 @@ impl Stamp {
             self.rollups.binary_search(&index).is_ok() && super::lines(block).any(|line| is_subject_rollup(line.raw));
         let expires = match lifetimes {
             Lifetimes::None => false,
-            Lifetimes::OfValues => rolls_up || !ends_a_key(block),
+            Lifetimes::OfValues => rolls_up || !is_tombstone(block),
             Lifetimes::OfAll => true,
         };
         // An application's signature covers `Nmqtt-Pub`. MQTT clients cannot sign.
@@ -194,9 +198,9 @@ impl Stamp {
         });
     }
 
-    /// Whether NATS takes the block that a record gets at the destination.
+    /// Whether the rewritten block stays within [`MAX_HEADERS_LEN`].
     pub fn has_room(&self, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) -> bool {
-        // What is added, and what is put before names that must not steer JetStream again, at most doubles it.
+        // The added headers and escape prefixes cannot push a block this small over the limit.
         if block.len() <= MAX_HEADERS_LEN / 3 {
             return true;
         }
@@ -213,24 +217,24 @@ fn is_subject_rollup(line: &[u8]) -> bool {
     value.is_some_and(|value| value.trim_start_matches(' ').eq_ignore_ascii_case("sub"))
 }
 
-/// Whether a record says that what its subject had before is over.
-fn ends_a_key(block: &[u8]) -> bool {
+/// Whether the record deletes or supersedes its subject's earlier values.
+fn is_tombstone(block: &[u8]) -> bool {
     let ends = [ROLLUP, "KV-Operation", "Nats-Marker-Reason"];
     super::lines(block).any(|line| ends.iter().any(|name| line.name.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// What the headers that rhio added say about a record.
+/// The provenance that rhio's headers record for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamped<'a> {
     /// The author's public key, in hex digits.
     pub author: &'a [u8],
-    /// What names the operation.
+    /// The first 16 hex digits of the operation's hash.
     pub operation: &'a [u8],
     /// The record's index in it.
     pub index: u64,
-    /// The life of the author's stream.
+    /// The source stream's incarnation.
     pub life: &'a [u8],
-    /// Where and when that stream stored it.
+    /// The record's source position.
     pub position: Position,
 }
 
@@ -243,35 +247,35 @@ impl<'a> Stamped<'a> {
     }
 }
 
-/// Reads the value of [`SOURCE`]: the life of the author's stream, and the place there.
+/// Parses a [`SOURCE`] value into the stream incarnation and the source position.
 pub fn read_source(value: &[u8]) -> Option<(&[u8], Position)> {
-    let (life, place) = split_once(value)?;
-    let (seq, time) = split_once(place)?;
-    Some((life, Position { seq: SourceSeq(decimal(seq)?), time: decimal(time)? }))
+    let (incarnation, position) = split_once(value)?;
+    let (seq, time) = split_once(position)?;
+    Some((incarnation, Position { seq: SourceSeq(decimal(seq)?), time: decimal(time)? }))
 }
 
-/// The block that a record had at its source, and what rhio had added; `None` for a block that rhio has not written.
+/// Recovers a record's source block and provenance; `None` if rhio did not write this block.
 pub fn restore(block: &[u8]) -> Option<(Vec<u8>, Stamped<'_>)> {
-    let (first, behind) = split_line(block);
-    let mut rest = behind;
+    let (first, remainder) = split_line(block);
+    let mut rest = remainder;
     let mut added = [Line::read(b""); 3];
     for line in &mut added {
-        let (raw, behind) = split_line(rest);
-        (*line, rest) = (Line::read(raw), behind);
+        let (raw, remainder) = split_line(rest);
+        (*line, rest) = (Line::read(raw), remainder);
     }
-    let (next, behind) = split_line(rest);
+    let (next, remainder) = split_line(rest);
     if Line::read(next).name == EXPECTED.as_bytes() {
-        rest = behind;
+        rest = remainder;
     }
     let names = added.map(|line| line.name);
-    let shape = [Shape::Lines, Shape::None, Shape::Unended];
+    let shape = [Shape::Lines, Shape::None, Shape::Unterminated];
     let shape = shape.into_iter().find(|shape| shape.order().map(str::as_bytes) == names)?;
     let value = |name: &str| added.iter().find(|line| line.name == name.as_bytes()).map(|line| line.value);
     let origin = Stamped::read(value(PUBLIC_KEY)?, value(OPERATION)?, value(SOURCE)?)?;
     let mut source = Vec::with_capacity(block.len());
     match shape {
         Shape::None => {}
-        Shape::Unended => source.extend_from_slice(first),
+        Shape::Unterminated => source.extend_from_slice(first),
         Shape::Lines => {
             source.extend_from_slice(first);
             source.extend_from_slice(CRLF);
@@ -284,13 +288,13 @@ pub fn restore(block: &[u8]) -> Option<(Vec<u8>, Stamped<'_>)> {
     Some((source, origin))
 }
 
-/// Gives each line and its end; the last one may have none.
+/// Visits each line with its terminator, which may be empty for the last line.
 fn each_line<'a>(mut rest: &'a [u8], mut take: impl FnMut(&'a [u8], &'a [u8])) {
     while !rest.is_empty() {
-        let (line, behind) = split_line(rest);
-        let end = &rest[line.len()..rest.len() - behind.len()];
+        let (line, remainder) = split_line(rest);
+        let end = &rest[line.len()..rest.len() - remainder.len()];
         take(line, end);
-        rest = behind;
+        rest = remainder;
     }
 }
 
@@ -310,7 +314,7 @@ fn put_line(out: &mut Vec<u8>, line: &[u8], expires: bool) {
     }
 }
 
-/// Whether a line could steer a server, or be taken for one of rhio's own. A record that `expires` keeps its lifetime.
+/// Whether a line could control the server or be mistaken for one of rhio's. With `expires`, a valid TTL is exempt.
 fn must_be_prefixed(line: &[u8], expires: bool) -> bool {
     if begins_with(line, PREFIX) {
         return true;
@@ -320,12 +324,12 @@ fn must_be_prefixed(line: &[u8], expires: bool) -> bool {
     }
     let name = Line::read(line).name;
     let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
-    !(HARMLESS.into_iter().any(is) || expires && is("Nats-TTL") && is_lifetime(&line[name.len()..]))
+    !(INFORMATIONAL.into_iter().any(is) || expires && is("Nats-TTL") && is_valid_ttl(&line[name.len()..]))
 }
 
-/// Whether a server takes this, from the colon on, for the lifetime of a message: `never`, or a second at least. With any other
-/// it refuses the message; but one that knows no lifetimes has stored whatever an app wrote there.
-fn is_lifetime(value: &[u8]) -> bool {
+/// Whether `value`, starting at the colon, is a valid TTL: `never`, or at least one second. The destination rejects any
+/// other, but a source without TTL support stores arbitrary values.
+fn is_valid_ttl(value: &[u8]) -> bool {
     let Some(Ok(value)) = value.strip_prefix(b":").map(std::str::from_utf8) else { return false };
     let value = value.trim_start_matches(' ');
     let nanoseconds = match decimal(value.as_bytes()) {
@@ -340,8 +344,8 @@ fn nanoseconds(duration: &str) -> Option<f64> {
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
     let (mut rest, mut sum) = (duration, 0.0);
     while !rest.is_empty() {
-        let (number, behind) = rest.split_at(rest.find(|c: char| !is_number(c)).filter(|len| *len <= 15)?);
-        let (unit, behind) = behind.split_at(behind.find(is_number).unwrap_or(behind.len()));
+        let (number, remainder) = rest.split_at(rest.find(|c: char| !is_number(c)).filter(|len| *len <= 15)?);
+        let (unit, remainder) = remainder.split_at(remainder.find(is_number).unwrap_or(remainder.len()));
         let unit = match unit {
             "h" => 3.6e12,
             "m" => 6e10,
@@ -352,7 +356,7 @@ fn nanoseconds(duration: &str) -> Option<f64> {
             _ => return None,
         };
         sum += (number.parse::<f64>().ok()? * unit).floor();
-        rest = behind;
+        rest = remainder;
     }
     Some(sum)
 }
@@ -383,7 +387,7 @@ mod tests {
 
     use super::*;
 
-    const LIFE: &str = "0123456789abcdef";
+    const INCARNATION: &str = "0123456789abcdef";
     const POSITION: Position = Position { seq: SourceSeq(17), time: 1_790_000_000_000_000_001 };
 
     fn author() -> PublicKey {
@@ -391,10 +395,10 @@ mod tests {
     }
 
     fn stamp() -> Stamp {
-        Stamp::new(author(), LIFE, OpHash::from_bytes([0xab; 32]))
+        Stamp::new(author(), INCARNATION, OpHash::from_bytes([0xab; 32]))
     }
 
-    fn there(block: &[u8], lifetimes: Lifetimes) -> Vec<u8> {
+    fn rewritten(block: &[u8], lifetimes: Lifetimes) -> Vec<u8> {
         let mut out = Vec::new();
         stamp().put(&mut out, block, 3, POSITION, lifetimes);
         out
@@ -407,13 +411,13 @@ mod tests {
         match order {
             Shape::Lines => format!("{key}{operation}{source}"),
             Shape::None => format!("{key}{source}{operation}"),
-            Shape::Unended => format!("{source}{key}{operation}"),
+            Shape::Unterminated => format!("{source}{key}{operation}"),
         }
     }
 
     #[test]
-    fn the_blocks_are_the_ones_that_were_agreed() {
-        let text = |block: &[u8]| String::from_utf8(there(block, Lifetimes::None)).unwrap();
+    fn rewritten_blocks_match_test_vectors() {
+        let text = |block: &[u8]| String::from_utf8(rewritten(block, Lifetimes::None)).unwrap();
         let lines = added(Shape::Lines);
         assert_eq!(
             text(b"NATS/1.0\r\nb: 2\r\nA:1\r\nb: 3\r\nnats-msg-id: x\r\nNats-Msg-Id:y\r\n\r\n"),
@@ -421,7 +425,7 @@ mod tests {
         );
         assert_eq!(text(b""), format!("NATS/1.0\r\n{}\r\n", added(Shape::None)));
         assert_eq!(text(b"NATS/1.0\r\n\r\n"), format!("NATS/1.0\r\n{lines}\r\n"));
-        assert_eq!(text(b"odd"), format!("odd\r\n{}\r\n", added(Shape::Unended)));
+        assert_eq!(text(b"odd"), format!("odd\r\n{}\r\n", added(Shape::Unterminated)));
     }
 
     #[test]
@@ -434,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_is_no_part_of_what_the_source_had() {
+    fn restore_strips_the_write_condition() {
         for block in
             [&b"NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 3\r\nA: 1\r\n\r\n"[..], b"", b"odd", b"odd\r\n"]
         {
@@ -443,12 +447,12 @@ mod tests {
             let text = String::from_utf8_lossy(&out);
             assert_eq!(text.matches("\r\nNats-Expected-Last-Subject-Sequence: 17\r\n").count(), 1, "{text}");
             assert_eq!(text.matches("\r\nNats-").count(), 1, "{text}");
-            assert_eq!(restore(&out).expect("rhio's").0, block);
+            assert_eq!(restore(&out).expect("rhio wrote the block").0, block);
         }
     }
 
     #[test]
-    fn headers_that_leave_no_room_for_more_are_known() {
+    fn block_near_the_size_limit_does_not_fit() {
         let has_room = |len: usize| {
             let block = format!("NATS/1.0\r\nA: {}\r\n\r\n", "v".repeat(len));
             stamp().has_room(block.as_bytes(), 1023, POSITION, Lifetimes::None)
@@ -457,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn what_steers_jetstream_is_kept_without_its_effect() {
+    fn jetstream_control_headers_are_escaped() {
         let line = |line: &str, expires: bool| {
             let mut out = Vec::new();
             put_line(&mut out, line.as_bytes(), expires);
@@ -493,29 +497,29 @@ mod tests {
     fn the_mqtt_qos_is_renamed_unless_signed_and_restored_from_either_name() {
         let block = b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n";
         let stored = |name: &str| format!("NATS/1.0\r\n{}{name}:1\r\n\r\n", added(Shape::Lines)).into_bytes();
-        assert_eq!(there(block, Lifetimes::None), stored("X-Rhio-Nmqtt-Pub"));
+        assert_eq!(rewritten(block, Lifetimes::None), stored("X-Rhio-Nmqtt-Pub"));
         for name in ["X-Rhio-Nmqtt-Pub", "Nmqtt-Pub"] {
             assert_eq!(restore(&stored(name)).unwrap().0, block);
         }
-        let signed = there(b"NATS/1.0\r\nP2panda-Header: x\r\nNmqtt-Pub:1\r\n\r\n", Lifetimes::None);
+        let signed = rewritten(b"NATS/1.0\r\nP2panda-Header: x\r\nNmqtt-Pub:1\r\n\r\n", Lifetimes::None);
         assert!(signed.ends_with(b"\r\nNmqtt-Pub:1\r\n\r\n"));
     }
 
     #[test]
-    fn a_lifetime_is_what_a_server_takes_for_one() {
-        let takes = "5,never,NEVER,1s,1h30m,1.5s,1000ms,1m0.5s,0.5h,1000000µs,900ms100ms";
-        let refuses =
+    fn ttl_validation_matches_the_server() {
+        let valid = "5,never,NEVER,1s,1h30m,1.5s,1000ms,1m0.5s,0.5h,1000000µs,900ms100ms";
+        let invalid =
             ",0,-1,+5,5 ,1e3,500ms,0.9999999999s0.1ns,5x,1s5,1.2.3s,.s,s,-5s,999999999.99999999999ns,9999999h";
-        for (values, is_taken) in [(takes, true), (refuses, false)] {
+        for (values, is_valid) in [(valid, true), (invalid, false)] {
             for value in values.split(',') {
-                assert_eq!(is_lifetime(format!(":  {value}").as_bytes()), is_taken, "{value:?}");
+                assert_eq!(is_valid_ttl(format!(":  {value}").as_bytes()), is_valid, "{value:?}");
             }
         }
-        assert!(!is_lifetime(b"") && !is_lifetime(b": \xE9"));
+        assert!(!is_valid_ttl(b"") && !is_valid_ttl(b": \xE9"));
     }
 
     #[test]
-    fn the_end_of_a_key_does_not_expire_before_what_it_ends() {
+    fn tombstone_does_not_expire_before_the_deleted_value() {
         for (header, is_kept) in [
             ("Unit: kWh", true),
             ("KV-Operation: PURGE\r\nNats-Rollup: sub", false),
@@ -523,9 +527,9 @@ mod tests {
             ("Nats-Marker-Reason: MaxAge", false),
         ] {
             let block = format!("NATS/1.0\r\nNats-TTL: 2s\r\n{header}\r\n\r\n");
-            // Where one message of each subject is kept, nothing is left that it ends.
+            // With one message per subject, a tombstone hides no value.
             for (lifetimes, is_kept) in [(Lifetimes::OfValues, is_kept), (Lifetimes::OfAll, true)] {
-                let stored = String::from_utf8(there(block.as_bytes(), lifetimes)).unwrap();
+                let stored = String::from_utf8(rewritten(block.as_bytes(), lifetimes)).unwrap();
                 assert_eq!(stored.contains("\r\nNats-TTL: 2s"), is_kept, "{stored}");
                 assert_eq!(restore(stored.as_bytes()).unwrap().0, block.as_bytes());
             }
@@ -550,14 +554,14 @@ mod tests {
     }
 
     #[test]
-    fn a_header_behind_the_empty_line_steers_nothing_either() {
-        let block = there(b"NATS/1.0\r\n\r\nNats-Rollup: all\r\n", Lifetimes::None);
+    fn control_header_after_the_empty_line_is_escaped() {
+        let block = rewritten(b"NATS/1.0\r\n\r\nNats-Rollup: all\r\n", Lifetimes::None);
         assert!(block.ends_with(b"\r\n\r\nX-Rhio-Nats-Rollup: all\r\n"));
     }
 
     #[test]
     fn a_block_that_rhio_has_not_written_is_not_restored() {
-        let good = there(b"NATS/1.0\r\nA: 1\r\n\r\n", Lifetimes::None);
+        let good = rewritten(b"NATS/1.0\r\nA: 1\r\n\r\n", Lifetimes::None);
         assert!(restore(&good).is_some());
         assert_eq!(restore(b""), None);
         assert_eq!(restore(b"NATS/1.0\r\nA: 1\r\n\r\n"), None);
@@ -566,7 +570,7 @@ mod tests {
         assert_eq!(restore(text.replace("X-Rhio-Source", "X-Rhio-source").as_bytes()), None);
     }
 
-    /// Blocks made of what a server or rhio looks for, in every spelling, with anything between.
+    /// Blocks that mix server and rhio header names, in any case, with separators and stray bytes.
     fn blocks() -> impl Strategy<Value = Vec<u8>> {
         let piece = prop_oneof![
             3 => Just(b"\r\n".to_vec()),
@@ -581,19 +585,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_a_block_is_the_stored_one_gives_it_back(block in blocks(), expires in any::<bool>()) {
-            let stored = there(&block, if expires { Lifetimes::OfAll } else { Lifetimes::None });
+        fn any_block_round_trips(block in blocks(), expires in any::<bool>()) {
+            let stored = rewritten(&block, if expires { Lifetimes::OfAll } else { Lifetimes::None });
             let (source, origin) = restore(&stored).unwrap();
             prop_assert_eq!(source, block);
             let author = author().to_string();
             prop_assert_eq!(origin.author, author.as_bytes());
             prop_assert_eq!((origin.operation, origin.index), (&b"abababababababab"[..], 3));
-            prop_assert_eq!((origin.life, origin.position), (LIFE.as_bytes(), POSITION));
+            prop_assert_eq!((origin.life, origin.position), (INCARNATION.as_bytes(), POSITION));
         }
 
         #[test]
-        fn nothing_steers_the_local_jetstream(block in blocks()) {
-            let stored = there(&block, Lifetimes::None);
+        fn no_control_header_reaches_the_destination(block in blocks()) {
+            let stored = rewritten(&block, Lifetimes::None);
             for at in (2..stored.len()).filter(|at| stored[..*at].ends_with(CRLF)) {
                 let line = String::from_utf8_lossy(&stored[at..]).to_ascii_lowercase();
                 prop_assert!(!line.starts_with("nats-") || line.starts_with("nats-subject"), "{line}");
