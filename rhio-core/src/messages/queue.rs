@@ -47,7 +47,7 @@ struct Entry<A> {
     ack: A,
 }
 
-/// What the logs say about a message that was delivered after they had reached it.
+/// The result of a log lookup for a message that was delivered after the logs had reached it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// This operation lists it.

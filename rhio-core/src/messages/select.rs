@@ -1,4 +1,4 @@
-//! Which records of a log about messages one subscriber gets.
+//! Selects the records of a message log that a subscriber receives.
 
 use crate::id::SourceSeq;
 use crate::log::omission::Omission;
@@ -8,20 +8,20 @@ use crate::subject::Filter;
 use crate::wire::batch::{Absent, SlotRef};
 use crate::wire::pull::Floor;
 
-/// What one subscriber wants of a log about messages.
+/// A subscriber's filter and watermarks for one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     filter: Filter,
-    floors: Vec<Floor>,
-    /// The filter takes everything that the log has.
-    whole: bool,
+    watermarks: Vec<Floor>,
+    /// The filter covers the log's filter.
+    covers_log: bool,
 }
 
 impl Selection {
-    /// What a subscriber with this filter and these floors wants of a log with that filter.
-    pub fn new(filter: Filter, floors: Vec<Floor>, log_filter: &Filter) -> Self {
-        let whole = filter.covers(log_filter);
-        Self { filter, floors, whole }
+    /// Selects the records that match `filter` and that no watermark covers, from a log with `log_filter`.
+    pub fn new(filter: Filter, watermarks: Vec<Floor>, log_filter: &Filter) -> Self {
+        let covers_log = filter.covers(log_filter);
+        Self { filter, watermarks, covers_log }
     }
 
     /// The subjects that the subscriber wants.
@@ -31,11 +31,11 @@ impl Selection {
 
     /// Whether the subscriber wants everything that the log has.
     pub fn is_whole(&self) -> bool {
-        self.whole
+        self.covers_log
     }
 
-    /// Under a narrower filter, what the source has dropped looks like what the subscriber does not want. Tells these apart as
-    /// far as that can be done: whatever is before the source's first message is gone, wanted or not.
+    /// Marks the [`Selected::Outside`] slots before `first`, the source's first sequence, as [`Selected::Dropped`].
+    /// Under a narrower filter, a dropped record is otherwise indistinguishable from one with another subject.
     pub fn tell_gone(&self, operation: &Operation, selected: &mut [Selected], first: SourceSeq) {
         for (entry, slot) in operation.records().iter().zip(selected) {
             if *slot == Selected::Outside && entry.position.seq < first {
@@ -44,22 +44,22 @@ impl Selection {
         }
     }
 
-    /// Whether every record at or before this position is left out, whatever its subject, so that it need not be read.
+    /// Whether one watermark covers every wanted subject up to `position`, so that those records need not be read.
     pub fn is_below_floors(&self, position: Position) -> bool {
-        self.floors.iter().any(|floor| {
-            position.seq <= floor.through.seq
-                && position.time <= floor.through.time
-                && floor.filter.covers(&self.filter)
+        self.watermarks.iter().any(|watermark| {
+            position.seq <= watermark.through.seq
+                && position.time <= watermark.through.time
+                && watermark.filter.covers(&self.filter)
         })
     }
 
-    /// Whether a record of this subject is none of those that are wanted.
+    /// Whether the subject is outside the subscriber's filter.
     fn is_outside(&self, subject: &[u8]) -> bool {
-        !self.whole && !self.filter.matches(subject)
+        !self.covers_log && !self.filter.matches(subject)
     }
 
-    /// What an author says that it has left out of a batch because the subscriber wants less than the log covers, for it to
-    /// hand on. `None` when that is nothing.
+    /// The omission that the author signs for a subscriber with a narrower filter, which may forward it. `None` if no
+    /// record is omitted.
     pub fn omission(&self, operation: &Operation, selected: &[Selected]) -> Option<Omission> {
         let is_outside =
             |(index, slot): (usize, &Selected)| matches!(slot, Selected::Outside | Selected::Dropped).then_some(index);
@@ -69,30 +69,31 @@ impl Selection {
         Some(Omission::new(operation.hash(), self.filter.clone(), outside).dropped_before(dropped))
     }
 
-    /// Picks what the subscriber gets of a batch. `records` are those of the manifest that the source still holds, in
-    /// its order; for a filter narrower than the log's, those under the filter are enough.
+    /// Selects an operation's slots at the author. `records` are the listed records that the source still holds, in
+    /// order. For a filter narrower than the log's, the matching records suffice.
     pub fn select(&self, operation: &Operation, records: &[SourceRecord]) -> Vec<Selected> {
         let mut records = records.iter().enumerate().peekable();
         let pick = |position: Position| {
             while records.next_if(|(_, r)| r.position.seq < position.seq).is_some() {}
             match records.next_if(|(_, r)| r.position.seq == position.seq) {
-                // The number was given again to another message: what the operation covers is gone.
+                // The sequence was reused, so the listed record is gone.
                 Some((_, r)) if r.position.time != position.time => Selected::Gone,
                 Some((index, r)) if self.wants(position, r.record.subject()) => Selected::Record(index),
                 Some((_, r)) if self.is_outside(r.record.subject()) => Selected::Outside,
                 Some(_) => Selected::LeftOut,
                 None if self.is_below_floors(position) => Selected::LeftOut,
-                // Under a narrower filter the stream was not asked for the others.
-                None if !self.whole => Selected::Outside,
+                // Under a narrower filter, only matching records were read.
+                None if !self.covers_log => Selected::Outside,
                 None => Selected::Gone,
             }
         };
         operation.records().iter().map(|entry| entry.position).map(pick).collect()
     }
 
-    /// The same from a node that holds another author's log. `records` are those that it has, whatever their subjects. One
-    /// that is not there may be elsewhere, unless its author has left it out for everybody who wants no more than this
-    /// subscriber; one that is there and not wanted is proven, for nobody takes a holder's word.
+    /// Selects an operation's slots at a replica. `records` are all that the replica holds, on any subject.
+    ///
+    /// A missing record may be available elsewhere, unless an omission that covers this subscriber's filter lists it.
+    /// An unwanted record gets a subject proof, because subscribers do not trust replicas.
     pub fn select_held(
         &self,
         operation: &Operation,
@@ -115,29 +116,29 @@ impl Selection {
     }
 
     fn wants(&self, position: Position, subject: &[u8]) -> bool {
-        (self.whole || self.filter.matches(subject)) && !self.floors.iter().any(|f| f.holds(position, subject))
+        (self.covers_log || self.filter.matches(subject)) && !self.watermarks.iter().any(|f| f.holds(position, subject))
     }
 }
 
 /// What goes into a slot of the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selected {
-    /// Not here.
+    /// The provider does not have the record.
     Gone,
-    /// The subscriber has it.
+    /// A watermark of the subscriber covers the record.
     LeftOut,
-    /// The author has nothing for this subscriber there, who wants less than the log covers.
+    /// The author has no record here that matches the subscriber's narrower filter.
     Outside,
-    /// The same, because its source has dropped it: it may have been for this subscriber.
+    /// The source dropped the record, which may have matched the subscriber's narrower filter.
     Dropped,
-    /// Not for this subscriber, and the record with this index proves it.
+    /// The record at this index is unwanted; only its subject proof is sent.
     Proven(usize),
     /// The record with this index.
     Record(usize),
 }
 
 impl Selected {
-    /// The slot to encode, with the record from among those that were selected from.
+    /// The slot to encode. `records` must be the slice that the selection was made from.
     pub fn slot<'a>(&self, records: &'a [SourceRecord]) -> SlotRef<'a> {
         match self {
             Self::Gone | Self::Dropped => Err(Absent::Gone),

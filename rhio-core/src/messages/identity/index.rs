@@ -20,7 +20,7 @@ const MAX_ENTRIES: usize = 1 << 18;
 pub struct Entry {
     /// Its sequence in the destination.
     pub local: LocalSeq,
-    /// The caller's number for where it came from.
+    /// The caller's index of its origin.
     pub origin: usize,
 }
 

@@ -9,7 +9,7 @@ use crate::log::manifest::ManifestEntry;
 
 /// Twins that are kept per origin, in case the last ones cannot be verified.
 const CANDIDATES: usize = 16;
-/// So many consecutive records do not share their positions with local messages by chance.
+/// Minimum run of consecutive position matches that rules out coincidence.
 const CONCLUSIVE_RUN: usize = 4;
 
 /// Who wrote a twin.

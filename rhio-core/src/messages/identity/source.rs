@@ -3,7 +3,7 @@
 use crate::id::SourceSeq;
 use crate::log::record::Position;
 
-/// What a log says about a message of the stream.
+/// Whether a log lists a message of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listing {
     /// An operation lists the message, with the same sequence and timestamp.
@@ -28,7 +28,7 @@ pub struct SourceEvidence {
     pub first: SourceSeq,
     /// The stream's last sequence.
     pub last: SourceSeq,
-    /// What the log says about some messages that [precede](precedes) its tail.
+    /// The listings of sampled messages that [precede](precedes) the log's tail.
     pub samples: Vec<Listing>,
     /// The stream holds messages that this node once published and a subscriber stored, so it is a copy of a destination.
     pub has_returned: bool,

@@ -80,7 +80,7 @@ pub struct Ingest<A> {
 }
 
 impl<A> Ingest<A> {
-    /// Continues the sealer's log, which follows the `closed` ones.
+    /// Continues the signer's log, which follows the `closed` ones.
     pub fn new(
         mut sealer: Signer,
         ledger: Ledger<A>,
@@ -181,12 +181,12 @@ impl<A> Ingest<A> {
 
     /// Records that the state stream has stored the operation that was signed last. It may be sent now.
     pub fn stored(&mut self) -> Option<SignedBatch> {
-        let sealed = self.sealer.appended()?;
-        let losses = sealed.operation.body().manifest().map(Manifest::losses).unwrap_or_default();
+        let batch = self.sealer.appended()?;
+        let losses = batch.operation.body().manifest().map(Manifest::losses).unwrap_or_default();
         self.possible.reported(&mut self.history, losses.unclear);
-        let offset = LogOffset { epoch: self.sealer.descriptor().epoch, operation: sealed.operation.seq() };
-        self.ledger.signed(sealed.operation.records().iter().map(|entry| entry.position), offset);
-        Some(sealed)
+        let offset = LogOffset { epoch: self.sealer.descriptor().epoch, operation: batch.operation.seq() };
+        self.ledger.signed(batch.operation.records().iter().map(|entry| entry.position), offset);
+        Some(batch)
     }
 
     /// The lookup for messages that were delivered after the logs had reached them, if there are any.

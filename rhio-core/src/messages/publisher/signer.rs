@@ -1,6 +1,6 @@
-//! The sealer: turns what a consumer delivers into signed operations.
+//! Batches a consumer's deliveries into signed operations.
 //!
-//! What leaves the node and when is decided by the log's [`Writer`]. Here it is decided what goes into which operation.
+//! The [`Signer`] decides which records go into each operation. The log's [`Writer`] decides when one may be sent.
 
 use std::collections::VecDeque;
 
@@ -27,9 +27,9 @@ pub use recover::{Continuity, Evidence, RolloverReason, TailRecord, recover};
 pub use source::{SourceEnd, tail_record};
 pub use unseen::{Held, SeenCheckpoint, Unseen};
 
-/// Canonical bytes that may wait to be sealed before the sealer takes no more.
+/// Queued canonical bytes at which the signer applies backpressure.
 pub const QUEUE_BYTES: usize = 4 * 1024 * 1024;
-/// Records that may wait to be sealed before the sealer takes no more.
+/// Queued records at which the signer applies backpressure.
 pub const QUEUE_RECORDS: usize = 8 * MAX_RECORDS;
 
 /// Where a log ends.
@@ -39,12 +39,12 @@ pub struct Tail {
     pub head: Option<Head>,
     /// Position of the last record that it covers.
     pub through: Position,
-    /// How much it holds.
+    /// The log's totals.
     pub total: Total,
 }
 
 impl Tail {
-    /// Where a log ends with this operation.
+    /// The tail of a log whose last operation is `operation`.
     pub fn after(operation: &Operation) -> Self {
         Self { head: Some(operation.head()), through: operation.through(), total: operation.after() }
     }
@@ -59,7 +59,7 @@ pub struct SignedBatch {
     pub records: Vec<SourceRecord>,
 }
 
-/// Seals one log.
+/// Batches and signs the records of one log.
 #[derive(Debug)]
 pub struct Signer {
     descriptor: LogDescriptor,
@@ -67,22 +67,31 @@ pub struct Signer {
     through: Position,
     /// The records of the operation that is staged.
     staged: Vec<SourceRecord>,
-    /// Records, each with what was lost before it.
+    /// Unsigned records, each with the losses that precede it.
     queue: VecDeque<(SourceRecord, Losses)>,
     queued_bytes: usize,
-    /// Position of the last message that was looked at, taken or not.
-    taken: Position,
-    /// What was lost behind the last record that was taken.
+    /// Position of the last message that was queued or skipped.
+    last_read: Position,
+    /// Losses since the last queued record.
     lost: Losses,
 }
 
 impl Signer {
-    /// Continues a log at its durable end. `after` is the position that the consumer starts behind.
+    /// Continues a log at its durable tail. The consumer starts after the position `after`.
     pub fn new(key: SigningKey, descriptor: LogDescriptor, durable: Tail, after: Position) -> Self {
         let writer = Writer::new(key, descriptor.id(), durable.head, durable.total);
         let through = durable.through;
-        let (queue, taken) = (VecDeque::new(), after.max(through));
-        Self { descriptor, writer, through, staged: Vec::new(), queue, queued_bytes: 0, taken, lost: Losses::default() }
+        let (queue, last_read) = (VecDeque::new(), after.max(through));
+        Self {
+            descriptor,
+            writer,
+            through,
+            staged: Vec::new(),
+            queue,
+            queued_bytes: 0,
+            last_read,
+            lost: Losses::default(),
+        }
     }
 
     /// The log.
@@ -90,7 +99,7 @@ impl Signer {
         self.writer.log()
     }
 
-    /// What the log is about.
+    /// The log's descriptor.
     pub fn descriptor(&self) -> &LogDescriptor {
         &self.descriptor
     }
@@ -100,63 +109,66 @@ impl Signer {
         Tail { head: self.writer.head(), through: self.through, total: self.writer.total() }
     }
 
-    /// Whether there is room for another record.
+    /// Whether the queue can take another record.
     pub fn has_room(&self) -> bool {
         self.queued_bytes < QUEUE_BYTES && self.queue.len() < QUEUE_RECORDS
     }
 
-    /// The same where those that wait may take no more memory than `limit` bytes.
+    /// Like [`has_room`](Self::has_room), with the queue's memory also limited to `limit` bytes.
     pub fn has_room_within(&self, limit: usize) -> bool {
         self.has_room() && self.held() < limit
     }
 
-    /// Bytes of memory that the records take which wait to be sealed.
+    /// Memory used by the queued records, in bytes.
     pub fn held(&self) -> usize {
         self.queued_bytes + self.queue.len() * size_of::<(SourceRecord, Losses)>()
     }
 
-    /// Whether records wait to be sealed, or an operation to be acknowledged.
+    /// Whether no record is queued and no operation awaits acknowledgement.
     pub fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.writer.staged().is_none()
     }
 
-    /// Takes the next message of the stream. One that was taken before is ignored: consumers deliver again.
+    /// Queues the stream's next message. Redeliveries are ignored.
     pub fn deliver(&mut self, record: SourceRecord) {
-        if record.position.seq <= self.taken.seq {
+        if record.position.seq <= self.last_read.seq {
             return;
         }
-        self.taken = record.position;
+        self.last_read = record.position;
         self.queued_bytes += record.record.as_bytes().len();
         self.queue.push_back((record, std::mem::take(&mut self.lost)));
     }
 
-    /// Messages before the one at this position are not there any more. Returns whether that is new.
+    /// Records `count` lost messages before `position`. Returns `false`, and counts nothing, for a redelivery.
     pub fn gone_before(&mut self, position: Position, count: u64) -> bool {
-        let new = position.seq > self.taken.seq;
+        let new = position.seq > self.last_read.seq;
         if new {
             self.lost = self.lost.plus(Losses { gone: count, ..Losses::default() });
         }
         new
     }
 
-    /// So many numbers may have been messages that the stream no longer has. The next operation says so.
+    /// Records `count` possible losses. The operation that lists the next delivered record reports them.
     pub fn doubt(&mut self, count: u64) {
         self.lost = self.lost.plus(Losses { unclear: count, ..Losses::default() });
     }
 
-    /// Passes over the message at this position: it is not to be replicated, or can't be. Returns whether that is new.
+    /// Skips the message at `position`, counting it as a loss if it is `unreplicable`. Returns `false` for a
+    /// redelivery.
     pub fn pass(&mut self, position: Position, unreplicable: bool) -> bool {
-        let new = position.seq > self.taken.seq;
+        let new = position.seq > self.last_read.seq;
         if new {
-            self.taken = position;
+            self.last_read = position;
             self.lost = self.lost.plus(Losses { unreplicable: u64::from(unreplicable), ..Losses::default() });
         }
         new
     }
 
-    /// Signs the next operation when something waits and no operation is under way. It must go to the state stream,
-    /// which answers with [`Signer::appended`]; on any other answer this sealer is dropped and the log recovered.
-    /// `now` is in microseconds since the Unix epoch.
+    /// Signs the next batch; `None` if the queue is empty or an operation is in flight. `now` is in microseconds since
+    /// the Unix epoch.
+    ///
+    /// The caller appends the operation to the state stream and calls [`Signer::appended`]. If the append fails, the
+    /// caller must drop this signer and recover the log.
     pub fn seal(&mut self, now: u64) -> Option<&Operation> {
         if self.writer.staged().is_some() || self.queue.is_empty() {
             return None;
@@ -181,7 +193,7 @@ impl Signer {
         self.writer.stage(manifest, now)
     }
 
-    /// The state stream has the operation: it may leave the node now.
+    /// Records that the staged operation is durable, and returns its batch for sending.
     pub fn appended(&mut self) -> Option<SignedBatch> {
         let operation = self.writer.appended()?;
         self.through = operation.through();

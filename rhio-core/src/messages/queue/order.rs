@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-/// Most requests of a backfill in flight.
+/// Maximum backfill requests in flight.
 const MAX_WINDOW: usize = 64;
 /// Bytes that the replies to one window should stay below, estimated from the previous one.
 const WINDOW_BYTES: usize = 2 * 1024 * 1024;

@@ -52,11 +52,11 @@ impl Subjects {
 
 impl Wanted {
     /// `None` for a pull that only reads operations.
-    pub fn new(filter: &Filter, floors: &[Floor]) -> Option<Self> {
+    pub fn new(filter: &Filter, requested: &[Floor]) -> Option<Self> {
         let forever = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
-        let (except, finite): (Vec<_>, Vec<_>) = floors.iter().partition(|floor| floor.through == forever);
-        let except: Vec<_> = except.into_iter().map(|floor| floor.filter.clone()).collect();
-        let watermarks = finite.into_iter().map(|floor| floor.through).collect();
+        let (except, finite): (Vec<_>, Vec<_>) = requested.iter().partition(|watermark| watermark.through == forever);
+        let except: Vec<_> = except.into_iter().map(|watermark| watermark.filter.clone()).collect();
+        let watermarks = finite.into_iter().map(|watermark| watermark.through).collect();
         let has_payloads = !except.iter().any(|except| except.covers(filter));
         has_payloads.then(|| Self { subjects: Subjects { filter: filter.clone(), except }, watermarks })
     }

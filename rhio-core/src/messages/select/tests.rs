@@ -30,13 +30,13 @@ fn only_wanted_records_go_out_and_missing_ones_are_marked() {
     let operation = operation(&all);
     let selection = Selection::new(filter("a.>"), vec![], &filter(">"));
     let replaced = SourceRecord { position: Position { time: 999, ..all[3].position }, ..all[3].clone() };
-    let there = [all[0].clone(), all[1].clone(), record(3, "a.stray"), replaced];
-    let selected = selection.select(&operation, &there);
+    let stored = [all[0].clone(), all[1].clone(), record(3, "a.stray"), replaced];
+    let selected = selection.select(&operation, &stored);
     assert_eq!(selected, [Selected::Record(0), Selected::Outside, Selected::Outside, Selected::Gone]);
 }
 
 #[test]
-fn what_the_source_no_longer_holds_is_marked() {
+fn records_missing_from_the_source_are_gone() {
     let all = [record(1, "a.x"), record(2, "a.y")];
     let operation = operation(&all);
     let selection = Selection::new(filter("a.>"), vec![], &filter("a.>"));
@@ -44,7 +44,7 @@ fn what_the_source_no_longer_holds_is_marked() {
 }
 
 #[test]
-fn what_the_source_dropped_is_told_from_what_is_not_wanted() {
+fn dropped_records_are_distinguished_from_unwanted_ones() {
     let all = [record(1, "a.x"), record(2, "b.x"), record(4, "b.y"), record(6, "a.z")];
     let operation = operation(&all);
     let selection = Selection::new(filter("a.>"), vec![], &filter(">"));
@@ -53,23 +53,23 @@ fn what_the_source_dropped_is_told_from_what_is_not_wanted() {
     let dropped = Selected::Dropped;
     assert_eq!(selected, [dropped, dropped, Selected::Outside, Selected::Record(0)]);
     assert!(selected[0].slot(&all).is_err_and(|absent| matches!(absent, crate::wire::Absent::Gone)));
-    // Whoever hands it on to others who want no more need not look for it.
+    // The omission lists dropped records too, so subscribers of a replica need not search for them.
     let omission = selection.omission(&operation, &selected).unwrap();
     assert!(omission.has(0) && omission.has(2) && !omission.has(3));
 }
 
 #[test]
-fn what_came_through_an_earlier_log_is_left_out() {
+fn records_below_a_watermark_are_left_out() {
     let all = [record(1, "a.x"), record(2, "a.y"), record(3, "a.z")];
     let operation = operation(&all);
-    let floors = vec![Floor { filter: filter("a.x"), through: Position { seq: SourceSeq(2), time: 20 } }];
-    let selection = Selection::new(filter("a.>"), floors, &filter(">"));
-    assert!(!selection.is_below_floors(all[0].position), "the floor says nothing of a.y");
+    let watermarks = vec![Floor { filter: filter("a.x"), through: Position { seq: SourceSeq(2), time: 20 } }];
+    let selection = Selection::new(filter("a.>"), watermarks, &filter(">"));
+    assert!(!selection.is_below_floors(all[0].position), "the watermark does not cover a.y");
     assert_eq!(selection.select(&operation, &all), [Selected::LeftOut, Selected::Record(1), Selected::Record(2)]);
 }
 
 #[test]
-fn a_holder_proves_what_it_leaves_out_and_says_what_it_does_not_have() {
+fn replica_proves_unwanted_records_and_marks_missing_ones() {
     let all = [record(1, "a.x"), record(2, "a.y"), record(3, "a.x")];
     let operation = operation(&all);
     let whole = filter("a.>");
@@ -78,26 +78,26 @@ fn a_holder_proves_what_it_leaves_out_and_says_what_it_does_not_have() {
     assert_eq!(selected, [Selected::Record(0), Selected::Proven(1), Selected::Gone]);
     let Err(crate::wire::Absent::Proven(subject, proof)) = selected[1].slot(&all) else { panic!("no proof") };
     assert_eq!((subject, proof.digest(subject)), (&b"a.y"[..], all[1].record.digest()));
-    let floor = Floor { filter: whole.clone(), through: all[2].position };
-    let known = Selection::new(filter("a.x"), vec![floor], &whole);
+    let watermark = Floor { filter: whole.clone(), through: all[2].position };
+    let known = Selection::new(filter("a.x"), vec![watermark], &whole);
     assert_eq!(known.select_held(&operation, &[], None), [Selected::LeftOut; 3]);
 }
 
 #[test]
-fn a_holder_hands_on_what_the_author_left_out_for_it() {
+fn replica_forwards_the_authors_omission() {
     let all = [record(1, "a.x"), record(2, "b.x"), record(3, "a.x"), record(4, "a.y")];
     let operation = operation(&all);
     let narrow = |text| Selection::new(filter(text), vec![], &filter(">"));
     let selected = narrow("a.*").select(&operation, &all);
     let omission = narrow("a.*").omission(&operation, &selected).unwrap();
     assert!(omission.concerns(operation.hash(), &filter("a.*")) && omission.has(1) && !omission.has(0));
-    // The holder has lost the third one.
+    // The replica has lost the third record.
     let held = [all[0].clone(), all[3].clone()];
     let (gone, outside) = (Selected::Gone, Selected::Outside);
     let serve = |text| narrow(text).select_held(&operation, &held, Some(&omission));
     assert_eq!(serve("a.*"), [Selected::Record(0), outside, gone, Selected::Record(1)]);
     assert_eq!(serve("a.x"), [Selected::Record(0), outside, gone, Selected::Proven(1)]);
-    assert_eq!(serve(">"), [Selected::Record(0), gone, gone, Selected::Record(1)], "somebody else may have more");
+    assert_eq!(serve(">"), [Selected::Record(0), gone, gone, Selected::Record(1)], "another replica may have more");
     let all_wanted = [Selected::Record(0); 4];
     assert_eq!(narrow("a.*").omission(&operation, &all_wanted), None);
 }

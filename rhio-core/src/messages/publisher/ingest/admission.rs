@@ -7,7 +7,7 @@ use crate::log::record::{CanonicalRecord, Position, RecordError};
 use crate::messages::headers::{Lifetimes, Stamp};
 use crate::messages::signed::{Inadmissible, Signatures};
 
-/// What a message is, once the stream has been asked what the message alone does not show.
+/// A message's classification, including any evidence that had to be read from the stream.
 #[derive(Debug)]
 pub enum Content {
     /// An application's message.

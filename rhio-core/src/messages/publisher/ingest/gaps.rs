@@ -69,7 +69,7 @@ mod tests {
     use crate::id::SourceSeq;
 
     #[test]
-    fn numbers_that_a_purge_has_left_out_were_no_messages() {
+    fn sequences_skipped_by_a_purge_are_not_losses() {
         const SECOND: u64 = 1_000_000_000;
         let at = |seq, seconds| Position { seq: SourceSeq(seq), time: seconds * SECOND };
         let mut gaps = GapCounter::new(true, false, 1, 1, 0);

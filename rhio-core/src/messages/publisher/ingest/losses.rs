@@ -119,9 +119,9 @@ impl PossibleLosses {
     ) -> (u64, u64) {
         let (has_begun, from) = (is_idle || self.unseen.has_gaps(), self.unseen.seen().next);
         let missing = self.unseen.look(Held { first: bounds.first, last: bounds.last, holes: bounds.holes }, is_idle);
-        let most = max_messages_in(now.saturating_sub(std::mem::replace(&mut self.polled_at, now)));
+        let max_missing = max_messages_in(now.saturating_sub(std::mem::replace(&mut self.polled_at, now)));
         let is_uncertain = (bounds.may_lose || bounds.needs_interest && self.is_first) && !is_counted;
-        let count = if is_uncertain && !self.is_consuming && missing <= most { missing } else { 0 };
+        let count = if is_uncertain && !self.is_consuming && missing <= max_missing { missing } else { 0 };
         self.is_consuming |= bounds.is_queue && has_begun;
         self.unreported = self.unreported.saturating_add(count);
         let checkpoint = self.checkpoint(history);

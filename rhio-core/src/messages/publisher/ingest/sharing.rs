@@ -17,7 +17,7 @@ const MAX_WASTE: usize = 16 << 20;
 /// What a delivery costs beside its content, in bytes.
 const DELIVERY_COST: usize = 256;
 
-/// Detects a shared consumer whose filter brings more messages that no publication wants than others.
+/// Detects a shared consumer that delivers more unwanted than wanted bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waste(usize);
 
@@ -34,8 +34,8 @@ impl Waste {
     }
 }
 
-/// How long deliveries are collected after a round that handed `messages` to so many `publications`. Each publication signs
-/// an operation per round.
+/// How long to collect deliveries after a round with this many `messages` and `publications`. Each publication signs
+/// one operation per round.
 pub fn linger(messages: usize, publications: usize) -> Duration {
     let times = |unit: Duration, count: usize| unit.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
     let for_publications = times(LINGER_PER_PUBLICATION, publications.saturating_sub(1));

@@ -1,4 +1,4 @@
-//! Which of its logs an author writes to: the newest, if it may be continued, else one that it begins.
+//! Selects the log that an author writes to: the newest if it can be continued safely, otherwise a new one.
 
 use super::Tail;
 use super::recover::{Continuity, Evidence, RolloverReason, TailRecord, recover};
@@ -10,13 +10,13 @@ use crate::log::session::Mismatch;
 use crate::log::start::next_epoch;
 use crate::wire::state::LogState;
 
-/// Closed logs that are kept for readers that come late.
+/// Maximum closed logs retained for late subscribers.
 pub const MAX_CLOSED: usize = 32;
 
-/// An own log that holds anything.
+/// A non-empty log of this node.
 #[derive(Clone, Debug)]
 pub struct KnownLog {
-    /// What it is about.
+    /// The log's descriptor.
     pub descriptor: LogDescriptor,
     /// Where it ends.
     pub tail: Tail,
@@ -24,9 +24,9 @@ pub struct KnownLog {
     pub state_seq: u64,
 }
 
-/// An author's own logs in its state stream, and those who read them.
+/// Access to an author's logs in its state stream, and to their subscribers.
 pub trait OwnLogs {
-    /// Why it does not answer.
+    /// A failed request.
     type Error;
 
     /// The descriptors of all of this node's logs, oldest epoch first.
@@ -35,74 +35,73 @@ pub trait OwnLogs {
     /// Where a log ends, and the sequence number of its last commit; `None` when it is empty.
     fn end(&self, log: &LogDescriptor) -> impl Future<Output = Result<Option<(Tail, u64)>, Self::Error>>;
 
-    /// The position behind which a log was begun or continued, if that was with the very run of the NATS server that
-    /// answers now.
+    /// The position stored by [`note`](Self::note); `None` if there is none from the current run of the NATS server.
     fn noted(&self, log: LogId) -> impl Future<Output = Result<Option<Position>, Self::Error>>;
 
-    /// Notes that a log was begun or continued behind a position, with the server that answers now.
+    /// Records that a log was started or continued after a position, in the current run of the NATS server.
     fn note(&self, log: LogId, after: Position) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Stores what a new log is about.
+    /// Stores a new log's descriptor.
     fn describe(&self, log: &LogDescriptor) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Drops a log and everything that is noted about it.
+    /// Deletes a log and its metadata.
     fn forget(&self, log: &LogDescriptor) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Has every reader give back what the state stream forgot of a log, and appends that: see
-    /// [`take_back`](super::take_back). Returns whether all of them have answered.
+    /// [Reclaims](super::take_back) lost operations from every subscriber and appends them. Returns whether all
+    /// responded.
     fn take_back(&self, log: &mut KnownLog) -> impl Future<Output = Result<bool, Self::Error>>;
 }
 
-/// What is to be written.
+/// The parameters of [`find_log`].
 #[derive(Clone, Debug)]
 pub struct WantedLog {
     /// The author.
     pub author: PublicKey,
-    /// What the log is to be about.
+    /// The source stream and filter.
     pub about: Source,
-    /// What a reader has said that makes the end of the newest log doubtful.
+    /// A mismatch between a subscriber's copy and the newest log, which puts its tail in doubt.
     pub doubt: Option<Mismatch>,
     /// Milliseconds since the Unix epoch.
     pub now: u64,
-    /// Closed logs that are kept: [`MAX_CLOSED`]. With 0 no log is continued: a new one takes the place of all.
+    /// Maximum closed logs to retain, normally [`MAX_CLOSED`]. With 0, a new log replaces all existing ones.
     pub max_closed: usize,
 }
 
-/// How a log came to be the one that is written to.
+/// How the writable log was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// It is continued.
+    /// The newest log is continued.
     Continued,
-    /// It was begun before, and never used.
+    /// An empty log from an earlier rollover is reused.
     Spare,
-    /// It is new.
+    /// A new log was started.
     Begun(RolloverReason),
 }
 
 /// A log to write to.
 #[derive(Clone, Debug)]
 pub struct Writable {
-    /// What it is about.
+    /// The log's descriptor.
     pub descriptor: LogDescriptor,
     /// Where it ends.
     pub tail: Tail,
-    /// Where the consumer starts.
+    /// The consumer starts after this position.
     pub after: Position,
     /// Sequence number of its last commit in the state stream; 0 for none.
     pub state_seq: u64,
     /// The logs before it.
     pub closed: Vec<LogState>,
-    /// How it came to be this one.
+    /// How the log was chosen.
     pub origin: Origin,
 }
 
-/// An author's logs about one thing.
+/// An author's logs for one publication.
 struct Logs {
-    /// Those that hold anything, oldest first.
+    /// The non-empty logs, oldest first.
     known: Vec<KnownLog>,
-    /// One that was begun with the server that still runs, and never used; and where.
+    /// An empty log from the server's current run, with its start position.
     spare: Option<(LogDescriptor, Position)>,
-    /// The latest epoch of any.
+    /// The highest epoch, including empty logs.
     epoch: Option<u64>,
 }
 
@@ -121,15 +120,15 @@ impl KnownLog {
     }
 }
 
-/// Whether a log is about this life of its stream.
-fn is_of(descriptor: &LogDescriptor, about: &Source) -> bool {
+/// Whether a log belongs to this incarnation of its stream.
+fn is_same_incarnation(descriptor: &LogDescriptor, about: &Source) -> bool {
     descriptor.source().is_some_and(|source| source.created == about.created)
 }
 
-/// Finds the log to continue, or begins one.
+/// Finds the log to continue, or starts one.
 ///
 /// # Errors
-/// When a stream does not answer, or another process writes to the log.
+/// When a stream request fails, or another process writes to the log.
 pub async fn find_log<L, S>(own: &L, source: &S, wanted: &WantedLog) -> Result<Writable, L::Error>
 where
     L: OwnLogs,
@@ -139,7 +138,7 @@ where
     let mut logs = known_logs(own, wanted).await?;
     let plan = match wanted.max_closed {
         0 => Continuity::Begin { after: Position::default(), reason: RolloverReason::Outgrown },
-        _ => recover(gather(own, source, wanted, &mut logs).await?),
+        _ => recover(gather_evidence(own, source, wanted, &mut logs).await?),
     };
     match (plan, logs.known.pop()) {
         (Continuity::Continue(tail), Some(last)) => {
@@ -150,13 +149,13 @@ where
         }
         (plan, last) => {
             logs.known.extend(last);
-            begin(own, wanted, logs, plan).await
+            roll_over(own, wanted, logs, plan).await
         }
     }
 }
 
-/// This author's logs about what is wanted. Those that were begun and never used are dropped, but for the newest if it
-/// is good for use: begun with the server that still runs, about this life of the stream, and followed by none in use.
+/// Loads the publication's logs and deletes the empty ones. The newest empty log is kept as a spare if it is from the
+/// server's current run and the current stream incarnation, and no non-empty log follows it.
 async fn known_logs<L: OwnLogs>(own: &L, wanted: &WantedLog) -> Result<Logs, L::Error> {
     let mut logs = Logs { known: Vec::new(), spare: None, epoch: None };
     let ours = |about: &Source| about.stream == wanted.about.stream && about.filter == wanted.about.filter;
@@ -169,7 +168,7 @@ async fn known_logs<L: OwnLogs>(own: &L, wanted: &WantedLog) -> Result<Logs, L::
             logs.known.push(KnownLog { descriptor, tail, state_seq });
             continue;
         }
-        let usable = own.noted(descriptor.id()).await?.filter(|_| is_of(&descriptor, &wanted.about));
+        let usable = own.noted(descriptor.id()).await?.filter(|_| is_same_incarnation(&descriptor, &wanted.about));
         let unused = match usable {
             Some(after) => logs.spare.replace((descriptor, after)).map(|(before, _)| before),
             None => Some(descriptor),
@@ -187,19 +186,19 @@ async fn known_logs<L: OwnLogs>(own: &L, wanted: &WantedLog) -> Result<Logs, L::
     Ok(logs)
 }
 
-/// What is known of the newest log. Its end is moved to where readers say that it is.
-async fn gather<L, S>(own: &L, source: &S, wanted: &WantedLog, logs: &mut Logs) -> Result<Evidence, L::Error>
+/// Collects the evidence for continuing the newest log. Reclaimed operations advance its tail.
+async fn gather_evidence<L, S>(own: &L, source: &S, wanted: &WantedLog, logs: &mut Logs) -> Result<Evidence, L::Error>
 where
     L: OwnLogs,
     S: SourceEnd,
     L::Error: From<S::Error>,
 {
     let mut evidence = Evidence { tail: None, same_server: true, all_answered: true, record: TailRecord::Held };
-    let Some(last) = logs.known.last_mut().filter(|log| is_of(&log.descriptor, &wanted.about)) else {
+    let Some(last) = logs.known.last_mut().filter(|log| is_same_incarnation(&log.descriptor, &wanted.about)) else {
         return Ok(evidence);
     };
     if logs.spare.is_some() {
-        // It was found already that this one can't be continued.
+        // The spare shows that an earlier recovery already closed this log.
         (evidence.same_server, evidence.all_answered) = (false, false);
     } else {
         evidence.same_server = wanted.doubt.is_none() && own.noted(last.descriptor.id()).await?.is_some();
@@ -212,16 +211,21 @@ where
     Ok(evidence)
 }
 
-/// Begins a log, or takes the one that was begun and never used.
-async fn begin<L: OwnLogs>(own: &L, wanted: &WantedLog, logs: Logs, plan: Continuity) -> Result<Writable, L::Error> {
+/// Starts a new log, or reuses the spare.
+async fn roll_over<L: OwnLogs>(
+    own: &L,
+    wanted: &WantedLog,
+    logs: Logs,
+    plan: Continuity,
+) -> Result<Writable, L::Error> {
     let Logs { known, spare, epoch } = logs;
     let (mut after, reason) = match plan {
         Continuity::Begin { after, reason } => (after, reason),
         Continuity::Continue(tail) => (tail.through, RolloverReason::First),
     };
     let full = known.len() >= wanted.max_closed;
-    // Where the other log parts from this one is not known; and what only a log covers that is forgotten for good would
-    // never reach a reader that comes late. Readers leave out what they have.
+    // Sign the whole stream again: the point of divergence is unknown, and records listed only by deleted logs would
+    // never reach a late subscriber. Subscribers skip duplicates.
     if wanted.doubt == Some(Mismatch::Diverged) || full {
         after = Position::default();
     }
@@ -234,13 +238,13 @@ async fn begin<L: OwnLogs>(own: &L, wanted: &WantedLog, logs: Logs, plan: Contin
     }
     let descriptor = LogDescriptor::messages(wanted.author, next_epoch(wanted.now, epoch), wanted.about.clone());
     own.describe(&descriptor).await?;
-    // It leaves out what the logs before it cover. Had they gone with the state stream since they were looked at, a reader
-    // that comes late would never get that. From here on they can only go together with this one.
+    // The new log skips what the earlier logs cover, so check that they still exist. If the state stream was lost since
+    // they were read, a late subscriber would miss their records. Any later loss removes the new log too.
     if after != Position::default() {
-        let there = own.descriptors().await?;
-        if !known.iter().all(|log| there.contains(&log.descriptor)) {
+        let stored = own.descriptors().await?;
+        if !known.iter().all(|log| stored.contains(&log.descriptor)) {
             after = Position::default();
-            closed.retain(|log| there.contains(&log.descriptor));
+            closed.retain(|log| stored.contains(&log.descriptor));
         }
     }
     own.note(descriptor.id(), after).await?;

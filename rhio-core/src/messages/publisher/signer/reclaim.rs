@@ -1,4 +1,4 @@
-//! Takes back what an author signed and its state stream forgot: readers still hold it, and can show it.
+//! Reclaims from subscribers the operations that an author signed and its state stream lost.
 
 use std::time::Duration;
 
@@ -12,80 +12,79 @@ use crate::log::descriptor::LogDescriptor;
 use crate::log::operation::{Head, Operation};
 use crate::wire::pull::{Pull, Want};
 
-/// How long a reader holds still at most once it was asked: until the author has asked everybody. Else an operation that
-/// one has not got yet could reach it from another one behind the author's back. An author that takes longer must not
-/// count on any answer.
+/// Maximum time that a subscriber pauses after a reclaim request, while the author queries the others. Without the
+/// pause, an operation could pass between subscribers unseen by the author. An author that takes longer must not rely
+/// on any response.
 pub const HELD: Duration = Duration::from_secs(60);
 
-/// One reader of the log, reached by whatever way. Whoever implements it keeps a deadline for every answer.
+/// A subscriber of the log, over any transport. Implementations must apply a timeout to every response.
 pub trait RemoteReplica {
-    /// Asks for everything that it holds of a log from a number on. `false` when it can't be asked.
+    /// Requests all operations from `pull.next` on. Returns `false` if the request cannot be sent.
     fn ask(&mut self, pull: Pull) -> impl Future<Output = bool>;
 
-    /// What it says next; `None` when that does not come in time, or is not what belongs here.
+    /// The next response; `None` on a timeout or an unexpected frame.
     fn next(&mut self) -> impl Future<Output = Option<ReplicaResponse>>;
 }
 
-/// What a reader says.
+/// A subscriber's response to a reclaim request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaResponse {
     /// An operation, not verified yet.
     Operation(Bytes),
-    /// That was everything.
+    /// The subscriber has no further operations.
     End,
 }
 
 /// The author's own log in its state stream.
 pub trait OwnLog {
-    /// Why it does not take a commit.
+    /// A failed or rejected append.
     type Error;
 
-    /// Appends a commit behind the last one (compare-and-set).
+    /// Appends a commit, with compare-and-set on the previous one.
     fn append(&mut self, commit: Commit) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
-/// How a reader answered.
+/// The result of a reclaim from one subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReclaimOutcome {
-    /// To the end.
+    /// The response was complete.
     Whole,
-    /// Not, or not to the end.
+    /// The response was missing or incomplete.
     Silent,
-    /// With something that nobody signed: no honest reader does, so there is nothing to wait for.
+    /// An operation failed verification. No honest subscriber sends one, so this subscriber is not waited for.
     Foreign,
-    /// With operations that do not continue the log: what it holds behind them can't be had from it.
+    /// An operation did not continue the log, so the subscriber's later operations cannot be reclaimed.
     Astray,
 }
 
 impl ReclaimOutcome {
-    /// Whether the reader holds nothing of the log that the author lacks now.
+    /// Whether there is nothing left to reclaim from this subscriber.
     pub fn is_settled(self) -> bool {
         matches!(self, Self::Whole | Self::Foreign)
     }
 }
 
-/// Asks one reader for what it holds behind the end of the log, and appends it. `tail` is moved to the new end. Returns
-/// how the reader answered; whatever it gave before it stopped is kept.
+/// Fetches the operations after `tail` from one subscriber, appends them and advances `tail`. Those of an incomplete
+/// response are kept.
 ///
-/// An operation passes with the author's own signature and when it continues the chain from what the state stream still
-/// has: nobody can slip anything in.
+/// Each operation must have the author's signature and continue the stored chain, so a subscriber cannot inject any.
 ///
 /// # Errors
-/// When the state stream does not take a commit; then the log is read anew.
+/// When an append fails. The caller must then reload the log.
 pub async fn take_back<H: RemoteReplica, L: OwnLog>(
     descriptor: &LogDescriptor,
     tail: &mut Tail,
-    holder: &mut H,
+    replica: &mut H,
     log: &mut L,
 ) -> Result<ReclaimOutcome, L::Error> {
     let mut chain = Chain::new(descriptor.author, descriptor.id(), descriptor.kind()).at(tail.head, tail.total);
     let held = chain.head().map(|head| head.hash);
     let pull = Pull { log: chain.log(), next: chain.next(), held, want: Want::Settle };
-    if !holder.ask(pull).await {
+    if !replica.ask(pull).await {
         return Ok(ReclaimOutcome::Silent);
     }
     loop {
-        let raw = match holder.next().await {
+        let raw = match replica.next().await {
             Some(ReplicaResponse::Operation(raw)) => raw,
             Some(ReplicaResponse::End) => return Ok(ReclaimOutcome::Whole),
             None => return Ok(ReclaimOutcome::Silent),
@@ -102,13 +101,13 @@ pub async fn take_back<H: RemoteReplica, L: OwnLog>(
     }
 }
 
-/// Has a reader show an operation that it says to hold. `None` when it does not, or when the author has not signed it for this
-/// log: anybody can say anything.
-pub async fn shown<H: RemoteReplica>(author: PublicKey, log: LogId, seq: OpSeq, holder: &mut H) -> Option<Head> {
-    if !holder.ask(Pull { log, next: seq, held: None, want: Want::Settle }).await {
+/// Asks a subscriber to prove that it has operation `seq`, and returns the head of the operation that it sends. `None`
+/// if it sends none, or one that the author has not signed for this log.
+pub async fn shown<H: RemoteReplica>(author: PublicKey, log: LogId, seq: OpSeq, replica: &mut H) -> Option<Head> {
+    if !replica.ask(Pull { log, next: seq, held: None, want: Want::Settle }).await {
         return None;
     }
-    let Some(ReplicaResponse::Operation(raw)) = holder.next().await else { return None };
+    let Some(ReplicaResponse::Operation(raw)) = replica.next().await else { return None };
     let operation = Operation::verify(raw).ok()?;
     (operation.author() == author && operation.log() == log).then(|| operation.head())
 }

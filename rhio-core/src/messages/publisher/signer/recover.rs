@@ -1,66 +1,66 @@
-//! What a sealer does before it seals: find out where its log really ends, and whether it may be continued.
+//! Decides, before signing starts, whether a log can be continued.
 //!
-//! JetStream's acknowledgement is no fsync, so a power cut can take back the end of the state stream, of the source
-//! stream, or of both. Two dangers follow. Signing a number again that a subscriber holds already would fork the log;
-//! and the source stream gives sequence numbers again that the log covers already, so messages would be passed over.
+//! A JetStream acknowledgement does not imply fsync, so a power cut can truncate the state stream, the source stream,
+//! or both. In the first case, signing a sequence number that a subscriber already has would fork the log. In the
+//! second, the source reuses sequence numbers that the log already covers, and the new messages would be skipped.
 
 use super::Tail;
 use crate::id::SourceSeq;
 use crate::log::record::Position;
 
-/// Whether the source's stream still holds the record that the log covers last.
+/// Whether the source stream still holds the log's last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailRecord {
     /// It does, or the log is empty.
     Held,
-    /// It is no longer there, as happens to old messages; the stream has gone at least that far.
+    /// The record was removed normally; the stream has reached at least its sequence.
     Expired,
-    /// The stream ends before it, or holds another message in its place: the stream forgot. Up to this position it
-    /// still holds what the log covers.
+    /// The stream was truncated: it ends before the record, or has reused its sequence. It matches the log up to this
+    /// position.
     Forgotten(Position),
 }
 
-/// What is known when a sealer starts.
+/// The inputs of [`recover`].
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence {
-    /// Where the log ends: the state stream's word, with what readers gave back added.
+    /// The log's tail in the state stream, including reclaimed operations.
     pub tail: Option<Tail>,
     /// The NATS server is the one that acknowledged the end of the log, and has run ever since.
     pub same_server: bool,
     /// Every node that may hold more of the log than the state stream does has answered.
     pub all_answered: bool,
-    /// What the source's stream says about the last record.
+    /// The state of the log's last record in the source stream.
     pub record: TailRecord,
 }
 
-/// Why a log is closed and another begun.
+/// Why a new log is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RolloverReason {
-    /// There was none yet.
+    /// The stream incarnation has no log yet.
     First,
     /// The source's stream lost messages that the log covers.
     SourceForgot,
-    /// The server was started anew, and some reader that may know better did not answer.
+    /// The server restarted, and a subscriber that may have later operations did not respond.
     ReaderSilent,
-    /// It told of far more records than the source's stream holds.
+    /// The log listed far more records than the source stream retains.
     Outgrown,
 }
 
-/// What to do.
+/// Whether to continue a log or roll over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuity {
-    /// Go on behind this end.
+    /// Continue after this tail.
     Continue(Tail),
-    /// Begin a log of a new epoch with the first message behind this position.
+    /// Start a log with a new epoch.
     Begin {
-        /// The position.
+        /// The new log starts after this source position.
         after: Position,
         /// The reason, for the operator.
         reason: RolloverReason,
     },
 }
 
-/// Decides.
+/// Continues the log only if that can neither fork it nor skip messages.
 pub fn recover(evidence: Evidence) -> Continuity {
     let Some(tail) = evidence.tail else {
         return Continuity::Begin { after: Position::default(), reason: RolloverReason::First };
@@ -71,8 +71,8 @@ pub fn recover(evidence: Evidence) -> Continuity {
     if evidence.same_server || evidence.all_answered {
         return Continuity::Continue(tail);
     }
-    // Some reader may hold operations that this node signed and forgot. In a new log nothing can be signed twice, and
-    // the positions tell readers what they have already.
+    // A subscriber may have operations that this node signed and lost. A new log cannot fork the old one, and
+    // subscribers skip duplicates by source position.
     Continuity::Begin { after: tail.through, reason: RolloverReason::ReaderSilent }
 }
 

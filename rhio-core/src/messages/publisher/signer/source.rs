@@ -1,40 +1,40 @@
-//! Compares the end of a log with what the source's stream holds there.
+//! Compares a log's tail with the source stream.
 
 use super::Tail;
 use super::recover::TailRecord;
 use crate::id::SourceSeq;
 use crate::log::record::Position;
 
-/// The stream whose messages a log covers, as far as its end is asked for. Each answer may be newer than the one before.
+/// Queries about the end of a source stream. The stream may grow between two calls.
 pub trait SourceEnd {
-    /// Why it does not answer.
+    /// A failed request.
     type Error;
 
-    /// The number of the first message that was stored after this time (in nanoseconds since the Unix epoch), whatever
-    /// its subject; `None` when there is none, or when the stream can't be asked by time.
+    /// The sequence of the first message on any subject stored after `time`, in nanoseconds since the Unix epoch.
+    /// `None` if there is none, or the stream does not support lookups by time.
     fn first_after(&self, time: u64) -> impl Future<Output = Result<Option<SourceSeq>, Self::Error>>;
 
-    /// The last number that the stream has given; 0 for none.
+    /// The last sequence that the stream has assigned; 0 for none.
     fn last(&self) -> impl Future<Output = Result<SourceSeq, Self::Error>>;
 
-    /// When the message with this number was stored; `None` when there is none.
+    /// The timestamp of the message at `seq`; `None` if there is no message.
     fn time_of(&self, seq: SourceSeq) -> impl Future<Output = Result<Option<u64>, Self::Error>>;
 }
 
-/// Whether the source's stream still holds what the log covers last.
+/// Checks whether the source stream still holds the log's last record.
 ///
-/// Looking at the last record alone would not do: the stream may have forgotten it and have given its number to another
-/// message that was deleted since, which looks as if the record had expired. Whatever was stored later than the record
-/// must have a greater sequence number; the first such message decides.
+/// Reading that record is not enough. A truncated stream may have reused its sequence for a message that was then
+/// deleted, which looks like expiry. So this also checks that the first message with a later timestamp has a higher
+/// sequence.
 ///
 /// # Errors
-/// When the stream does not answer.
+/// When a stream request fails.
 pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRecord, S::Error> {
     let through = tail.through;
     if tail.head.is_none() {
         return Ok(TailRecord::Held);
     }
-    // In this order: what comes between the two answers is known by the second, and never taken for what the log covers.
+    // Order matters: the second query sees a message stored between the two, so it is not mistaken for a signed one.
     let last = source.last().await?;
     let later = source.first_after(through.time).await?;
     let held = match later {
@@ -44,7 +44,7 @@ pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRec
             _ => SourceSeq(first.0.saturating_sub(1)),
         },
         _ if last < through.seq => match source.time_of(last).await? {
-            // As below.
+            // No lookup by time, as below.
             Some(time) if time > through.time => return Ok(TailRecord::Forgotten(Position::default())),
             _ => last,
         },
@@ -52,7 +52,7 @@ pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRec
             return Ok(match source.time_of(through.seq).await? {
                 Some(time) if time == through.time => TailRecord::Held,
                 None => TailRecord::Expired,
-                // The stream can't be asked by time: from the beginning, then. What is known is left out.
+                // Without a lookup by time, restart from the first message. Subscribers skip duplicates.
                 Some(_) => TailRecord::Forgotten(Position::default()),
             });
         }
@@ -71,12 +71,12 @@ mod tests {
     use crate::id::{OpHash, OpSeq};
     use crate::log::operation::Head;
 
-    /// Numbers and times of the messages; and whether it can be asked by time.
+    /// A fake stream of `(sequence, timestamp)` pairs. `by_time` enables lookups by time.
     struct Stream {
         messages: RefCell<Vec<(u64, u64)>>,
         last: u64,
         by_time: bool,
-        /// Behind each answer comes a message, at this time.
+        /// Appends a message with this timestamp after each query.
         grows: Option<u64>,
     }
 
@@ -107,43 +107,43 @@ mod tests {
         }
     }
 
-    /// Asks about a log that ends with record 5, of time 50.
-    fn ask(messages: &[(u64, u64)], last: u64, by_time: bool) -> TailRecord {
-        ask_of(Stream { messages: messages.to_vec().into(), last, by_time, grows: None })
+    /// Checks a log whose last record has sequence 5 and timestamp 50.
+    fn check(messages: &[(u64, u64)], last: u64, by_time: bool) -> TailRecord {
+        check_stream(Stream { messages: messages.to_vec().into(), last, by_time, grows: None })
     }
 
-    fn ask_of(stream: Stream) -> TailRecord {
+    fn check_stream(stream: Stream) -> TailRecord {
         let head = Some(Head { seq: OpSeq(0), hash: OpHash::from_bytes([0; 32]) });
         let tail = Tail { head, through: Position { seq: SourceSeq(5), time: 50 }, ..Tail::default() };
         match pin!(tail_record(&stream, tail)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(record)) => record,
-            Poll::Pending => panic!("nothing is waited for"),
+            Poll::Pending => panic!("the fakes never return Pending"),
         }
     }
 
-    fn forgotten(seq: u64) -> TailRecord {
+    fn truncated(seq: u64) -> TailRecord {
         TailRecord::Forgotten(Position { seq: SourceSeq(seq), time: 50 })
     }
 
     #[test]
-    fn a_record_that_is_there_is_held_and_one_that_went_has_expired() {
-        assert_eq!(ask(&[(4, 40), (5, 50), (6, 60)], 6, true), TailRecord::Held);
-        assert_eq!(ask(&[(6, 60)], 6, true), TailRecord::Expired);
-        assert_eq!(ask(&[], 5, true), TailRecord::Expired);
+    fn present_record_is_held_and_removed_record_is_expired() {
+        assert_eq!(check(&[(4, 40), (5, 50), (6, 60)], 6, true), TailRecord::Held);
+        assert_eq!(check(&[(6, 60)], 6, true), TailRecord::Expired);
+        assert_eq!(check(&[], 5, true), TailRecord::Expired);
     }
 
     #[test]
-    fn a_stream_that_ends_earlier_or_gave_the_number_again_has_forgotten() {
-        assert_eq!(ask(&[(3, 30)], 3, true), forgotten(3));
-        assert_eq!(ask(&[(4, 40), (5, 51)], 5, true), forgotten(4));
-        assert_eq!(ask(&[(3, 30), (4, 55), (6, 60)], 6, true), forgotten(3), "what got the number is gone");
-        assert_eq!(ask(&[(5, 51)], 5, false), TailRecord::Forgotten(Position::default()));
-        assert_eq!(ask(&[(3, 30), (4, 55)], 4, false), TailRecord::Forgotten(Position::default()));
+    fn shorter_stream_or_reused_sequence_is_truncation() {
+        assert_eq!(check(&[(3, 30)], 3, true), truncated(3));
+        assert_eq!(check(&[(4, 40), (5, 51)], 5, true), truncated(4));
+        assert_eq!(check(&[(3, 30), (4, 55), (6, 60)], 6, true), truncated(3), "the reused sequence was deleted");
+        assert_eq!(check(&[(5, 51)], 5, false), TailRecord::Forgotten(Position::default()));
+        assert_eq!(check(&[(3, 30), (4, 55)], 4, false), TailRecord::Forgotten(Position::default()));
     }
 
     #[test]
-    fn what_is_published_meanwhile_is_not_taken_for_what_was_forgotten() {
+    fn concurrent_publish_does_not_hide_truncation() {
         let messages = vec![(3, 30)].into();
-        assert_eq!(ask_of(Stream { messages, last: 3, by_time: true, grows: Some(60) }), forgotten(3));
+        assert_eq!(check_stream(Stream { messages, last: 3, by_time: true, grows: Some(60) }), truncated(3));
     }
 }

@@ -5,7 +5,7 @@ use crate::log::descriptor::{Kind, Source};
 use crate::log::record::CanonicalRecord;
 use crate::subject::Filter;
 
-fn sealer() -> Signer {
+fn signer() -> Signer {
     let key = SigningKey::from_bytes(&[1; 32]);
     let source = Source { stream: "s".to_owned(), created: 1, filter: Filter::parse(">").unwrap() };
     let descriptor = LogDescriptor::messages(key.verifying_key().into(), 1, source);
@@ -18,17 +18,17 @@ fn record(seq: u64, len: usize) -> SourceRecord {
 }
 
 #[test]
-fn one_waiting_message_is_sealed_at_once_and_the_rest_waits_for_the_acknowledgement() {
-    let mut sealer = sealer();
-    assert!(sealer.seal(0).is_none());
-    sealer.deliver(record(1, 5));
-    assert_eq!(sealer.seal(0).unwrap().records().len(), 1);
-    sealer.deliver(record(2, 5));
-    sealer.deliver(record(4, 5));
-    assert!(sealer.seal(0).is_none(), "the first operation is not durable yet");
-    let first = sealer.appended().unwrap();
-    let second = sealer.seal(0).unwrap().clone();
-    let mut chain = Chain::new(first.operation.author(), sealer.log(), Kind::Messages);
+fn first_message_is_signed_at_once_and_later_ones_wait_for_the_ack() {
+    let mut signer = signer();
+    assert!(signer.seal(0).is_none());
+    signer.deliver(record(1, 5));
+    assert_eq!(signer.seal(0).unwrap().records().len(), 1);
+    signer.deliver(record(2, 5));
+    signer.deliver(record(4, 5));
+    assert!(signer.seal(0).is_none(), "the first operation is not durable yet");
+    let first = signer.appended().unwrap();
+    let second = signer.seal(0).unwrap().clone();
+    let mut chain = Chain::new(first.operation.author(), signer.log(), Kind::Messages);
     chain.accept(&first.operation).unwrap();
     chain.accept(&second).unwrap();
     assert_eq!(second.records().len(), 2);
@@ -37,23 +37,23 @@ fn one_waiting_message_is_sealed_at_once_and_the_rest_waits_for_the_acknowledgem
 }
 
 #[test]
-fn what_is_delivered_again_is_sealed_once() {
-    let mut sealer = sealer();
+fn redeliveries_are_signed_once() {
+    let mut signer = signer();
     for seq in [1, 2, 1, 2, 3, 3] {
-        sealer.deliver(record(seq, 1));
+        signer.deliver(record(seq, 1));
     }
-    let operation = sealer.seal(0).unwrap();
+    let operation = signer.seal(0).unwrap();
     let seqs: Vec<u64> = operation.records().iter().map(|e| e.position.seq.0).collect();
     assert_eq!(seqs, [1, 2, 3]);
 }
 
 #[test]
 fn batches_are_bounded_in_records_and_in_bytes() {
-    let mut many = sealer();
+    let mut many = signer();
     (1..=MAX_RECORDS as u64 + 1).for_each(|seq| many.deliver(record(seq, 1)));
     assert_eq!(many.seal(0).unwrap().records().len(), MAX_RECORDS);
 
-    let mut large = sealer();
+    let mut large = signer();
     large.deliver(record(1, TARGET_BATCH_LEN * 2));
     large.deliver(record(2, TARGET_BATCH_LEN - 100));
     large.deliver(record(3, 200));

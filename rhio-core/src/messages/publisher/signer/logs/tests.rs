@@ -11,16 +11,16 @@ use crate::id::{OpHash, OpSeq, SourceSeq};
 use crate::log::operation::Head;
 use crate::subject::Filter;
 
-/// A state stream, and readers that all answer or do not.
+/// A fake state stream, whose subscribers either all respond or all time out.
 #[derive(Default)]
 struct Node {
     logs: RefCell<Vec<LogDescriptor>>,
     ends: BTreeMap<u64, Tail>,
     noted: RefCell<BTreeMap<LogId, Position>>,
-    answers: bool,
-    /// The state stream is deleted and created again while readers are asked.
-    vanishes: bool,
-    asked: RefCell<Vec<u64>>,
+    responds: bool,
+    /// The state stream is re-created during the reclaim.
+    loses_state: bool,
+    reclaimed: RefCell<Vec<u64>>,
 }
 
 impl OwnLogs for Node {
@@ -54,18 +54,18 @@ impl OwnLogs for Node {
     }
 
     async fn take_back(&self, log: &mut KnownLog) -> Result<bool, Infallible> {
-        self.asked.borrow_mut().push(log.descriptor.epoch);
-        if self.vanishes {
+        self.reclaimed.borrow_mut().push(log.descriptor.epoch);
+        if self.loses_state {
             self.logs.take();
         }
-        Ok(self.answers)
+        Ok(self.responds)
     }
 }
 
-/// A stream that has forgotten nothing, and lost the first messages to their age.
-struct Whole;
+/// A source stream that was not truncated, and whose oldest messages have expired.
+struct IntactSource;
 
-impl SourceEnd for Whole {
+impl SourceEnd for IntactSource {
     type Error = Infallible;
 
     async fn first_after(&self, _time: u64) -> Result<Option<SourceSeq>, Infallible> {
@@ -127,9 +127,9 @@ impl Node {
 
     fn find(&self, doubt: Option<Mismatch>, max_closed: usize) -> Writable {
         let wanted = WantedLog { author: author(), about: about(1), doubt, now: 5, max_closed };
-        match pin!(find_log(self, &Whole, &wanted)).poll(&mut Context::from_waker(Waker::noop())) {
+        match pin!(find_log(self, &IntactSource, &wanted)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(found)) => found,
-            Poll::Pending => panic!("nothing is waited for"),
+            Poll::Pending => panic!("the fakes never return Pending"),
         }
     }
 
@@ -144,42 +144,42 @@ fn closed(found: &Writable) -> Vec<u64> {
 }
 
 #[test]
-fn with_the_server_that_was_noted_the_newest_log_is_continued_unasked() {
+fn newest_log_continues_without_reclaim_in_the_same_server_run() {
     let node = Node::with(&[2, 3]).note_last();
     let found = node.find(None, 32);
     assert_eq!((found.descriptor.epoch, found.state_seq, found.after), (3, 3, at(30)));
     assert_eq!((found.origin, closed(&found)), (Origin::Continued, vec![2]));
-    assert!(node.asked.borrow().is_empty());
+    assert!(node.reclaimed.borrow().is_empty());
 }
 
 #[test]
-fn readers_are_asked_when_the_server_is_another_or_one_of_them_knows_more() {
-    let answering = Node { answers: true, ..Node::with(&[2, 3]) };
-    assert_eq!(answering.find(None, 32).origin, Origin::Continued);
-    assert_eq!(*answering.asked.borrow(), [3]);
-    let doubted = Node { answers: true, ..Node::with(&[3]).note_last() };
-    assert_eq!(doubted.find(Some(Mismatch::Behind), 32).origin, Origin::Continued);
-    assert_eq!(*doubted.asked.borrow(), [3]);
+fn server_restart_or_subscriber_ahead_triggers_reclaim() {
+    let responsive = Node { responds: true, ..Node::with(&[2, 3]) };
+    assert_eq!(responsive.find(None, 32).origin, Origin::Continued);
+    assert_eq!(*responsive.reclaimed.borrow(), [3]);
+    let behind = Node { responds: true, ..Node::with(&[3]).note_last() };
+    assert_eq!(behind.find(Some(Mismatch::Behind), 32).origin, Origin::Continued);
+    assert_eq!(*behind.reclaimed.borrow(), [3]);
     let silent = Node::with(&[2, 9]).find(None, 32);
     assert_eq!((silent.origin, silent.after), (Origin::Begun(RolloverReason::ReaderSilent), at(90)));
-    assert_eq!((silent.descriptor.epoch, closed(&silent)), (10, vec![2, 9]), "later than any, whatever the clock says");
+    assert_eq!((silent.descriptor.epoch, closed(&silent)), (10, vec![2, 9]), "the epoch increases despite the clock");
 }
 
 #[test]
-fn a_log_that_parted_from_its_readers_is_followed_by_one_from_the_beginning() {
-    let node = Node { answers: true, ..Node::with(&[3]).note_last() };
+fn diverged_log_rolls_over_from_the_start_of_the_stream() {
+    let node = Node { responds: true, ..Node::with(&[3]).note_last() };
     let found = node.find(Some(Mismatch::Diverged), 32);
     assert_eq!((found.origin, found.after), (Origin::Begun(RolloverReason::ReaderSilent), Position::default()));
 }
 
 #[test]
-fn a_log_that_was_begun_and_not_used_is_used_if_nothing_has_changed_since() {
+fn spare_log_is_reused_only_while_valid() {
     let node = Node::with(&[2]).empty(3, 1, false).empty(4, 1, true);
     let found = node.find(None, 32);
     assert_eq!((found.descriptor.epoch, found.origin, found.after), (4, Origin::Spare, at(7)));
     assert_eq!((closed(&found), node.epochs()), (vec![2], vec![2, 4]));
-    assert!(node.asked.borrow().is_empty(), "that the log before can't be continued is known");
-    // Another server, another life of the stream, a log in use behind it.
+    assert!(node.reclaimed.borrow().is_empty(), "the previous log is already closed");
+    // A server restart, a new stream incarnation, or a later non-empty log invalidates the spare.
     for node in [Node::with(&[2]).empty(4, 1, false), Node::with(&[2]).empty(4, 9, true)] {
         let found = node.find(None, 32);
         assert_eq!((found.descriptor.epoch, node.epochs()), (5, vec![2, 5]));
@@ -191,7 +191,7 @@ fn a_log_that_was_begun_and_not_used_is_used_if_nothing_has_changed_since() {
 }
 
 #[test]
-fn too_many_closed_logs_are_forgotten_and_everything_is_said_again() {
+fn closed_log_limit_replaces_all_logs() {
     let node = Node::with(&[1, 2, 3]);
     let found = node.find(None, 3);
     assert_eq!((found.after, closed(&found)), (Position::default(), vec![]));
@@ -199,16 +199,16 @@ fn too_many_closed_logs_are_forgotten_and_everything_is_said_again() {
 }
 
 #[test]
-fn a_log_that_has_outgrown_its_stream_makes_way_for_one_that_says_everything_again() {
+fn outgrown_log_is_replaced_from_the_start_of_the_stream() {
     let node = Node::with(&[2, 3]).note_last();
     let found = node.find(None, 0);
     assert_eq!((found.origin, found.after), (Origin::Begun(RolloverReason::Outgrown), Position::default()));
     assert_eq!((closed(&found), node.epochs()), (vec![], vec![found.descriptor.epoch]));
-    assert!(node.asked.borrow().is_empty(), "where the old one ends does not matter");
+    assert!(node.reclaimed.borrow().is_empty(), "a replaced log needs no reclaim");
 }
 
 #[test]
-fn logs_of_an_earlier_life_of_the_stream_are_closed() {
+fn logs_of_an_earlier_incarnation_are_closed() {
     let node = Node { logs: RefCell::new(vec![log(2, 0)]), ..Node::with(&[2]) };
     let found = node.find(None, 32);
     assert_eq!(
@@ -218,8 +218,8 @@ fn logs_of_an_earlier_life_of_the_stream_are_closed() {
 }
 
 #[test]
-fn a_new_log_leaves_nothing_to_logs_that_went_while_it_was_decided_on() {
-    let node = Node { vanishes: true, ..Node::with(&[2, 3]) };
+fn state_loss_during_rollover_restarts_from_the_first_message() {
+    let node = Node { loses_state: true, ..Node::with(&[2, 3]) };
     let found = node.find(None, 32);
     assert_eq!((found.after, closed(&found)), (Position::default(), vec![]));
     assert_eq!(node.noted.borrow()[&found.descriptor.id()], Position::default());
