@@ -1,12 +1,12 @@
-//! The applier: verifies one author's log and decides what is written to the local stream.
+//! Verifies one author's log, and decides what is written to the destination stream.
 //!
-//! The invariant it keeps: **an operation is committed only after the local stream has acknowledged every record of it,
-//! and acknowledged to the provider only after the commit is stored**. So a crash between any two steps leaves records
-//! in the local stream that no commit covers, never the reverse. What is found there behind the last commit is compared
-//! with what the log says must follow ([`FoundRecords`]): a record that is there is not written again, and one that is
-//! there although an earlier one is missing is taken out and written in its turn.
+//! Invariant: **an operation is committed only after the destination has acknowledged all its records, and is
+//! acknowledged to the provider only after the commit is stored**. A crash can therefore leave uncommitted records in
+//! the destination, but never a commit without its records. On resume, the uncommitted records ([`FoundRecords`]) are
+//! compared with the log: those in order are not written again, and those that follow a missing record are deleted and
+//! rewritten in order.
 //!
-//! Any failure of the local NATS drops the applier; the next one starts from the last commit.
+//! After any local NATS failure the applier is dropped, and the next one resumes at the last commit.
 
 use std::collections::VecDeque;
 
@@ -42,62 +42,61 @@ pub use violation::Violation;
 
 use crate::messages::subscriber::found::is_before;
 
-/// Operations that may be under way to the local stream at once.
+/// Maximum operations in flight to the destination.
 pub const MAX_STAGED: usize = 64;
-/// Canonical bytes that may be under way to the local stream before the applier takes no more.
+/// Canonical bytes in flight at which the applier applies backpressure.
 pub const MAX_STAGED_BYTES: usize = 4 * 1024 * 1024;
 
-/// A record on its way to the local stream.
+/// A record to write to the destination.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     /// Its index in the operation.
     pub index: usize,
-    /// Where the author's stream has it.
+    /// Its source position.
     pub position: Position,
-    /// What it says.
+    /// Its subject, headers and payload.
     pub parts: RecordParts,
 }
 
-/// What a received batch asks for, in this order.
+/// The destination changes for one batch: deletes first, then writes.
 #[derive(Debug)]
 pub struct Write {
-    /// Messages of the local stream that are out of place and must be deleted before anything is written. The newest
-    /// comes first: when a crash or a power cut leaves that half done, it must not look as if the oldest had expired, for
-    /// what has expired is not brought again.
+    /// Out-of-order messages to delete before writing, newest first. If a crash or power cut interrupted an
+    /// oldest-first deletion, the deleted messages would appear expired, and would not be fetched again.
     pub delete: Vec<LocalSeq>,
     /// The operation that the records belong to.
     pub operation: Operation,
-    /// What to publish, in this order. May be empty.
+    /// The records to publish, in order. May be empty.
     pub records: Vec<Outgoing>,
-    /// So many of them come behind later ones, which can't be taken out.
+    /// How many records are written out of order, because later ones cannot be deleted.
     pub late: u64,
 }
 
-/// A verified operation whose records are under way.
+/// A verified operation that is not committed yet.
 #[derive(Debug)]
 struct Staged {
     head: Head,
     raw: Bytes,
-    /// What the author has signed to have left out of it; may be empty.
+    /// The author's signed omission; may be empty.
     omission: Bytes,
     through: Position,
     total: Total,
     bytes: usize,
     lost: Lost,
     unclear: Lost,
-    /// Records of the log that do not come, wanted or not.
+    /// Lost records of the log, whether or not they match the filter.
     skipped: u64,
-    /// The last of its records that the local stream holds already.
+    /// The highest destination sequence of its records.
     found: LocalSeq,
     written: bool,
 }
 
-/// What counts as gone of what a holder does not have.
+/// Bounds the records that count as lost when a replica lacks them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conceded {
-    /// What the author says that it has no longer, in a charter.
+    /// The range that the author no longer has, according to its forwarding grant.
     pub trimmed: Trimmed,
-    /// Before this operation that counts: nobody else has it who can be asked.
+    /// `trimmed` applies only before this operation, where no other reachable provider has the data.
     pub before: OpSeq,
 }
 
@@ -109,46 +108,46 @@ pub struct Applier {
     through: Position,
     log_filter: Filter,
     filter: Filter,
-    /// The filter takes everything that the log has.
-    whole: bool,
-    floors: Vec<Floor>,
+    /// The filter covers the log's filter.
+    covers_log: bool,
+    watermarks: Vec<Floor>,
     durable: Cursor,
     found: FoundRecords,
     last_found: Option<Position>,
     staged: VecDeque<Staged>,
     staged_bytes: usize,
     committing: usize,
-    /// What was lost of all that was committed since this applier began.
+    /// Certain losses in the operations that this applier has committed.
     lost: Lost,
-    /// What may have been lost beyond that.
+    /// Further possible losses in those operations.
     unclear: Lost,
     pending: PendingLosses,
     /// The last operation that predates the subscription.
     history: Option<OpSeq>,
-    /// `None`: the author itself is heard, and whatever it does not have is gone.
-    holder: Option<Conceded>,
-    /// What holders have given of operations that none of them has whole.
-    pieces: PartialOperations,
-    /// Behind the last operation of which something was kept, while the holder has something new.
-    ahead: Option<Chain>,
+    /// `None` if the provider is the author, so that any missing record is lost.
+    replica: Option<Conceded>,
+    /// Verified parts of operations that no single replica has in full.
+    partials: PartialOperations,
+    /// The read-ahead position after a partial operation. Set only if the replica contributed new data.
+    read_ahead: Option<Chain>,
 }
 
 impl Applier {
-    /// Starts from the last commit and what the local stream holds behind it.
+    /// Resumes at the checkpoint `durable`. `found` are the destination's records after it.
     pub fn new(
         (author, log, log_filter): (PublicKey, LogId, Filter),
         filter: Filter,
-        floors: Vec<Floor>,
+        watermarks: Vec<Floor>,
         durable: Cursor,
         found: FoundRecords,
     ) -> Self {
         Self {
             chain: Chain::new(author, log, Kind::Messages).at(durable.head, durable.total),
             through: durable.through,
-            whole: filter.covers(&log_filter),
+            covers_log: filter.covers(&log_filter),
             log_filter,
             filter,
-            floors,
+            watermarks,
             durable,
             found,
             last_found: None,
@@ -159,17 +158,17 @@ impl Applier {
             unclear: Lost::default(),
             pending: PendingLosses::default(),
             history: None,
-            holder: None,
-            pieces: PartialOperations::default(),
-            ahead: None,
+            replica: None,
+            partials: PartialOperations::default(),
+            read_ahead: None,
         }
     }
 
-    /// The same, fed by a holder. Its word ends no wait: what it does not have may be elsewhere, and what it leaves out
-    /// it has to prove.
+    /// Treats the provider as a replica. Its missing records may be available elsewhere, and it must prove every
+    /// omission.
     #[must_use]
     pub fn fed_by_holder(self, conceded: Conceded) -> Self {
-        Self { holder: Some(conceded), ..self }
+        Self { replica: Some(conceded), ..self }
     }
 
     /// The uncommitted losses up to a record, for a session that skips the log up to there.
@@ -192,13 +191,13 @@ impl Applier {
         Self { history, ..self }
     }
 
-    /// What to ask a provider for now.
+    /// The pull request for the next operation.
     pub fn pull(&self) -> Pull {
         Pull {
             log: self.chain.log(),
             next: self.chain.next(),
             held: self.chain.head().map(|head| head.hash),
-            want: Want::Messages { filter: self.filter.clone(), floors: self.floors.clone() },
+            want: Want::Messages { filter: self.filter.clone(), floors: self.watermarks.clone() },
         }
     }
 
@@ -207,60 +206,62 @@ impl Applier {
         self.durable
     }
 
-    /// What was lost of all that was committed since this applier began.
+    /// Certain losses in the operations that this applier has committed.
     pub fn lost(&self) -> Lost {
         self.lost
     }
 
-    /// How much may have been lost beyond that, at most: nobody knows whether it was wanted, or was there at all.
+    /// Upper bound on further losses: messages that may not have matched the filter, or may never have existed.
     pub fn unclear(&self) -> Lost {
         self.unclear
     }
 
-    /// Whether another batch may be taken.
+    /// Whether the applier can accept another batch.
     pub fn has_room(&self) -> bool {
         self.staged.len() < MAX_STAGED && self.staged_bytes < MAX_STAGED_BYTES
     }
 
-    /// Canonical bytes of the records that are under way.
+    /// Canonical bytes of the uncommitted records.
     pub fn held(&self) -> usize {
         self.staged_bytes
     }
 
-    /// Whether so little is under way that it holds up nothing when its commit comes a moment later.
+    /// Whether so little is in flight that briefly delaying the commit causes no backpressure.
     pub fn is_light(&self) -> bool {
         self.staged.len() < MAX_STAGED / 2 && self.staged_bytes < MAX_STAGED_BYTES / 64
     }
 
-    /// Whether nothing is under way.
+    /// Whether every accepted operation is committed.
     pub fn is_idle(&self) -> bool {
         self.staged.is_empty()
     }
 
-    /// The provider no longer has the operations before `first`, because its stream no longer has their records.
+    /// Records that the provider has pruned the operations before `first`, whose records have left its stream.
     ///
     /// # Errors
-    /// When that would go back, or when a holder says it and somebody else may have them.
+    /// When `first` precedes the next operation, or the provider is a replica and another may have the operations.
     pub fn pruned(&mut self, first: OpSeq) -> Result<(), Violation> {
         let expected = self.chain.next();
-        if first > expected && self.holder.is_some_and(|conceded| first > conceded.before) {
+        if first > expected && self.replica.is_some_and(|conceded| first > conceded.before) {
             return Err(Violation::Lacking { from: expected, until: first });
         }
         self.chain.skip_to(first).map_err(|_| Violation::Pruned { expected, got: first })
     }
 
-    /// Verifies a batch and says what to write. When all of it is acknowledged, [`Applier::written`] is told.
+    /// Verifies a batch and returns the destination changes. Call [`Applier::written`] once all are acknowledged.
     ///
     /// # Errors
-    /// When the batch can't be accepted; nothing of it is applied then. Of what a holder lacks, the rest is kept.
+    /// When the batch is invalid or incomplete. Nothing is applied, but a replica's partial batch is buffered.
     pub fn receive(&mut self, batch: Batch) -> Result<Write, Violation> {
         let mut write = self.accept(batch)?;
         self.place(&mut write);
         Ok(write)
     }
 
-    /// The first half of that: gives every record that is wanted. What is not to be written all the same is taken out before
-    /// [`Applier::place`], the other half, which takes whatever lacks in the local stream for a hole.
+    /// The first half of [`Applier::receive`]: verifies a batch and returns every wanted record.
+    ///
+    /// Remove deliberately skipped records before [`Applier::place`], which treats any record that the destination
+    /// lacks as a gap.
     ///
     /// # Errors
     /// See [`Applier::receive`].
@@ -270,21 +271,22 @@ impl Applier {
         }
         let operation = Operation::verify(batch.operation)?;
         self.check_order(&operation)?;
-        let omission = self.omitted(&operation, batch.omission.as_ref());
-        let is_partial = self.holder.is_some() && batch.slots.contains(&Slot::Gone);
+        let omission = self.verified_omission(&operation, batch.omission.as_ref());
+        let is_partial = self.replica.is_some() && batch.slots.contains(&Slot::Gone);
         let part = is_partial.then(|| batch.slots.clone());
         let (wanted, bytes, gone) = match (self.check_slots(&operation, batch.slots, omission.as_ref()), part) {
             (Err(lacking @ Violation::Lacking { .. }), Some(part)) => {
-                self.keep(&operation, part, omission);
+                self.buffer(&operation, part, omission);
                 return Err(lacking);
             }
             (checked, _) => checked?,
         };
-        self.pieces.forget(operation.seq());
+        self.partials.remove_through(operation.seq());
 
         let (missing, unclear) = self.count_losses(&operation, gone);
-        // Under a narrower filter nobody can say whose it was.
-        let (lost, unclear) = if self.whole { (missing, unclear) } else { (Lost::default(), missing.plus(unclear)) };
+        // Under a narrower filter, a lost record's subject is unknown, so the loss is only possible.
+        let (lost, unclear) =
+            if self.covers_log { (missing, unclear) } else { (Lost::default(), missing.plus(unclear)) };
         let is_history = Some(operation.seq()) <= self.history;
         let unclear = if is_history { Lost { unsealed: 0, unfetched: 0, ..unclear } } else { unclear };
         self.chain.advance(&operation);
@@ -293,8 +295,8 @@ impl Applier {
         self.staged.push_back(Staged {
             head: operation.head(),
             raw: operation.raw().clone(),
-            // Whoever gets it from here looks whether it is the author's.
-            omission: batch.omission.filter(|_| !self.whole).unwrap_or_default(),
+            // Stored unverified: subscribers of this replica check the signature.
+            omission: batch.omission.filter(|_| !self.covers_log).unwrap_or_default(),
             through: operation.through(),
             total: operation.after(),
             bytes,
@@ -310,11 +312,11 @@ impl Applier {
     /// The certain and the possible losses since the previous operation. `gone` are this one's records that the source lacks.
     fn count_losses(&mut self, operation: &Operation, gone: Vec<SourceSeq>) -> (Lost, Lost) {
         let first = operation.first();
-        // What the author says of pruned operations, and of what it could not seal, can't be checked.
-        let pruned = if self.had(first) { 0 } else { operation.before().since(self.chain.total()).items };
-        let said = self.losses(operation);
-        let certain = Lost { unsealed: said.gone, unfetched: pruned, unreplicable: said.unreplicable };
-        self.pending.record(first.seq, certain, Lost { unsealed: said.unclear, ..Lost::default() });
+        // The author's counts of pruned and unsigned messages cannot be verified.
+        let pruned = if self.is_replicated(first) { 0 } else { operation.before().since(self.chain.total()).items };
+        let reported = self.losses(operation);
+        let certain = Lost { unsealed: reported.gone, unfetched: pruned, unreplicable: reported.unreplicable };
+        self.pending.record(first.seq, certain, Lost { unsealed: reported.unclear, ..Lost::default() });
         for seq in gone {
             self.pending.record(seq, Lost { unfetched: 1, ..Lost::default() }, Lost::default());
         }
@@ -329,7 +331,7 @@ impl Applier {
             return Err(OperationError::Backwards(operation.seq()).into());
         }
         let (from, until) = (self.chain.next(), operation.seq());
-        if let Some(Conceded { trimmed, .. }) = self.holder
+        if let Some(Conceded { trimmed, .. }) = self.replica
             && until > from
             && until > trimmed.first
             && operation.first().seq > trimmed.from
@@ -339,22 +341,25 @@ impl Applier {
         Ok(())
     }
 
-    /// Whether a record that a holder does not have is gone for good.
+    /// Whether a record that the replica lacks is permanently lost.
     fn is_gone(&self, operation: OpSeq, position: Position) -> bool {
-        self.holder.is_some_and(|Conceded { trimmed, before }| operation < before && trimmed.lacks(position.seq))
+        self.replica.is_some_and(|Conceded { trimmed, before }| operation < before && trimmed.lacks(position.seq))
     }
 
     /// Whether a record may be left out without a proof of its subject.
-    fn may_lack(&self, position: Position) -> bool {
-        let mut below =
-            self.floors.iter().filter(|floor| position.seq <= floor.through.seq && position.time <= floor.through.time);
-        match self.holder {
-            None => !self.whole || below.next().is_some(),
-            Some(_) => below.any(|floor| floor.filter.covers(&self.filter) || floor.filter.covers(&self.log_filter)),
+    fn may_omit(&self, position: Position) -> bool {
+        let mut below = self
+            .watermarks
+            .iter()
+            .filter(|watermark| position.seq <= watermark.through.seq && position.time <= watermark.through.time);
+        match self.replica {
+            None => !self.covers_log || below.next().is_some(),
+            Some(_) => below
+                .any(|watermark| watermark.filter.covers(&self.filter) || watermark.filter.covers(&self.log_filter)),
         }
     }
 
-    /// Returns what is wanted of the batch, how many bytes that takes, and which records are gone.
+    /// Verifies the slots. Returns the wanted records, their size in bytes, and the sequences of lost records.
     fn check_slots(
         &self,
         operation: &Operation,
@@ -366,7 +371,7 @@ impl Applier {
         if slots.len() != entries.len() {
             return Err(Violation::Slots { seq, expected: entries.len(), got: slots.len() });
         }
-        let known = self.pieces.of(operation);
+        let known = self.partials.of(operation);
         let is_omitted = |index| {
             omission.is_some_and(|omission| omission.said().has(index)) || known.is_some_and(|known| known.omits(index))
         };
@@ -383,14 +388,14 @@ impl Applier {
                 (slot, _) => slot,
             };
             match slot {
-                Slot::Gone if self.holder.is_none() => gone.push(position.seq),
-                // It counts as it would if the author itself were heard, whatever a holder calls it.
-                Slot::Gone | Slot::LeftOut if is_dropped(index) && !self.may_lack(position) => gone.push(position.seq),
+                Slot::Gone if self.replica.is_none() => gone.push(position.seq),
+                // Count a dropped record as if the author had served it, however the replica marks the slot.
+                Slot::Gone | Slot::LeftOut if is_dropped(index) && !self.may_omit(position) => gone.push(position.seq),
                 Slot::Gone if is_omitted(index) => {}
                 Slot::Gone if self.is_gone(seq, position) => gone.push(position.seq),
-                Slot::Gone => lacking |= !self.may_lack(position),
+                Slot::Gone => lacking |= !self.may_omit(position),
                 Slot::LeftOut => {
-                    if !self.may_lack(position) && !is_omitted(index) {
+                    if !self.may_omit(position) && !is_omitted(index) {
                         return Err(Violation::Withheld { seq, index });
                     }
                 }
@@ -398,7 +403,7 @@ impl Applier {
                     if proof.digest(&subject) != entry.digest {
                         return Err(Violation::Digest { seq, index });
                     }
-                    if self.filter.matches(&subject) && !self.floors.iter().any(|f| f.holds(position, &subject)) {
+                    if self.filter.matches(&subject) && !self.watermarks.iter().any(|f| f.holds(position, &subject)) {
                         return Err(Violation::Withheld { seq, index });
                     }
                 }
@@ -409,8 +414,8 @@ impl Applier {
                     if !self.filter.matches(record.subject()) {
                         return Err(Violation::Unasked { seq, index });
                     }
-                    if !self.floors.iter().any(|f| f.holds(position, record.subject())) {
-                        // Counted, not taken from the manifest, where the author may have written any number.
+                    if !self.watermarks.iter().any(|f| f.holds(position, record.subject())) {
+                        // Measure the size, because the manifest's byte count is untrusted.
                         bytes += record.as_bytes().len();
                         wanted.push(Outgoing { index, position, parts });
                     }
@@ -420,47 +425,48 @@ impl Applier {
         if lacking { Err(Violation::Lacking { from: seq, until: seq.next() }) } else { Ok((wanted, bytes, gone)) }
     }
 
-    /// Whether everything that is wanted came before, up to this place.
-    fn had(&self, place: Position) -> bool {
-        let is_below = |through: Position| place.seq <= through.seq && place.time <= through.time;
-        self.floors.iter().any(|floor| is_below(floor.through) && floor.filter.covers(&self.filter))
+    /// Whether one watermark covers every wanted subject up to `position`.
+    fn is_replicated(&self, position: Position) -> bool {
+        let is_below = |through: Position| position.seq <= through.seq && position.time <= through.time;
+        self.watermarks.iter().any(|watermark| is_below(watermark.through) && watermark.filter.covers(&self.filter))
     }
 
-    /// What an operation says was lost, as far as that concerns this subscription: what came through an earlier log is not lost.
+    /// The losses that an operation reports, excluding records that an earlier log has delivered.
     fn losses(&self, operation: &Operation) -> Losses {
-        let said = operation.body().manifest().map(Manifest::losses).unwrap_or_default();
-        if said == Losses::default() {
+        let reported = operation.body().manifest().map(Manifest::losses).unwrap_or_default();
+        if reported == Losses::default() {
             return Losses::default();
         }
-        let floors = self.floors.iter().filter(|floor| floor.filter.covers(&self.filter));
+        let watermarks = self.watermarks.iter().filter(|watermark| watermark.filter.covers(&self.filter));
         // A watermark by time alone says nothing about the sequences of later messages.
-        let floors =
-            floors.filter(|floor| floor.through.seq.0 < u64::MAX || operation.through().time <= floor.through.time);
-        let had = floors.map(|floor| floor.through.seq.0).max().unwrap_or_default();
-        let below = had.max(self.through.seq.0);
+        let watermarks = watermarks.filter(|watermark| {
+            watermark.through.seq.0 < u64::MAX || operation.through().time <= watermark.through.time
+        });
+        let replicated = watermarks.map(|watermark| watermark.through.seq.0).max().unwrap_or_default();
+        let below = replicated.max(self.through.seq.0);
         let records = operation.records().iter().filter(|entry| entry.position.seq.0 > below).count() as u64;
-        // No more than there are numbers that no record has.
-        let room = operation.through().seq.0.saturating_sub(below).saturating_sub(records);
-        let gone = said.gone.min(room);
-        let unreplicable = said.unreplicable.min(room - gone);
-        // The author may have found out late that earlier ones are in doubt.
-        let unclear = said.unclear.min(operation.through().seq.0.saturating_sub(had));
+        // Certain losses cannot exceed the sequences that no record uses.
+        let unused = operation.through().seq.0.saturating_sub(below).saturating_sub(records);
+        let gone = reported.gone.min(unused);
+        let unreplicable = reported.unreplicable.min(unused - gone);
+        // Possible losses may be detected late, and so precede the previous operation.
+        let unclear = reported.unclear.min(operation.through().seq.0.saturating_sub(replicated));
         Losses { gone, unreplicable, unclear }
     }
 
-    /// Whether the local stream has a later record already that no commit covers: then this one was left out, or is missing.
+    /// Whether the destination has a later uncommitted record, so that this one was skipped or is missing.
     pub fn is_passed(&self, position: Position) -> bool {
         self.found.has_later(position)
     }
 
-    /// Strikes what the local stream holds already from the records of the batch that was accepted last, and says what must be
-    /// deleted.
+    /// The second half of [`Applier::receive`]: removes the records that the destination already has from the last
+    /// accepted batch, and lists the out-of-order messages to delete.
     pub fn place(&mut self, write: &mut Write) {
         self.place_among(write, |_| false);
     }
 
-    /// The same where some records may be lacking before later ones, because what their subject has [decides](Last::judge)
-    /// whether they are written.
+    /// Like [`Applier::place`], but a missing record is no gap if `may_lack` holds, because
+    /// [last-write-wins](Last::judge) may have skipped it.
     pub fn place_among(&mut self, write: &mut Write, may_lack: impl Fn(&Outgoing) -> bool) {
         let mut last = LocalSeq(0);
         for outgoing in std::mem::take(&mut write.records) {
@@ -469,7 +475,7 @@ impl Applier {
                 continue;
             }
             let front = |found: &FoundRecords| found.records.front().map(|found| (found.position(wanted), found.local));
-            // Behind us, and not matched: written before, and gone at the source since; or an app's copy.
+            // Unmatched earlier records have since left the source, or were republished by an application.
             last = last.max(self.skip_found(wanted, |_, source| is_before(source, wanted)));
             match front(&self.found) {
                 Some((source, local)) if source == wanted => {
@@ -477,12 +483,12 @@ impl Applier {
                     (self.last_found, last) = (Some(source), last.max(local));
                 }
                 Some(_) => match self.found.take(wanted) {
-                    // Behind an app's copy of another one, or late.
+                    // Stored late, or after a message that an application republished.
                     Some(local) => last = last.max(local),
                     None if self.found.has_replaced(&outgoing) => {}
                     None if may_lack(&outgoing) => write.records.push(outgoing),
                     None => {
-                        // Later records are there, and this one is not. They must not stay before it.
+                        // A gap: the later records must not stay ahead of this one.
                         match self.found.fixed {
                             true => write.late += 1,
                             false => write.delete.extend(self.found.drain_ours(wanted).into_iter().rev()),
@@ -495,7 +501,8 @@ impl Applier {
         }
         // The commit must also cover the stored messages that a watermark has skipped, or their loss would go unnoticed.
         let through = write.operation.through();
-        last = last.max(self.skip_found(through, |this, source| !is_before(through, source) && this.had(source)));
+        last = last
+            .max(self.skip_found(through, |this, source| !is_before(through, source) && this.is_replicated(source)));
         if let Some(staged) = self.staged.back_mut() {
             staged.found = last;
         }
@@ -516,8 +523,8 @@ impl Applier {
         last
     }
 
-    /// Every record of the oldest operation that is not written yet is acknowledged; `last` is the sequence number that
-    /// the local stream gave the last one (`None` when there was nothing to write).
+    /// Records that the destination has acknowledged the oldest unwritten operation. `last` is the destination sequence
+    /// of its last record; `None` if there was nothing to write.
     pub fn written(&mut self, last: Option<LocalSeq>) {
         if let Some(staged) = self.staged.iter_mut().find(|staged| !staged.written) {
             staged.written = true;
@@ -525,8 +532,8 @@ impl Applier {
         }
     }
 
-    /// The next commit, when something is written and no commit is under way. The state stream must take it only behind
-    /// the last one, and answers with [`Applier::committed`].
+    /// The next commit; `None` if nothing is written or a commit is in flight. Append it to the state stream with
+    /// compare-and-set, then call [`Applier::committed`].
     pub fn commit(&mut self) -> Option<Commit> {
         if self.committing > 0 {
             return None;

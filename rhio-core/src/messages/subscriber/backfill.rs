@@ -1,7 +1,7 @@
 //! Which missing messages a resync appends to a destination stream. It must not undo the stream's retention, or evict newer
 //! messages with older ones. Times are nanoseconds since the Unix epoch.
 
-/// What a message takes in a stream besides its subject, headers and payload.
+/// Storage overhead per message in bytes, besides its subject, headers and payload.
 const OVERHEAD: u64 = 256;
 
 /// A limit of a stream, and how much of it is used.

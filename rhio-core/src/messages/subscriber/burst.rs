@@ -1,16 +1,14 @@
-//! Writes records to a stream that may drop one and take the next.
+//! Writes records in order to a stream that may drop one and store the next.
 //!
-//! A stream with replicas has no leader for a moment whenever that changes. What is sent then is dropped, and what is sent
-//! a moment later is stored. So records go out in bursts: **what is under way is one burst, sent at once, and nothing
-//! follows before it is known what became of every record of it.** A burst arrives much faster than a leader is elected,
-//! so the part of it that is stored is its beginning, and no consumer ever sees a record before one that is still to come.
-//! Should the way to the server stand still in the middle of a burst for as long as an election takes, no more than the
-//! rest of that burst can be out of place; that is noticed ([`OutOfOrder`]), and mended at the next start.
+//! A clustered stream drops messages during a leader election, and stores those sent just after it. Records are
+//! therefore sent in bursts: **only one burst is in flight, and the next waits until the outcome of every record is
+//! known.** A burst arrives much faster than an election completes, so its stored part is a prefix, and consumers see
+//! no reordering. If the connection stalls mid-burst for a whole election, only the rest of that burst can be out of
+//! order. This is detected ([`OutOfOrder`]) and repaired on resume.
 //!
-//! Why no conditions are put into the messages instead:
-//! [0018](../../../docs/decisions/0018-bursts-for-replicated-streams.md).
+//! `docs/decisions/0018-bursts-for-replicated-streams.md` explains why conditional writes are not used instead.
 
-#![expect(clippy::indexing_slicing, reason = "no more is stored than was sent")]
+#![expect(clippy::indexing_slicing, reason = "the stored count never exceeds the burst length")]
 
 use thiserror::Error;
 
@@ -18,26 +16,26 @@ use super::applier::Outgoing;
 use crate::id::LocalSeq;
 use crate::log::record::Position;
 
-/// Most records of a burst.
+/// Maximum records per burst.
 pub const MAX_RECORDS: usize = 128;
-/// Most bytes of a burst. One record may have more, alone.
+/// Maximum bytes per burst. A larger record is sent alone.
 pub const MAX_BYTES: usize = 64 * 1024;
 
-/// What became of a record.
+/// The server's reply to one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It is stored, under this number.
+    /// Stored at this sequence.
     Stored(LocalSeq),
-    /// Nobody was there to take it.
+    /// Not stored, because the stream had no responder.
     Dropped,
 }
 
-/// Where a stream ends, behind everything that was sent to it.
+/// A stream's last sequences, after everything that was sent to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamEnd {
-    /// The last number that it gave, also to what it has not stored yet.
+    /// The last assigned sequence, including messages that are not stored yet.
     pub given: LocalSeq,
-    /// The last number of what is stored.
+    /// The last stored sequence.
     pub stored: LocalSeq,
 }
 
@@ -46,12 +44,12 @@ pub struct StreamEnd {
 #[error("messages stored out of order: the destination stream dropped a message but stored a later one")]
 pub struct OutOfOrder;
 
-/// How much a burst may be.
+/// The size limits of a burst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BurstLimit {
-    /// Records; one is always sent.
+    /// Maximum records. At least one is always sent.
     pub records: usize,
-    /// Bytes.
+    /// Maximum bytes.
     pub bytes: usize,
 }
 
@@ -61,27 +59,27 @@ impl Default for BurstLimit {
     }
 }
 
-/// A stream that is written to, and the way there. Whoever implements it gives up, with an error, what takes too long.
+/// A destination stream and its connection. Implementations must fail with a timeout instead of waiting indefinitely.
 pub trait Target {
-    /// Why it can't go on.
+    /// A failure that aborts the write.
     type Error: From<OutOfOrder>;
 
-    /// How much may be sent at once now.
+    /// The limits for the next burst.
     fn room(&mut self) -> impl Future<Output = Result<BurstLimit, Self::Error>>;
 
     /// Sends a burst.
     fn send(&mut self, burst: &[Outgoing]) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// The next answer about the last burst: the record's index, and what became of it. `None` when none has come for a
-    /// while, as when a leader went with what it had taken.
+    /// The next reply to the last burst, with the record's index. `None` if none arrives in time, as when the leader
+    /// fails before acknowledging.
     fn answer(&mut self) -> impl Future<Output = Result<Option<(usize, WriteOutcome)>, Self::Error>>;
 
-    /// Asks the stream where it ends, on the way that the last burst took, so that the answer covers all of it. `None`
-    /// when nobody leads the stream.
+    /// Queries the stream's end over the same path as the last burst, so that the result covers all of it. `None` if
+    /// the stream has no leader.
     fn end(&mut self) -> impl Future<Output = Result<Option<StreamEnd>, Self::Error>>;
 
-    /// Which of these records the stream has stored, in its order, under numbers above `after` and up to `end`, also when they
-    /// had to make room for newer ones of their subject. There may be others before them.
+    /// Which of `records` were stored after `after` and up to `end`, in destination order, including those since
+    /// evicted by a per-subject limit. Other records may precede them.
     fn held(
         &mut self,
         records: &[Outgoing],
@@ -89,24 +87,25 @@ pub trait Target {
         end: LocalSeq,
     ) -> impl Future<Output = Result<Vec<(Position, LocalSeq)>, Self::Error>>;
 
-    /// Waits a moment.
+    /// Waits briefly before a retry.
     fn rest(&mut self) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
-/// Writes records in their order. `last` is a number that the stream gave before any of them. Returns the number of the
-/// last record, or `last` when there is none.
+/// Writes `records` in order. `last` is a destination sequence that precedes them all. Returns the last record's
+/// sequence, or `last` if there are no records.
 ///
 /// # Errors
-/// When a record is refused, or the stream can't be asked. A beginning of the records is stored then.
+/// When a record is rejected or a stream request fails, which leaves a prefix of the records stored; or on
+/// [`OutOfOrder`].
 pub async fn write<T: Target>(target: &mut T, records: &[Outgoing], mut last: LocalSeq) -> Result<LocalSeq, T::Error> {
     let mut rest = records;
     while !rest.is_empty() {
-        let (burst, behind) = rest.split_at(count(rest, target.room().await?));
+        let (burst, remaining) = rest.split_at(burst_len(rest, target.room().await?));
         target.send(burst).await?;
         let stored;
         (stored, last) = outcome(target, burst, last).await?;
         if stored == burst.len() {
-            rest = behind;
+            rest = remaining;
         } else {
             rest = &rest[stored..];
             target.rest().await?;
@@ -116,51 +115,51 @@ pub async fn write<T: Target>(target: &mut T, records: &[Outgoing], mut last: Lo
 }
 
 /// How many of the next records make a burst: at least one.
-fn count(records: &[Outgoing], room: BurstLimit) -> usize {
+fn burst_len(records: &[Outgoing], limit: BurstLimit) -> usize {
     let mut bytes = 0;
-    let fits = records.iter().take(room.records).take_while(|record| {
+    let fits = records.iter().take(limit.records).take_while(|record| {
         let parts = &record.parts;
         bytes += parts.subject.len() + parts.headers.len() + parts.payload.len();
-        bytes <= room.bytes
+        bytes <= limit.bytes
     });
     fits.count().max(1)
 }
 
-/// How many records of a burst are stored, from its first one on, and the last number.
+/// The length of the burst's stored prefix, and its last destination sequence.
 async fn outcome<T: Target>(
     target: &mut T,
     burst: &[Outgoing],
     before: LocalSeq,
 ) -> Result<(usize, LocalSeq), T::Error> {
-    let mut fates = vec![None; burst.len()];
+    let mut replies = vec![None; burst.len()];
     let mut missing = burst.len();
     while missing > 0 {
-        let Some((index, fate)) = target.answer().await? else { break };
-        if let Some(place @ None) = fates.get_mut(index) {
-            *place = Some(fate);
+        let Some((index, reply)) = target.answer().await? else { break };
+        if let Some(place @ None) = replies.get_mut(index) {
+            *place = Some(reply);
             missing -= 1;
         }
     }
     let (mut stored, mut last) = (0, before);
-    while let Some(Some(WriteOutcome::Stored(seq))) = fates.get(stored) {
+    while let Some(Some(WriteOutcome::Stored(seq))) = replies.get(stored) {
         (stored, last) = (stored + 1, *seq);
     }
     if missing > 0 {
-        (stored, last) = look(target, burst, (stored, last)).await?;
+        (stored, last) = outcome_from_stream(target, burst, (stored, last)).await?;
     }
     // A queue only reveals how many records it has stored. The replies show whether those are the first ones.
-    let (prefix, rest) = fates.split_at(stored);
+    let (prefix, rest) = replies.split_at(stored);
     if prefix.contains(&Some(WriteOutcome::Dropped))
-        || rest.iter().any(|fate| matches!(fate, Some(WriteOutcome::Stored(_))))
+        || rest.iter().any(|reply| matches!(reply, Some(WriteOutcome::Stored(_))))
     {
         return Err(OutOfOrder.into());
     }
     Ok((stored, last))
 }
 
-/// The same for a burst of which not every record was answered for: a leader that goes may have stored what it says
-/// nothing of any more.
-async fn look<T: Target>(
+/// Completes [`outcome`] from the stream when replies are missing: a failed leader may have stored records without
+/// acknowledging them.
+async fn outcome_from_stream<T: Target>(
     target: &mut T,
     burst: &[Outgoing],
     (stored, last): (usize, LocalSeq),
@@ -169,7 +168,8 @@ async fn look<T: Target>(
     loop {
         match target.end().await? {
             Some(end) if end.given <= last => return Ok((stored, last)),
-            // What is given and not stored is on its way, or was lost with its leader. Then fewer are given.
+            // An assigned but unstored sequence is in flight, or was lost with the leader, in which case `given` goes
+            // back.
             Some(end) if end.stored >= end.given => {
                 let held = target.held(rest, last, end.given).await?;
                 let in_order =

@@ -1,4 +1,4 @@
-//! What a local stream holds that no commit covers.
+//! Uncommitted records found in a destination stream.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
@@ -8,19 +8,19 @@ use crate::id::{LocalSeq, SourceSeq};
 use crate::log::record::Position;
 use crate::messages::headers;
 
-/// The records of one life of the author's stream that the local stream holds behind the last commit, in the local
-/// stream's order, whatever log they were written under.
+/// The destination's records after the last commit, in destination order. They come from one source stream incarnation,
+/// through any of its logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundRecords {
     pub(super) records: VecDeque<FoundRecord>,
-    /// The last of those that were too many to remember: every record up to here is there, in order.
+    /// The last record evicted at [`Self::MAX`]. All records up to it are stored in order.
     pub(super) through: Option<FoundRecord>,
-    /// What is there can't be taken out.
+    /// Stored records must not be deleted.
     pub(super) fixed: bool,
-    /// Nothing of that comes before this in the author's stream.
-    least: Option<Position>,
-    /// By subject, where the local stream has as many of its messages as it keeps: the oldest of them. Or the last one
-    /// that has removed those before it.
+    /// The earliest source position among the records, if they are `fixed`.
+    earliest: Option<Position>,
+    /// By subject hash, the position before which records were removed: the oldest record of a subject at its limit, or
+    /// the last rollup.
     oldest: BTreeMap<u64, Position>,
     /// Object chunks before this were all stored, so those that are missing were purged.
     chunks_stored: Option<Position>,
@@ -32,7 +32,7 @@ pub(super) struct FoundRecord {
     seq: SourceSeq,
     time: Option<u64>,
     pub(super) local: LocalSeq,
-    /// The hash of its subject: there may be many, and long ones.
+    /// A hash of the subject, to bound memory.
     subject: u64,
 }
 
@@ -43,17 +43,17 @@ impl FoundRecord {
 }
 
 impl FoundRecords {
-    /// Most records that are remembered. There are never more in flight; after a state stream was lost there may be, and
-    /// then all but the last ones are certain to be in order.
+    /// Maximum tracked records, which is more than can be in flight. It is exceeded only after the loss of a state
+    /// stream, and then the older records are known to be in order.
     pub const MAX: usize = 1 << 20;
 
-    /// Notes the next record that the local stream holds. The time is part of its name: after a power cut the author's
-    /// stream gives the same sequence numbers to other messages, and taking one for the other would lose it.
+    /// Adds the destination's next record. The timestamp is part of its identity: the source reuses sequences after a
+    /// power cut, and mistaking a new message for a stored one would lose it.
     pub fn push_at(&mut self, subject: &[u8], source: Position, local: LocalSeq) {
-        self.note(FoundRecord { seq: source.seq, time: Some(source.time), local, subject: hash(subject) });
+        self.push_record(FoundRecord { seq: source.seq, time: Some(source.time), local, subject: hash(subject) });
     }
 
-    /// [`FoundRecords::push_at`] for a record that is stored with this header block, which tells what it has removed.
+    /// Like [`FoundRecords::push_at`]. The stored header block shows which earlier records this one removed.
     #[doc(hidden)]
     pub fn push_stored(&mut self, subject: &[u8], block: &[u8], source: Position, local: LocalSeq) {
         self.push_at(subject, source, local);
@@ -68,12 +68,12 @@ impl FoundRecords {
         }
     }
 
-    /// Notes a record of which only the sequence number is known: see [`FoundRecords::push_at`] for what that may cost.
+    /// Adds a record without a timestamp. See [`FoundRecords::push_at`] for the risk.
     pub fn push(&mut self, source: SourceSeq, local: LocalSeq) {
-        self.note(FoundRecord { seq: source, time: None, local, subject: 0 });
+        self.push_record(FoundRecord { seq: source, time: None, local, subject: 0 });
     }
 
-    fn note(&mut self, record: FoundRecord) {
+    fn push_record(&mut self, record: FoundRecord) {
         if self.records.len() == Self::MAX
             && let Some(oldest) = self.records.pop_front()
         {
@@ -82,24 +82,23 @@ impl FoundRecords {
         self.records.push_back(record);
     }
 
-    /// The same where nothing may be deleted: what is out of place stays, and what should have come before it comes
-    /// behind it.
+    /// Forbids deletes: out-of-order records stay, and missing ones are appended after them.
     #[must_use]
     pub fn fixed(self) -> Self {
-        let places = self.records.iter().map(|found| found.position(Position::default()));
-        let least = places.min_by_key(|position| (position.time, position.seq));
-        Self { fixed: true, least, ..self }
+        let positions = self.records.iter().map(|found| found.position(Position::default()));
+        let earliest = positions.min_by_key(|position| (position.time, position.seq));
+        Self { fixed: true, earliest, ..self }
     }
 
-    /// The same where the local stream keeps no more than `most` messages of each subject. What is older than as many of its
-    /// subject that are there was there as well, and had to make room: written again, it would stand behind newer ones.
+    /// Accounts for the destination's per-subject limit. A record with `max_per_subject` newer ones on its subject
+    /// counts as stored and evicted; rewriting it would put it after them.
     #[must_use]
-    pub fn keeping(mut self, most: usize) -> Self {
+    pub fn keeping(mut self, max_per_subject: usize) -> Self {
         let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
         for found in self.records.iter().rev() {
             let count = counts.entry(found.subject).or_default();
             *count += 1;
-            if *count == most {
+            if *count == max_per_subject {
                 let position = found.position(Position::default());
                 let oldest = self.oldest.entry(found.subject).or_insert(position);
                 if is_before(*oldest, position) {
@@ -114,48 +113,49 @@ impl FoundRecords {
         self.records.iter().any(|found| is_before(position, found.position(position)))
     }
 
-    /// Whether a record had to make room for newer ones of its subject, or was removed by a later record.
+    /// Whether a record was evicted by the per-subject limit, or removed by a later record.
     pub(super) fn has_replaced(&self, record: &Outgoing) -> bool {
         let oldest = self.oldest.get(&hash(&record.parts.subject));
         let purged = self.chunks_stored.as_ref().filter(|_| is_of_object(&record.parts.subject, b"C"));
         oldest.into_iter().chain(purged).any(|limit| is_before(record.position, *limit))
     }
 
-    /// Which of these records are there, in the local stream's order, and where; and others that belong behind the first of
-    /// them. One that had to make room is where the next one is.
+    /// The stored records from the first of `records` on, in destination order, including any that are not in
+    /// `records`. An evicted record gets the destination sequence of its successor.
     pub fn among(&self, records: &[Outgoing]) -> Vec<(Position, LocalSeq)> {
         let Some(first) = records.first() else { return Vec::new() };
-        let mut there: Vec<_> = self.since(first.position).collect();
+        let mut stored: Vec<_> = self.since(first.position).collect();
         for record in records.iter().filter(|record| self.has_replaced(record)) {
-            let next = there.iter().enumerate().find(|(_, (position, _))| !is_before(*position, record.position));
+            let next = stored.iter().enumerate().find(|(_, (position, _))| !is_before(*position, record.position));
             if let Some((at, &(position, local))) = next
                 && position != record.position
             {
-                there.insert(at, (record.position, local));
+                stored.insert(at, (record.position, local));
             }
         }
-        there
+        stored
     }
 
-    /// The records from `first` on, in the local stream's order, and where it has them.
+    /// The source position and destination sequence of each record from `first` on, in destination order.
     pub fn since(&self, first: Position) -> impl Iterator<Item = (Position, LocalSeq)> + '_ {
-        let places = self.records.iter().map(move |found| (found.position(first), found.local));
-        places.filter(move |(position, _)| !is_before(*position, first))
+        let positions = self.records.iter().map(move |found| (found.position(first), found.local));
+        positions.filter(move |(position, _)| !is_before(*position, first))
     }
 
-    /// Strikes a record, wherever it is, and says where the local stream has it.
+    /// Removes the record at `wanted`, and returns its destination sequence.
     pub(super) fn take(&mut self, wanted: Position) -> Option<LocalSeq> {
-        // All that came before may have to come behind it.
-        if self.least.is_some_and(|least| is_before(wanted, least)) {
+        // Skip the linear search, which every earlier record of the log might otherwise repeat.
+        if self.earliest.is_some_and(|earliest| is_before(wanted, earliest)) {
             return None;
         }
         let at = self.records.iter().position(|found| found.position(wanted) == wanted)?;
         self.records.remove(at).map(|found| found.local)
     }
 
-    /// Strikes all records, and says where those are that were written for the log, from `wanted` on. These came in the order
-    /// that the author's stream has them in. One that does not was written by an app, which has sent a message again with the
-    /// headers that it got it with, as to a stream of dead letters: it is the app's.
+    /// Removes all records, and returns the destination sequences of those that rhio wrote from `wanted` on.
+    ///
+    /// rhio writes in source order. A record that breaks that order belongs to an application, which republished it
+    /// with rhio's headers, for example as a dead letter.
     pub(super) fn drain_ours(&mut self, wanted: Position) -> Vec<LocalSeq> {
         let (mut ours, mut last) = (Vec::new(), None);
         for found in self.records.drain(..) {
@@ -195,15 +195,15 @@ fn is_of_object(subject: &[u8], kind: &[u8]) -> bool {
     subject.strip_prefix(b"$O.").is_some_and(|rest| rest.split(|byte| *byte == b'.').nth(1) == Some(kind))
 }
 
-/// What a subject is known by.
+/// Hashes a subject for in-memory lookups.
 fn hash(subject: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(subject);
     hasher.finish()
 }
 
-/// Whether the author's stream stored the one before the other. Time decides, because after a power cut smaller sequence
-/// numbers are given again to later messages.
+/// Whether the source stored `one` before `other`. Timestamps take precedence, because sequences are reused after a
+/// power cut.
 pub(super) fn is_before(one: Position, other: Position) -> bool {
     (one.time, one.seq) < (other.time, other.seq)
 }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_rollup_has_removed_is_no_hole() {
+    fn record_removed_by_a_rollup_is_not_a_gap() {
         let rollup = ("s.x", "Nats-Rollup: sub");
         assert!(is_removed(rollup, ("s.x", 4)));
         assert!(!is_removed(rollup, ("s.y", 4)) && !is_removed(rollup, ("s.x", 6)));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_purged_for_a_replaced_object_is_no_hole() {
+    fn purged_parts_of_a_replaced_object_are_not_a_gap() {
         let replacing = ("$O.b.M.x", "Nats-Expected-Last-Subject-Sequence: 3");
         assert!(is_removed(replacing, ("$O.b.C.n", 2)) && is_removed(replacing, ("$O.b.M.x", 3)));
         assert!(!is_removed(replacing, ("$O.b.C.n", 6)) && !is_removed(replacing, ("$O.b.M.y", 3)));

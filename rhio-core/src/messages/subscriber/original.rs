@@ -12,11 +12,11 @@ use crate::messages::headers;
 const SIGNATURE: &str = "X-Rhio-Signature";
 /// How far the destination's clock may be behind the source's.
 const MAX_SKEW: u64 = 60_000_000_000;
-/// A skew up to this is believed when later records have their copies.
+/// Maximum skew that is accepted on the evidence that later records have copies.
 const SMALL_SKEW: u64 = 2_000_000_000;
-/// What is added to an observed skew at most, for the variation in latency.
+/// Maximum margin added to an observed skew, for latency jitter.
 const SKEW_MARGIN: u64 = 100_000_000;
-/// So many copies that predate their records prove a skew without other evidence.
+/// Number of copies that must predate their records to prove a skew without other evidence.
 const SKEW_SAMPLES: u64 = 64;
 
 /// The author of a message that the original delivered, in hex digits.
@@ -74,7 +74,7 @@ pub struct Record<'a> {
     pub follows_all: bool,
 }
 
-/// What is known of the two streams.
+/// Properties of the source and destination streams.
 #[derive(Clone, Copy, Debug)]
 pub struct Streams {
     /// Which records can have a copy.
@@ -89,7 +89,7 @@ pub struct Streams {
     pub keeps_last: bool,
 }
 
-/// What became of the records so far.
+/// Counts of records, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Skipped, because the destination has a copy.
@@ -158,8 +158,8 @@ impl Matcher {
         }
     }
 
-    /// Moves the window on to records from `time` on, if half of it is spent. Returns whether it has to be filled:
-    /// [`add`](Self::add) the next copies while it [has room](Self::has_room), then [`seal`](Self::seal) it.
+    /// Advances the window to records from `time` on, if half of it is spent. Returns whether it needs a refill:
+    /// [`add`](Self::add) copies while it [has capacity](Self::has_room), then [`seal`](Self::seal) it.
     pub fn slide(&mut self, time: u64) -> bool {
         let (Some(median), earliest) = (self.median, time.saturating_sub(self.skew)) else { return true };
         if self.is_complete || self.used < self.capacity / 2 && median >= earliest {
@@ -180,7 +180,7 @@ impl Matcher {
         self.window.push(Stored { fingerprint, time_and_used: time & !1 });
     }
 
-    /// Ends the filling. Room that is left means that no copies follow.
+    /// Ends a refill. Spare capacity means that no copies follow.
     pub fn seal(&mut self) {
         self.is_complete = self.has_room();
         let middle = self.window.len() / 2;
@@ -191,12 +191,12 @@ impl Matcher {
         self.window.sort_unstable();
     }
 
-    /// What became of the records so far.
+    /// The outcomes so far.
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Says for each of the log's next records whether it is skipped.
+    /// Whether to skip each of the log's next records.
     pub fn skips(&mut self, records: &[Record<'_>]) -> Vec<bool> {
         self.learn_skew(records);
         records.iter().map(|record| self.streams.horizon.includes(record.time) && self.skip(record)).collect()

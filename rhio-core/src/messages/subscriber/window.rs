@@ -1,52 +1,51 @@
-//! How many records may wait for the local stream's answer.
+//! Limits the records in flight to the destination.
 //!
-//! A server takes what comes into a queue of its own (`max_buffered_msgs`, `max_buffered_size`), and drops what does not
-//! fit. A short one is found by trying before much is written, but others may fill any. So when something was dropped, no
-//! more than half of what was under way may be from then on, and while nothing is dropped that grows again, slowly: each
-//! time the edge is found, records have to be taken out and written again.
+//! A server drops messages that overflow its ingest queue (`max_buffered_msgs`, `max_buffered_size`). A probe detects a
+//! short queue early, but other publishers can fill a queue of any size. After a drop, the limit is half of what was in
+//! flight. It then grows slowly, because each overrun forces records to be deleted and rewritten.
 
-/// Milliseconds between two steps of growth.
-const STEP: u64 = 5_000;
-/// Each step adds one of so many parts, and at least one record.
-const PARTS: u64 = 16;
-/// Above this there is no limit: no more records are ever under way.
+/// Interval between two increases of the limit.
+const GROWTH_INTERVAL_MS: u64 = 5_000;
+/// Each increase adds the limit divided by this, and at least one record.
+const GROWTH_DIVISOR: u64 = 16;
+/// The limit is lifted at this value, because no more records are ever in flight.
 const UNLIMITED: u64 = 1 << 16;
 
-/// The bound, as far as it is known. Times are in milliseconds of any clock that does not go back.
+/// An adaptive in-flight limit. Times are milliseconds of a monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// The bound, and when it was last changed; `None` while nothing was ever dropped.
+    /// The limit and the time of its last change; `None` while unlimited.
     limit: Option<(u64, u64)>,
 }
 
 impl Window {
-    /// How many records more may be sent at this time, when so many wait for their answers.
-    pub fn room(&mut self, waiting: u64, now: u64) -> u64 {
+    /// How many more records may be sent while `in_flight` are unacknowledged.
+    pub fn room(&mut self, in_flight: u64, now: u64) -> u64 {
         let Some((limit, changed)) = &mut self.limit else { return u64::MAX };
-        let steps = now.saturating_sub(*changed) / STEP;
+        let steps = now.saturating_sub(*changed) / GROWTH_INTERVAL_MS;
         for _ in 0..steps {
-            *limit = limit.saturating_add((*limit / PARTS).max(1));
+            *limit = limit.saturating_add((*limit / GROWTH_DIVISOR).max(1));
             if *limit >= UNLIMITED {
                 self.limit = None;
                 return u64::MAX;
             }
         }
-        *changed = changed.saturating_add(steps.saturating_mul(STEP));
-        limit.saturating_sub(waiting)
+        *changed = changed.saturating_add(steps.saturating_mul(GROWTH_INTERVAL_MS));
+        limit.saturating_sub(in_flight)
     }
 
-    /// The server dropped something of so many records that waited for their answers.
-    pub fn overrun(&mut self, waiting: u64, now: u64) {
+    /// Records that the server dropped some of the `in_flight` records.
+    pub fn overrun(&mut self, in_flight: u64, now: u64) {
         let before = self.limit.map_or(UNLIMITED, |(limit, _)| limit);
-        self.limit = Some(((before.min(waiting) / 2).max(1), now));
+        self.limit = Some(((before.min(in_flight) / 2).max(1), now));
     }
 
-    /// Whether there is a bound.
+    /// Whether a limit applies.
     pub fn is_limited(&self) -> bool {
         self.limit.is_some()
     }
 
-    /// The bound, if there is one.
+    /// The current limit, if any.
     pub fn limit(&self) -> Option<u64> {
         self.limit.map(|(limit, _)| limit)
     }
@@ -57,32 +56,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_drops_there_is_no_bound() {
+    fn window_is_unlimited_without_drops() {
         let mut window = Window::default();
         assert_eq!((window.room(1 << 20, 7), window.is_limited()), (u64::MAX, false));
     }
 
     #[test]
-    fn what_was_dropped_halves_what_may_be_under_way() {
+    fn overrun_halves_the_limit() {
         let mut window = Window::default();
         window.overrun(3_000, 0);
         assert_eq!((window.room(0, 0), window.room(1_400, 0), window.room(9_000, 0)), (1_500, 100, 0));
         window.overrun(1_500, 1);
         assert_eq!(window.limit(), Some(750));
-        // Less was under way than the bound allows.
+        // Fewer records were in flight than the limit allows.
         window.overrun(100, 2);
         assert_eq!(window.limit(), Some(50));
         (0..9).for_each(|now| window.overrun(1, now));
-        assert_eq!(window.room(0, 9), 1, "one at a time always goes");
+        assert_eq!(window.room(0, 9), 1, "the limit is at least one");
     }
 
     #[test]
-    fn it_grows_by_steps_until_there_is_no_bound_any_more() {
+    fn limit_grows_in_steps_until_it_is_lifted() {
         let mut window = Window::default();
         window.overrun(64, 1_000);
         assert_eq!(window.room(0, 5_999), 32);
         assert_eq!(window.room(0, 6_000), 34);
-        assert_eq!(window.room(0, 11_000), 36, "from the step before");
+        assert_eq!(window.room(0, 11_000), 36, "steps accumulate");
         assert_eq!(window.room(0, u64::MAX / 2), u64::MAX);
         assert!(!window.is_limited());
     }

@@ -1,50 +1,50 @@
-//! Where a subscriber stands in a log, and what it did not get.
+//! A subscriber's checkpoint and loss counts.
 
 use crate::id::{LocalSeq, OpSeq};
 use crate::log::operation::Head;
 use crate::log::record::Position;
 use crate::log::total::Total;
 
-/// Where a subscriber stands in a log.
+/// A subscriber's checkpoint in a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The last operation that is applied.
     pub head: Option<Head>,
     /// The last record that it covers.
     pub through: Position,
-    /// What the log held up to there.
+    /// Log totals including `head`.
     pub total: Total,
-    /// Where the log's records end in the local stream; 0 for none.
+    /// Destination sequence of the log's last written record; 0 for none.
     pub local: LocalSeq,
-    /// Records skipped so far because they were lost before they could come here: see [`Lost`].
+    /// Cumulative count of records that were lost before replication: see [`Lost`].
     pub gone: u64,
 }
 
 impl Cursor {
-    /// The first operation that is lacking.
+    /// The first operation that is not applied.
     pub fn next(&self) -> OpSeq {
         self.head.map_or(OpSeq(0), |head| head.seq.next())
     }
 }
 
-/// What did not come, and why.
+/// Counts of lost records, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// The source no longer had it when the author came to seal it, says the author.
+    /// Left the source before they were signed, as reported by the author.
     pub unsealed: u64,
-    /// The author had sealed it, and the source no longer had it when it was to be fetched.
+    /// Were signed, but left the source before they were fetched.
     pub unfetched: u64,
-    /// It can't be replicated, says the author.
+    /// Cannot be replicated, as reported by the author.
     pub unreplicable: u64,
 }
 
 impl Lost {
-    /// How many records that is.
+    /// The total over all causes.
     pub fn items(self) -> u64 {
         self.unsealed.saturating_add(self.unfetched).saturating_add(self.unreplicable)
     }
 
-    /// What was added since `before`.
+    /// The increase since `before`.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Lost {
         }
     }
 
-    /// Both together. Saturates: an author may have signed any number.
+    /// The sum. Saturates, because the counts are untrusted.
     #[must_use]
     pub fn plus(self, more: Self) -> Self {
         Self {

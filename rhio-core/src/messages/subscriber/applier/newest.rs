@@ -1,57 +1,56 @@
-//! Which value of a key stays where several write it.
+//! Last-write-wins conflict resolution for keys with several writers.
 //!
-//! A bucket that is replicated in both directions, or from several authors, has one value of a key in the end, the same
-//! everywhere: the greatest by [`Written`]. Everybody compares the same two things of every value, the time that the stream of
-//! its app gave it and whose that stream is, so the order in which the values arrive does not matter. For that to hold
-//! nobody may come between the look at what a key has and the write: the write names the message that was seen.
+//! A key-value bucket that is replicated in both directions, or from several authors, converges on each key's greatest
+//! value by [`Written`]. Every node compares the source timestamp and then the author, so arrival order does not
+//! matter. The comparison and the write must be atomic, so the write is conditional on the message that was read.
 
 use crate::id::PublicKey;
 use crate::log::record::Position;
 
-/// When and where an app has written a value. Of two values of a key, the greater one is the newer one.
+/// The version of a value. The greater of two versions wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Written {
-    /// When the stream of that app stored it, in nanoseconds since the Unix epoch.
+    /// The source timestamp, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// Whose stream that is.
+    /// The node of the source stream. Breaks ties.
     pub author: PublicKey,
 }
 
-/// What the local stream has last under a subject.
+/// The destination's last message on a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Last {
-    /// Nothing.
+    /// The subject has no message.
     Nothing,
-    /// The end that a server has put to a value for its age.
+    /// A server's marker for an expired value.
     End,
-    /// What came from the author of the record that is to be written, and where its stream had that.
+    /// A value from the incoming record's author, with its source position.
     Own(Position),
-    /// What came from somebody else: an app here, or another author.
+    /// A value from a local application or another author.
     Others(Written),
 }
 
-/// What becomes of a record.
+/// Whether to write an incoming record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastWriteDecision {
-    /// It is newer than what is there.
+    /// The record is newer than the stored value.
     Write,
-    /// It is what is there: it was written before, and nobody was told.
+    /// The record is already stored, by a write that was not acknowledged.
     There,
-    /// What is there is newer, or the record would end a value that it is not about.
+    /// The stored value is newer, or the record is an expiry marker that does not apply to it.
     Passed,
 }
 
 impl Last {
-    /// What becomes of an author's record. `ends_by_age`: a server there has put it to a key whose value was too old. That is
-    /// about the author's value alone, and needless where that has ended by itself.
-    pub fn judge(self, author: PublicKey, position: Position, ends_by_age: bool) -> LastWriteDecision {
+    /// Compares an author's record with the stored value. An expiry marker applies only to that author's value, and is
+    /// redundant if the value has already expired here.
+    pub fn judge(self, author: PublicKey, position: Position, is_expiry_marker: bool) -> LastWriteDecision {
         let is_passed = match self {
             Self::Own(last) if last == position => return LastWriteDecision::There,
-            // After a power cut the author's stream gives smaller numbers to later messages.
+            // After a power cut, the source reuses lower sequences for later messages.
             Self::Own(last) => position.seq < last.seq && position.time < last.time,
-            // An end says nothing of values that somebody else has written.
-            Self::Nothing | Self::End => ends_by_age,
-            Self::Others(last) => ends_by_age || last > Written { time: position.time, author },
+            // A stored expiry marker does not supersede other writers' values.
+            Self::Nothing | Self::End => is_expiry_marker,
+            Self::Others(last) => is_expiry_marker || last > Written { time: position.time, author },
         };
         if is_passed { LastWriteDecision::Passed } else { LastWriteDecision::Write }
     }
@@ -73,16 +72,16 @@ mod tests {
     }
 
     #[test]
-    fn an_authors_own_values_follow_each_other() {
+    fn values_of_one_author_follow_source_order() {
         let judge = |last, record| Last::Own(last).judge(author(1), record, false);
         assert_eq!(judge(at(5, 50), at(6, 60)), LastWriteDecision::Write);
         assert_eq!(judge(at(5, 50), at(5, 50)), LastWriteDecision::There);
         assert_eq!(judge(at(5, 50), at(4, 40)), LastWriteDecision::Passed);
-        assert_eq!(judge(at(5, 50), at(4, 60)), LastWriteDecision::Write, "a number that was given again");
+        assert_eq!(judge(at(5, 50), at(4, 60)), LastWriteDecision::Write, "a reused sequence");
     }
 
     #[test]
-    fn an_end_by_age_ends_the_authors_value_alone() {
+    fn expiry_marker_applies_only_to_its_authors_value() {
         let judge = |last: Last| last.judge(author(1), at(5, 50), true);
         assert_eq!(judge(Last::Own(at(4, 40))), LastWriteDecision::Write);
         let other = Written { time: 1, author: author(2) };
@@ -93,42 +92,42 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes in whatever order, also at the same time: each node has the same value in the end.
+        /// Nodes converge for any arrival order, including equal timestamps.
         #[test]
         fn all_nodes_end_with_the_same_value(
             values in prop::collection::vec((0..3_u8, 0..4_u64), 1..12),
             order in prop::collection::vec(any::<prop::sample::Index>(), 24),
         ) {
-            // Each author's stream gives growing numbers and times.
+            // Sequences and timestamps increase within each author's stream.
             let mut logs = [const { Vec::new() }; 3];
-            for (whose, pause) in &values {
-                let log: &mut Vec<Position> = &mut logs[usize::from(*whose)];
+            for (writer, pause) in &values {
+                let log: &mut Vec<Position> = &mut logs[usize::from(*writer)];
                 let before = log.last().map_or(0, |last| last.time);
                 log.push(at(log.len() as u64 + 1, before + 1 + pause));
             }
-            let newest = (0..3).flat_map(|whose| {
-                logs[usize::from(whose)].iter().map(move |at| Written { time: at.time, author: author(whose + 1) })
+            let newest = (0..3).flat_map(|writer| {
+                logs[usize::from(writer)].iter().map(move |at| Written { time: at.time, author: author(writer + 1) })
             });
             let newest = newest.max().unwrap();
 
-            // A node hears one author after the other, in turns.
-            let (mut next, mut there) = ([0; 3], None::<(u8, Position)>);
+            // Interleave the authors' logs.
+            let (mut next, mut stored) = ([0; 3], None::<(u8, Position)>);
             let turns = order.iter().map(|turn| turn.index(3)).chain((0..3).cycle().take(3 * values.len()));
-            for whose in turns {
-                let Some(record) = logs[whose].get(next[whose]) else { continue };
-                next[whose] += 1;
-                let whose = whose as u8;
-                let last = match there {
+            for writer in turns {
+                let Some(record) = logs[writer].get(next[writer]) else { continue };
+                next[writer] += 1;
+                let writer = writer as u8;
+                let last = match stored {
                     None => Last::Nothing,
-                    Some((of, last)) if of == whose => Last::Own(last),
+                    Some((of, last)) if of == writer => Last::Own(last),
                     Some((of, last)) => Last::Others(Written { time: last.time, author: author(of + 1) }),
                 };
-                if last.judge(author(whose + 1), *record, false) == LastWriteDecision::Write {
-                    there = Some((whose, *record));
+                if last.judge(author(writer + 1), *record, false) == LastWriteDecision::Write {
+                    stored = Some((writer, *record));
                 }
             }
-            let (whose, last) = there.unwrap();
-            prop_assert_eq!(Written { time: last.time, author: author(whose + 1) }, newest);
+            let (writer, last) = stored.unwrap();
+            prop_assert_eq!(Written { time: last.time, author: author(writer + 1) }, newest);
         }
     }
 }

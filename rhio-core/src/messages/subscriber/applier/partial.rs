@@ -1,8 +1,8 @@
-//! What several holders have given of operations that none of them has whole.
+//! Assembles operations that no single replica has in full.
 //!
-//! A holder that subscribed to less than is wanted here, or whose stream lost a record, has only a part of an operation. What
-//! it has is kept, and the next holder's part completes it. So that holders are not changed for each operation, one that
-//! lacks something is heard for a while about what comes behind it as well.
+//! A replica with a narrower filter, or whose stream lost a record, has only part of an operation. That part is
+//! buffered until another replica completes it. To avoid switching providers for each operation, the applier first
+//! reads ahead from the incomplete replica.
 
 use std::collections::BTreeMap;
 
@@ -14,26 +14,26 @@ use crate::log::omission::SignedOmission;
 use crate::log::operation::Operation;
 use crate::wire::batch::{Batch, Slot};
 
-/// Bytes that are kept; what belongs to a single operation may be more.
+/// Maximum buffered bytes. A single operation may exceed this.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
-/// Operations of which something is kept.
+/// Maximum buffered operations.
 const MAX_OPERATIONS: usize = 64;
-/// Omissions that are kept of one operation.
+/// Maximum buffered omissions per operation.
 const MAX_OMISSIONS: usize = 8;
 
-/// What is kept of one operation. Every part of it was verified.
+/// The verified parts of one operation.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct PartialOperation {
     operation: OpHash,
     slots: Vec<Slot>,
     omissions: Vec<SignedOmission>,
     bytes: usize,
 }
 
-impl Piece {
-    /// What is known of a record that somebody does not have.
+impl PartialOperation {
+    /// The buffered record or subject proof at `index`, otherwise [`Slot::Gone`].
     pub(super) fn slot(&self, index: usize) -> Slot {
-        self.slots.get(index).filter(|slot| is_given(slot)).cloned().unwrap_or(Slot::Gone)
+        self.slots.get(index).filter(|slot| is_verified(slot)).cloned().unwrap_or(Slot::Gone)
     }
 
     /// Whether the author has left a record out.
@@ -41,16 +41,16 @@ impl Piece {
         self.omissions.iter().any(|omission| omission.said().has(index))
     }
 
-    /// Whether it has done so because its stream had dropped it.
+    /// Whether the author omitted the record because the source had dropped it.
     pub(super) fn is_dropped(&self, index: usize) -> bool {
         self.omissions.iter().any(|omission| omission.said().is_dropped(index))
     }
 
-    /// Adds another one's part. Returns whether there is anything new in it.
+    /// Merges another replica's part. Returns whether it added anything.
     fn add(&mut self, slots: Vec<Slot>, omission: Option<SignedOmission>, bytes: usize) -> bool {
         let mut is_new = false;
         for (known, slot) in self.slots.iter_mut().zip(slots) {
-            if !is_given(known) && is_given(&slot) {
+            if !is_verified(known) && is_verified(&slot) {
                 *known = slot;
                 is_new = true;
             }
@@ -67,59 +67,64 @@ impl Piece {
     }
 }
 
-fn is_given(slot: &Slot) -> bool {
+fn is_verified(slot: &Slot) -> bool {
     matches!(slot, Slot::Present(..) | Slot::Proven(..))
 }
 
 /// Parts of the operations of one log, for one subscription.
 #[derive(Debug, Default)]
-pub struct PartialOperations(BTreeMap<OpSeq, Piece>);
+pub struct PartialOperations(BTreeMap<OpSeq, PartialOperation>);
 
 impl PartialOperations {
-    /// Whether nothing is kept.
+    /// Whether nothing is buffered.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn has_room(&self) -> bool {
-        self.0.len() < MAX_OPERATIONS && self.0.values().map(|piece| piece.bytes).sum::<usize>() < MAX_BYTES
+    fn has_capacity(&self) -> bool {
+        self.0.len() < MAX_OPERATIONS && self.0.values().map(|partial| partial.bytes).sum::<usize>() < MAX_BYTES
     }
 
-    /// What is kept of an operation.
-    pub(super) fn of(&self, operation: &Operation) -> Option<&Piece> {
-        self.0.get(&operation.seq()).filter(|piece| piece.operation == operation.hash())
+    /// The buffered parts of `operation`.
+    pub(super) fn of(&self, operation: &Operation) -> Option<&PartialOperation> {
+        self.0.get(&operation.seq()).filter(|partial| partial.operation == operation.hash())
     }
 
-    /// Keeps what somebody has of an operation. Returns whether there is anything new in it.
-    fn keep(&mut self, operation: &Operation, slots: Vec<Slot>, omission: Option<SignedOmission>) -> bool {
+    /// Buffers a replica's part of an operation. Returns whether it added anything.
+    fn buffer(&mut self, operation: &Operation, slots: Vec<Slot>, omission: Option<SignedOmission>) -> bool {
         let len = |slot: &Slot| match slot {
             Slot::Present(record, _) => record.as_bytes().len(),
             Slot::Proven(subject, _) => subject.len(),
             Slot::Gone | Slot::LeftOut => 0,
         };
-        // What is kept shares the bytes of the frame that it came in, the operation's among them.
+        // The slots keep their whole frame allocated, including the operation's bytes.
         let bytes = operation.raw().len() + slots.iter().map(len).sum::<usize>();
-        // What comes next is needed first.
-        while !self.has_room()
+        // Evict the latest operations, which are needed last.
+        while !self.has_capacity()
             && let Some(last) = self.0.last_entry().filter(|last| *last.key() > operation.seq())
         {
             last.remove();
         }
-        let known = self.0.entry(operation.seq()).or_insert_with(|| Piece {
+        let known = self.0.entry(operation.seq()).or_insert_with(|| PartialOperation {
             operation: operation.hash(),
             slots: vec![Slot::Gone; slots.len()],
             omissions: Vec::new(),
             bytes: 0,
         });
         if known.operation != operation.hash() {
-            *known = Piece { operation: operation.hash(), slots, omissions: omission.into_iter().collect(), bytes };
+            *known = PartialOperation {
+                operation: operation.hash(),
+                slots,
+                omissions: omission.into_iter().collect(),
+                bytes,
+            };
             return true;
         }
         known.add(slots, omission, bytes)
     }
 
-    /// Drops what is applied.
-    pub(super) fn forget(&mut self, through: OpSeq) {
+    /// Drops the applied operations, up to and including `through`.
+    pub(super) fn remove_through(&mut self, through: OpSeq) {
         while let Some(first) = self.0.first_entry().filter(|first| *first.key() <= through) {
             first.remove();
         }
@@ -127,53 +132,53 @@ impl PartialOperations {
 }
 
 impl Applier {
-    /// Goes on with what others have given before.
+    /// Takes over the partial operations from earlier providers.
     #[must_use]
-    pub fn with_pieces(self, pieces: PartialOperations) -> Self {
-        Self { pieces, ..self }
+    pub fn with_pieces(self, partials: PartialOperations) -> Self {
+        Self { partials, ..self }
     }
 
-    /// What holders have given of operations that could not be applied yet.
+    /// Removes the buffered partial operations, for the next provider's applier.
     pub fn take_pieces(&mut self) -> PartialOperations {
-        std::mem::take(&mut self.pieces)
+        std::mem::take(&mut self.partials)
     }
 
-    /// What the author has signed to have left out for somebody who wants as much as is wanted here. Of itself it is
-    /// believed without.
-    pub(super) fn omitted(&self, operation: &Operation, raw: Option<&Bytes>) -> Option<SignedOmission> {
-        let signed = SignedOmission::read(raw.filter(|_| self.holder.is_some())?.clone()).ok()?;
-        let is_said = signed.by() == operation.author() && signed.said().concerns(operation.hash(), &self.filter);
-        is_said.then_some(signed)
+    /// The omission that a replica forwarded, if the author signed it for this operation and a covering filter. `None`
+    /// when the provider is the author, which needs no proof.
+    pub(super) fn verified_omission(&self, operation: &Operation, raw: Option<&Bytes>) -> Option<SignedOmission> {
+        let signed = SignedOmission::read(raw.filter(|_| self.replica.is_some())?.clone()).ok()?;
+        let is_valid = signed.by() == operation.author() && signed.said().concerns(operation.hash(), &self.filter);
+        is_valid.then_some(signed)
     }
 
-    /// A holder does not have an operation whole: keeps what it has.
-    pub(super) fn keep(&mut self, operation: &Operation, slots: Vec<Slot>, omission: Option<SignedOmission>) {
-        if self.pieces.keep(operation, slots, omission) {
-            let mut ahead = self.chain;
-            ahead.advance(operation);
-            self.ahead = Some(ahead);
+    /// Buffers an incomplete operation, and starts reading ahead if the replica added anything.
+    pub(super) fn buffer(&mut self, operation: &Operation, slots: Vec<Slot>, omission: Option<SignedOmission>) {
+        if self.partials.buffer(operation, slots, omission) {
+            let mut read_ahead = self.chain;
+            read_ahead.advance(operation);
+            self.read_ahead = Some(read_ahead);
         }
     }
 
-    /// Whether it may help to hear what a holder has behind the operation that it does not have whole. Once there is
-    /// nothing new in that, it does not.
+    /// Whether to keep reading ahead after an incomplete operation: the replica added new data, and the buffer has
+    /// capacity.
     pub fn gathers(&self) -> bool {
-        self.ahead.is_some() && self.pieces.has_room()
+        self.read_ahead.is_some() && self.partials.has_capacity()
     }
 
-    /// Keeps what a holder has of the next of those operations.
+    /// Verifies and buffers the next read-ahead batch.
     ///
     /// # Errors
-    /// When the batch can't be accepted.
+    /// When the batch is invalid or out of order, or the applier is not reading ahead.
     pub fn gather(&mut self, batch: Batch) -> Result<(), Violation> {
         let operation = Operation::verify(batch.operation)?;
-        self.ahead.as_mut().ok_or(Violation::Flood)?.accept(&operation)?;
-        let omission = self.omitted(&operation, batch.omission.as_ref());
+        self.read_ahead.as_mut().ok_or(Violation::Flood)?.accept(&operation)?;
+        let omission = self.verified_omission(&operation, batch.omission.as_ref());
         match self.check_slots(&operation, batch.slots.clone(), omission.as_ref()) {
             Ok(_) | Err(Violation::Lacking { .. }) => {}
             Err(violation) => return Err(violation),
         }
-        self.pieces.keep(&operation, batch.slots, omission);
+        self.partials.buffer(&operation, batch.slots, omission);
         Ok(())
     }
 }

@@ -10,8 +10,8 @@ use crate::log::omission::Omission;
 use crate::log::record::CanonicalRecord;
 use crate::wire::close::CloseCode;
 
-mod held;
-mod holders;
+mod dedup;
+mod replicas;
 
 const LOG: LogId = LogId::from_bytes([5; 32]);
 
@@ -36,7 +36,7 @@ fn present(record: &CanonicalRecord) -> Slot {
     Slot::Present(record, parts)
 }
 
-/// An author: signs operations that follow each other.
+/// Signs consecutive operations.
 struct Author {
     key: SigningKey,
     log: LogId,
@@ -49,7 +49,7 @@ impl Author {
         Self { key: key(), log: LOG, head: None, total: Total::default() }
     }
 
-    /// The next operation, about records with these numbers on subject `a.x`.
+    /// The next operation, listing records with these sequences on subject `a.x`.
     fn batch(&mut self, seqs: &[u64]) -> Batch {
         let records: Vec<_> = seqs.iter().map(|seq| (at(*seq), record(*seq, "a.x"))).collect();
         self.batch_of(&records)
@@ -94,7 +94,7 @@ fn locals(write: &Write) -> Vec<u64> {
 // Order: written, then committed, then acknowledged.
 
 #[test]
-fn an_operation_is_committed_when_its_records_are_written_and_acknowledged_when_that_is_stored() {
+fn operation_is_written_then_committed_then_acknowledged() {
     let (mut author, mut applier) = (Author::new(), applier());
     let write = applier.receive(author.batch(&[1, 2])).unwrap();
     assert_eq!(sources(&write), [1, 2]);
@@ -114,7 +114,7 @@ fn an_operation_is_committed_when_its_records_are_written_and_acknowledged_when_
 }
 
 #[test]
-fn a_commit_holds_the_operations_that_are_written_and_no_later_one() {
+fn commit_contains_only_written_operations() {
     let (mut author, mut applier) = (Author::new(), applier());
     for seq in 1..=4 {
         applier.receive(author.batch(&[seq])).unwrap();
@@ -123,7 +123,7 @@ fn a_commit_holds_the_operations_that_are_written_and_no_later_one() {
     applier.written(Some(LocalSeq(2)));
     assert_eq!(applier.commit().unwrap().operations.len(), 2);
     applier.written(Some(LocalSeq(3)));
-    assert_eq!(applier.committed().unwrap().seq, OpSeq(1), "what was written since is not in that commit");
+    assert_eq!(applier.committed().unwrap().seq, OpSeq(1), "later writes are not in that commit");
     let next = applier.commit().unwrap();
     assert_eq!((next.operations.len(), next.local), (1, LocalSeq(3)));
     assert_eq!(applier.committed().unwrap().seq, OpSeq(2));
@@ -149,7 +149,7 @@ fn a_commit_is_bounded() {
 }
 
 #[test]
-fn the_pull_goes_on_behind_what_was_received() {
+fn pull_resumes_after_the_last_received_operation() {
     let (mut author, mut applier) = (Author::new(), applier());
     assert_eq!((applier.pull().next, applier.pull().held), (OpSeq(0), None));
     applier.receive(author.batch(&[1])).unwrap();
@@ -157,7 +157,7 @@ fn the_pull_goes_on_behind_what_was_received() {
 }
 
 #[test]
-fn what_the_source_no_longer_has_is_counted() {
+fn records_missing_from_the_source_count_as_lost() {
     let (mut author, mut applier) = (Author::new(), applier());
     let mut batch = author.batch(&[1, 2, 3]);
     batch.slots[0] = Slot::Gone;
@@ -170,12 +170,12 @@ fn what_the_source_no_longer_has_is_counted() {
 }
 
 #[test]
-fn what_nobody_can_say_is_unclear_and_bounded() {
+fn possible_losses_are_bounded_and_counted_separately() {
     let mut author = Author::new();
     let batch = author.batch(&[10, 12]);
-    let said = Losses { gone: 4, unreplicable: 1, unclear: 100 };
+    let reported = Losses { gone: 4, unreplicable: 1, unclear: 100 };
     let operation = Operation::verify(batch.operation).unwrap();
-    let manifest = operation.body().manifest().unwrap().clone().with_losses(said);
+    let manifest = operation.body().manifest().unwrap().clone().with_losses(reported);
     let body = Body { before: Total::default(), content: manifest.into() };
     let operation = Operation::sign(&key(), LOG, None, 0, body);
     let mut slots = batch.slots;
@@ -189,13 +189,13 @@ fn what_nobody_can_say_is_unclear_and_bounded() {
         applier.committed();
         (applier.lost(), applier.unclear())
     };
-    // There were no more than twelve.
+    // The stream has only assigned twelve sequences.
     let certain = Lost { unsealed: 4, unfetched: 1, unreplicable: 1 };
     assert_eq!(of("a.>"), (certain, Lost { unsealed: 12, ..Lost::default() }));
-    assert_eq!(of("a.x"), (Lost::default(), Lost { unsealed: 16, ..certain }), "any of them may have been of others");
+    assert_eq!(of("a.x"), (Lost::default(), Lost { unsealed: 16, ..certain }), "their subjects are unknown");
 }
 
-// What is refused. Nothing has changed then: the right batch is still taken.
+// Rejected batches leave the applier unchanged, so a valid batch is still accepted.
 
 /// Sends a batch that must be refused, then `good`, which must not.
 fn refused(applier: &mut Applier, bad: Batch, good: Batch) -> Violation {
@@ -209,7 +209,7 @@ fn refused(applier: &mut Applier, bad: Batch, good: Batch) -> Violation {
 #[test]
 fn a_forged_signature_is_refused() {
     let good = Author::new().batch(&[1]);
-    // The signature is somewhere in the header; whatever bit of the operation is turned, it is refused.
+    // Flip a bit in every byte of the header and body, which includes the signature.
     for at in 3..good.operation.len() {
         let mut raw = good.operation.to_vec();
         raw[at] ^= 1;
@@ -231,7 +231,7 @@ fn another_authors_or_another_logs_operation_is_refused() {
 }
 
 #[test]
-fn a_broken_chain_is_refused_and_means_that_the_logs_diverged() {
+fn broken_backlink_is_rejected_as_divergence() {
     let (mut author, mut applier) = (Author::new(), applier());
     applier.receive(author.batch(&[1])).unwrap();
     let head = author.head.map(|head| Head { hash: OpHash::from_bytes([9; 32]), ..head });
@@ -242,7 +242,7 @@ fn a_broken_chain_is_refused_and_means_that_the_logs_diverged() {
 }
 
 #[test]
-fn an_operation_out_of_turn_is_refused() {
+fn out_of_order_operation_is_rejected() {
     let (mut author, mut applier) = (Author::new(), applier());
     let first = author.batch(&[1]);
     let second = author.batch(&[2]);
@@ -268,7 +268,7 @@ fn a_log_that_jumps_back_in_positions_or_totals_is_refused() {
 }
 
 #[test]
-fn a_record_that_is_not_what_was_signed_is_refused() {
+fn record_with_a_wrong_digest_is_rejected() {
     let mut author = Author::new();
     let good = author.batch(&[1, 2]);
     let mut bad = good.clone();
@@ -288,44 +288,44 @@ fn a_batch_needs_one_slot_for_each_record() {
 }
 
 #[test]
-fn a_record_that_was_asked_for_must_not_be_left_out() {
+fn withholding_a_requested_record_is_a_violation() {
     let good = Author::new().batch(&[1, 2]);
     let mut bad = good.clone();
     bad.slots[1] = Slot::LeftOut;
     let withheld = Violation::Withheld { seq: OpSeq(0), index: 1 };
     assert_eq!(refused(&mut applier(), bad.clone(), good), withheld);
-    // Under a narrower filter nobody can say without the record.
+    // Under a narrower filter, withholding cannot be detected without the record's subject.
     let mut narrow = applier_of("a.y", vec![], Cursor::default(), FoundRecords::default());
     bad.slots[0] = Slot::LeftOut;
     assert!(sources(&narrow.receive(bad).unwrap()).is_empty());
 }
 
 #[test]
-fn a_record_is_left_out_by_proof_only_when_its_subject_was_not_asked_for() {
+fn subject_proof_is_accepted_only_for_an_unrequested_subject() {
     let good = Author::new().batch(&[1, 2]);
     let proven = |slot: &Slot, subject: Option<&'static [u8]>| match slot {
         Slot::Present(record, parts) => {
             Slot::Proven(subject.map_or_else(|| parts.subject.clone(), Bytes::from_static), record.proof())
         }
-        other => panic!("{other:?} is no record"),
+        other => panic!("{other:?} is not a record"),
     };
     let withheld = Violation::Withheld { seq: OpSeq(0), index: 0 };
     let mut bad = good.clone();
     bad.slots[0] = proven(&good.slots[0], None);
     assert_eq!(refused(&mut applier(), bad, good.clone()), withheld);
 
-    // Under another subject the proof does not give what was signed.
+    // With a false subject, the proof does not yield the signed digest.
     let mut narrow = applier_of("a.y", vec![], Cursor::default(), FoundRecords::default());
-    let mut polite = good.clone();
-    polite.slots = good.slots.iter().map(|slot| proven(slot, None)).collect();
-    let mut bad = polite.clone();
+    let mut valid = good.clone();
+    valid.slots = good.slots.iter().map(|slot| proven(slot, None)).collect();
+    let mut bad = valid.clone();
     bad.slots[1] = proven(&good.slots[1], Some(b"b.z"));
     let digest = Violation::Digest { seq: OpSeq(0), index: 1 };
-    assert_eq!(refused(&mut narrow, bad, polite), digest);
+    assert_eq!(refused(&mut narrow, bad, valid), digest);
 }
 
 #[test]
-fn a_record_that_was_not_asked_for_is_refused() {
+fn unrequested_record_is_rejected() {
     let mut narrow = applier_of("a.y", vec![], Cursor::default(), FoundRecords::default());
     let bad = Author::new().batch(&[1]);
     let mut good = bad.clone();
@@ -334,7 +334,7 @@ fn a_record_that_was_not_asked_for_is_refused() {
 }
 
 #[test]
-fn whoever_sends_more_than_was_asked_for_is_refused() {
+fn batch_beyond_the_in_flight_limit_is_rejected() {
     let (mut author, mut applier) = (Author::new(), applier());
     for seq in 1..=MAX_STAGED as u64 {
         assert!(applier.has_room());
@@ -350,7 +350,7 @@ fn whoever_sends_more_than_was_asked_for_is_refused() {
 }
 
 #[test]
-fn the_room_is_measured_in_what_came_whatever_the_author_says() {
+fn capacity_counts_received_bytes_instead_of_claimed_bytes() {
     let mut applier = applier();
     let mut total = Total::default();
     let mut head = None;
@@ -381,21 +381,21 @@ fn a_log_may_begin_later_when_its_author_pruned_it() {
     author.batch(&[4]);
     let later = author.batch(&[6]);
     let next = author.batch(&[7]);
-    assert!(applier.receive(later.clone()).is_err(), "nobody said that operations are lacking");
+    assert!(applier.receive(later.clone()).is_err(), "no pruning was announced");
     applier.pruned(OpSeq(3)).unwrap();
     assert_eq!(sources(&applier.receive(later).unwrap()), [6]);
     applier.receive(next).unwrap();
     (0..3).for_each(|_| applier.written(None));
-    assert_eq!(applier.commit().unwrap().gone, 3, "the records of what was pruned are gone");
+    assert_eq!(applier.commit().unwrap().gone, 3, "pruned records count as lost");
 }
 
 #[test]
-fn what_was_pruned_and_had_come_before_is_not_gone() {
+fn pruned_records_below_a_watermark_are_not_lost() {
     for (through, gone) in [(4, 0), (3, 3)] {
         let mut author = Author::new();
         author.batch(&[1, 2, 3]);
-        let floor = Floor { filter: filter("a.>"), through: at(through) };
-        let mut applier = applier_of("a.x", vec![floor], Cursor::default(), FoundRecords::default());
+        let watermark = Floor { filter: filter("a.>"), through: at(through) };
+        let mut applier = applier_of("a.x", vec![watermark], Cursor::default(), FoundRecords::default());
         applier.pruned(OpSeq(1)).unwrap();
         assert_eq!(sources(&applier.receive(author.batch(&[4, 5])).unwrap()).last(), Some(&5));
         applier.written(None);
@@ -410,12 +410,12 @@ fn a_log_is_not_pruned_backwards() {
     applier.receive(author.batch(&[2])).unwrap();
     let pruned = Violation::Pruned { expected: OpSeq(2), got: OpSeq(1) };
     assert_eq!(applier.pruned(OpSeq(1)), Err(pruned));
-    assert_eq!(applier.pruned(OpSeq(2)), Ok(()), "nothing is lacking");
+    assert_eq!(applier.pruned(OpSeq(2)), Ok(()), "nothing is skipped");
     applier.receive(author.batch(&[3])).unwrap();
 }
 
 #[test]
-fn after_a_gap_an_operation_must_still_lie_ahead() {
+fn positions_and_totals_must_advance_across_a_pruned_range() {
     let mut author = Author::new();
     let first = author.batch(&[5]);
     author.batch(&[6]);
@@ -435,7 +435,7 @@ fn after_a_gap_an_operation_must_still_lie_ahead() {
 }
 
 #[test]
-fn what_an_author_claims_of_pruned_records_overflows_nothing() {
+fn claimed_pruned_totals_do_not_overflow() {
     let mut applier = applier();
     applier.pruned(OpSeq(1)).unwrap();
     let head = Some(Head { seq: OpSeq(0), hash: OpHash::from_bytes([0; 32]) });
@@ -454,8 +454,8 @@ fn a_commit_covers_the_stored_messages_that_a_watermark_skips() {
     for seq in 1..=3 {
         found.push_at(b"a.x", at(seq), LocalSeq(seq + 100));
     }
-    let floor = Floor { filter: filter("a.>"), through: at(3) };
-    let (mut author, mut applier) = (Author::new(), applier_of("a.>", vec![floor], Cursor::default(), found));
+    let watermark = Floor { filter: filter("a.>"), through: at(3) };
+    let (mut author, mut applier) = (Author::new(), applier_of("a.>", vec![watermark], Cursor::default(), found));
     for (seqs, local) in [(&[1, 2][..], 102), (&[3], 103)] {
         let mut write = applier.accept(author.batch(seqs)).unwrap();
         applier.place(&mut write);

@@ -1,4 +1,4 @@
-//! What a peer may do wrong when it sends a log.
+//! Protocol violations by a log's provider.
 
 use thiserror::Error;
 
@@ -7,7 +7,7 @@ use crate::id::OpSeq;
 use crate::log::operation::OperationError;
 use crate::wire::close::CloseCode;
 
-/// A peer sent what can't be accepted. Nothing of it is written.
+/// Why a provider's data was rejected. None of it is written.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum Violation {
     /// The operation is not valid, or not the next one.
@@ -20,7 +20,7 @@ pub enum Violation {
         seq: OpSeq,
         /// Records in its manifest.
         expected: usize,
-        /// Slots that came.
+        /// Slots received.
         got: usize,
     },
     /// A record that is not what the author signed.
@@ -31,7 +31,7 @@ pub enum Violation {
         /// The record in it.
         index: usize,
     },
-    /// A record outside of what was asked for.
+    /// A record outside the requested filter.
     #[error("record {index} of operation {seq} was not requested")]
     Unasked {
         /// The operation.
@@ -39,7 +39,7 @@ pub enum Violation {
         /// The record in it.
         index: usize,
     },
-    /// A record that was asked for and left out.
+    /// A requested record was omitted.
     #[error("record {index} of operation {seq} was requested but omitted")]
     Withheld {
         /// The operation.
@@ -47,37 +47,37 @@ pub enum Violation {
         /// The record in it.
         index: usize,
     },
-    /// The log is said to begin before where it was, or in a place that was applied.
+    /// The reported start of the log precedes the next expected operation.
     #[error("peer reports the log as pruned up to operation {got}, but the next expected operation is {expected}")]
     Pruned {
         /// The next operation.
         expected: OpSeq,
-        /// What was said.
+        /// The reported first operation.
         got: OpSeq,
     },
-    /// No breach: a holder lacks something that its author may still have. Another one is to be asked.
+    /// A replica lacks data that the author may still have. This is not misbehaviour: try another provider.
     #[error(
         "replica lacks all or part of operations {from} to {until}, and the publisher has not declared them pruned"
     )]
     Lacking {
-        /// The first operation that is not there whole.
+        /// The first missing or incomplete operation.
         from: OpSeq,
-        /// The first one behind those.
+        /// The end of the range, exclusive.
         until: OpSeq,
     },
-    /// A peer that does not wait.
+    /// The peer exceeded the in-flight limit.
     #[error("peer sent more data than requested")]
     Flood,
-    /// A frame that does not belong here.
+    /// An unexpected frame.
     #[error("unexpected frame: {0}")]
     Frame(&'static str),
-    /// Bytes that are no frame.
+    /// A malformed frame.
     #[error("frame {0}")]
     Decode(#[from] DecodeError),
 }
 
 impl Violation {
-    /// How the stream is closed.
+    /// The code with which to close the stream.
     pub fn code(&self) -> CloseCode {
         match self {
             Self::Operation(OperationError::Backlink(_)) => CloseCode::Diverged,

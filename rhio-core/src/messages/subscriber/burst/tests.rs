@@ -12,61 +12,61 @@ fn outgoing(seq: u64, len: usize) -> Outgoing {
     Outgoing { index: 0, position: Position { seq: SourceSeq(seq), time: seq }, parts }
 }
 
-/// What goes wrong with a burst.
+/// The fault injected into a burst.
 #[derive(Clone, Copy, PartialEq)]
-enum Change {
-    /// Nothing.
+enum Fault {
+    /// No fault.
     None,
-    /// The leader goes when it has taken so many. What it has taken is stored, answered for or not; the rest is dropped,
-    /// and said to be, or not.
-    Gone { taken: usize, answered: usize, told: bool },
-    /// The same, and the next leader is there before the burst ends.
+    /// The leader fails after storing `taken` records and acknowledging `answered`. The rest are dropped, silently
+    /// unless `reports_drops`.
+    Gone { taken: usize, answered: usize, reports_drops: bool },
+    /// The leader fails after `taken` records, and a new one stores those from index `back` on.
     Late { taken: usize, back: usize },
 }
 
 /// A stream that others write to as well.
 struct Stream {
-    dice: u64,
-    changes: bool,
+    rng: u64,
+    has_faults: bool,
     late: bool,
     /// It drops silently, and its records are consumed at once.
     is_queue: bool,
-    /// What it holds: records of ours by their numbers, and 0 for others'.
+    /// The source sequence of each stored record; 0 for another writer's message.
     held: Vec<u64>,
-    /// So many of the last are not stored yet.
-    under_way: usize,
+    /// The number of trailing messages that are not stored yet.
+    in_flight: usize,
     answers: Vec<(usize, WriteOutcome)>,
     leaderless: usize,
     bursts: Vec<usize>,
 }
 
 impl Stream {
-    fn new(seed: u64, changes: bool) -> Self {
-        let dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    fn new(seed: u64, has_faults: bool) -> Self {
+        let rng = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let (held, answers, bursts) = (vec![0; 3], Vec::new(), Vec::new());
-        Self { dice, changes, late: false, is_queue: false, held, under_way: 0, answers, leaderless: 0, bursts }
+        Self { rng, has_faults, late: false, is_queue: false, held, in_flight: 0, answers, leaderless: 0, bursts }
     }
 
     fn draw(&mut self, below: usize) -> usize {
-        self.dice ^= self.dice << 13;
-        self.dice ^= self.dice >> 7;
-        self.dice ^= self.dice << 17;
-        (self.dice >> 16) as usize % below.max(1)
+        self.rng ^= self.rng << 13;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
+        (self.rng >> 16) as usize % below.max(1)
     }
 
-    fn change(&mut self, len: usize) -> Change {
+    fn fault(&mut self, len: usize) -> Fault {
         if self.late && len > 2 {
-            return Change::Late { taken: 1, back: 2 };
+            return Fault::Late { taken: 1, back: 2 };
         }
-        if !self.changes || self.draw(3) > 0 {
-            return Change::None;
+        if !self.has_faults || self.draw(3) > 0 {
+            return Fault::None;
         }
         let taken = self.draw(len + 1);
-        Change::Gone { taken, answered: self.draw(taken + 1), told: self.draw(2) == 0 }
+        Fault::Gone { taken, answered: self.draw(taken + 1), reports_drops: self.draw(2) == 0 }
     }
 
     fn store(&mut self, record: u64) -> LocalSeq {
-        if self.changes && self.draw(4) == 0 {
+        if self.has_faults && self.draw(4) == 0 {
             self.held.push(0);
         }
         self.held.push(record);
@@ -101,29 +101,29 @@ impl Target for Stream {
             self.answers = (0..burst.len()).map(|index| (index, WriteOutcome::Dropped)).collect();
             return Ok(());
         }
-        let change = self.change(burst.len());
+        let fault = self.fault(burst.len());
         for (index, record) in burst.iter().enumerate() {
-            let (stored, answered, told) = match change {
-                Change::None => (true, true, true),
-                Change::Gone { taken, answered, told } => (index < taken, index < answered, told),
-                Change::Late { taken, back } => (index < taken || index >= back, true, !self.is_queue),
+            let (stored, answered, reports_drops) = match fault {
+                Fault::None => (true, true, true),
+                Fault::Gone { taken, answered, reports_drops } => (index < taken, index < answered, reports_drops),
+                Fault::Late { taken, back } => (index < taken || index >= back, true, !self.is_queue),
             };
             if stored {
                 let seq = self.store(record.position.seq.0);
                 if answered {
                     self.answers.push((index, WriteOutcome::Stored(seq)));
                 }
-            } else if told {
+            } else if reports_drops {
                 self.answers.push((index, WriteOutcome::Dropped));
             }
         }
-        if let Change::Gone { .. } = change {
-            (self.leaderless, self.under_way) = (self.draw(4), self.draw(3));
+        if let Fault::Gone { .. } = fault {
+            (self.leaderless, self.in_flight) = (self.draw(4), self.draw(3));
         }
         Ok(())
     }
 
-    /// The last one first: refusals overtake acknowledgements.
+    /// Replies in reverse order, so that rejections overtake acknowledgements.
     async fn answer(&mut self) -> Result<Option<(usize, WriteOutcome)>, Displaced> {
         Ok(self.answers.pop())
     }
@@ -133,7 +133,7 @@ impl Target for Stream {
             return Ok(None);
         }
         let given = self.held.len() as u64;
-        Ok(Some(StreamEnd { given: LocalSeq(given), stored: LocalSeq(given - self.under_way as u64) }))
+        Ok(Some(StreamEnd { given: LocalSeq(given), stored: LocalSeq(given - self.in_flight as u64) }))
     }
 
     async fn held(
@@ -142,7 +142,7 @@ impl Target for Stream {
         after: LocalSeq,
         end: LocalSeq,
     ) -> Result<Vec<(Position, LocalSeq)>, Displaced> {
-        assert_eq!(self.under_way, 0, "it was looked at too early");
+        assert_eq!(self.in_flight, 0, "scanned while writes were in flight");
         let numbers = after.0..end.0;
         if self.is_queue {
             return Ok(records.iter().zip(numbers).map(|(record, at)| (record.position, LocalSeq(at + 1))).collect());
@@ -156,7 +156,7 @@ impl Target for Stream {
     }
 
     async fn rest(&mut self) -> Result<(), Displaced> {
-        (self.leaderless, self.under_way) = (self.leaderless.saturating_sub(1), self.under_way.saturating_sub(1));
+        (self.leaderless, self.in_flight) = (self.leaderless.saturating_sub(1), self.in_flight.saturating_sub(1));
         Ok(())
     }
 }
@@ -164,7 +164,7 @@ impl Target for Stream {
 fn write_all(stream: &mut Stream, records: &[Outgoing]) -> Result<LocalSeq, Displaced> {
     match pin!(write(stream, records, LocalSeq(3))).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
-        Poll::Pending => panic!("nothing is waited for"),
+        Poll::Pending => panic!("the fakes never return Pending"),
     }
 }
 
@@ -180,7 +180,7 @@ fn each_record_is_stored_once_and_in_order_whenever_the_leader_changes() {
 }
 
 #[test]
-fn a_record_that_was_dropped_before_one_that_is_stored_is_noticed() {
+fn drop_before_a_stored_record_is_detected() {
     let mut stream = Stream::new(1, false);
     stream.late = true;
     let records: Vec<_> = (1..=5).map(|seq| outgoing(seq, 1)).collect();
@@ -202,5 +202,5 @@ fn a_burst_is_bounded_and_never_empty() {
     let records: Vec<_> = small.chain(large).collect();
     write_all(&mut stream, &records).unwrap();
     assert_eq!(stream.bursts, [128, 128, 44, 1, 1, 1]);
-    assert_eq!(count(&records, BurstLimit { records: 0, bytes: 0 }), 1);
+    assert_eq!(burst_len(&records, BurstLimit { records: 0, bytes: 0 }), 1);
 }

@@ -1,10 +1,10 @@
-//! From holders: what one of them lacks is not gone, and what several have is put together.
+//! Replicas as providers: missing records are not losses, and partial operations are assembled.
 
 use super::*;
 use crate::messages::select::{Selected, Selection};
 
-fn conceded(first: u64, held: u64, before: u64) -> Conceded {
-    let trimmed = Trimmed { first: OpSeq(first), from: SourceSeq(held), ..Trimmed::default() };
+fn conceded(first: u64, via_replica: u64, before: u64) -> Conceded {
+    let trimmed = Trimmed { first: OpSeq(first), from: SourceSeq(via_replica), ..Trimmed::default() };
     Conceded { trimmed, before: OpSeq(before) }
 }
 
@@ -13,20 +13,20 @@ fn lacking(from: u64, until: u64) -> Violation {
 }
 
 #[test]
-fn what_a_holder_does_not_have_is_not_gone() {
+fn record_missing_from_a_replica_is_not_lost() {
     let mut author = Author::new();
     let good = author.batch(&[1, 2]);
     let mut bad = good.clone();
     bad.slots[1] = Slot::Gone;
-    for word in [conceded(0, 0, 0), conceded(9, 9, 0), conceded(9, 2, 9)] {
-        let mut applier = applier().fed_by_holder(word);
-        assert_eq!(refused(&mut applier, bad.clone(), good.clone()), lacking(0, 1), "{word:?}");
+    for bounds in [conceded(0, 0, 0), conceded(9, 9, 0), conceded(9, 2, 9)] {
+        let mut applier = applier().fed_by_holder(bounds);
+        assert_eq!(refused(&mut applier, bad.clone(), good.clone()), lacking(0, 1), "{bounds:?}");
         assert_eq!(applier.lost(), Lost::default());
     }
 }
 
 #[test]
-fn it_is_gone_when_its_author_has_said_so_and_nobody_else_has_it() {
+fn record_is_lost_once_trimmed_and_unavailable_elsewhere() {
     let mut author = Author::new();
     let mut batch = author.batch(&[1, 2, 3]);
     batch.slots[0] = Slot::Gone;
@@ -38,7 +38,7 @@ fn it_is_gone_when_its_author_has_said_so_and_nobody_else_has_it() {
 }
 
 #[test]
-fn what_the_authors_stream_forgot_at_its_end_is_gone_too() {
+fn records_truncated_from_the_source_are_lost() {
     let mut author = Author::new();
     let mut batch = author.batch(&[1, 2, 3]);
     (batch.slots[1], batch.slots[2]) = (Slot::Gone, Slot::Gone);
@@ -54,15 +54,15 @@ fn what_the_authors_stream_forgot_at_its_end_is_gone_too() {
 }
 
 #[test]
-fn a_holder_that_begins_later_ends_no_wait_by_that() {
+fn pruning_at_a_replica_does_not_prove_a_loss() {
     let mut author = Author::new();
     let batches: Vec<_> = (1..=4).map(|seq| author.batch(&[seq])).collect();
-    let pruned = |word: Conceded, first: u64| {
-        let mut applier = applier().fed_by_holder(word);
+    let pruned = |bounds: Conceded, first: u64| {
+        let mut applier = applier().fed_by_holder(bounds);
         applier.pruned(OpSeq(first))?;
         applier.receive(batches[first as usize].clone()).map(|_| ())
     };
-    assert_eq!(pruned(conceded(9, 9, 0), 2), Err(lacking(0, 2)), "somebody else may have them");
+    assert_eq!(pruned(conceded(9, 9, 0), 2), Err(lacking(0, 2)), "another replica may have them");
     assert_eq!(pruned(conceded(0, 2, 9), 2), Err(lacking(0, 2)), "the author may have them");
     assert_eq!(pruned(conceded(2, 0, 2), 2), Ok(()), "the author's log begins there");
     assert_eq!(pruned(conceded(0, 3, 2), 2), Ok(()), "the author's stream begins there");
@@ -70,7 +70,7 @@ fn a_holder_that_begins_later_ends_no_wait_by_that() {
 }
 
 #[test]
-fn a_holder_has_to_prove_what_it_leaves_out() {
+fn replica_must_prove_its_omissions() {
     let mut author = Author::new();
     let records = [(at(1), record(1, "a.x")), (at(2), record(2, "a.y"))];
     let good = author.batch_of(&records);
@@ -79,19 +79,19 @@ fn a_holder_has_to_prove_what_it_leaves_out() {
     let mut left_out = good.clone();
     left_out.slots[1] = Slot::LeftOut;
     let narrow = || applier_of("a.x", vec![], Cursor::default(), FoundRecords::default());
-    assert_eq!(sources(&narrow().receive(left_out.clone()).unwrap()), [1], "the author's word is enough");
-    let mut held = narrow().fed_by_holder(conceded(0, 0, 0));
-    assert!(matches!(refused(&mut held, left_out.clone(), proven), Violation::Withheld { index: 1, .. }));
-    // What is here already need not be proven.
-    let floor = Floor { filter: filter("a.>"), through: at(2) };
-    let mut known = applier_of("a.x", vec![floor], Cursor::default(), FoundRecords::default());
+    assert_eq!(sources(&narrow().receive(left_out.clone()).unwrap()), [1], "the author needs no proof");
+    let mut via_replica = narrow().fed_by_holder(conceded(0, 0, 0));
+    assert!(matches!(refused(&mut via_replica, left_out.clone(), proven), Violation::Withheld { index: 1, .. }));
+    // Records below a watermark need no proof.
+    let watermark = Floor { filter: filter("a.>"), through: at(2) };
+    let mut known = applier_of("a.x", vec![watermark], Cursor::default(), FoundRecords::default());
     known = known.fed_by_holder(conceded(0, 0, 0));
     assert!(sources(&known.receive(left_out).unwrap()).is_empty());
 }
 
-// What several holders have together.
+// Assembly from several replicas.
 
-/// A batch of which only some records are there.
+/// A batch with only the records at the indexes `has`.
 fn partial(batch: &Batch, has: &[usize]) -> Batch {
     let slots = batch.slots.iter().enumerate();
     let slots = slots.map(|(index, slot)| if has.contains(&index) { slot.clone() } else { Slot::Gone });
@@ -99,7 +99,7 @@ fn partial(batch: &Batch, has: &[usize]) -> Batch {
 }
 
 #[test]
-fn what_no_holder_has_whole_is_put_together() {
+fn partial_operations_are_assembled_across_replicas() {
     let mut author = Author::new();
     let batches = [author.batch(&[1, 2, 3]), author.batch(&[4, 5]), author.batch(&[6, 7])];
     let mut one = applier().fed_by_holder(conceded(0, 0, 0));
@@ -113,8 +113,8 @@ fn what_no_holder_has_whole_is_put_together() {
     assert_eq!(sources(&other.receive(partial(&batches[0], &[1])).unwrap()), [1, 2, 3]);
     assert_eq!(sources(&other.receive(partial(&batches[1], &[0])).unwrap()), [4, 5]);
     assert_eq!(other.receive(partial(&batches[2], &[0])).unwrap_err(), lacking(2, 3));
-    assert!(!other.gathers(), "it has nothing that the first one did not have");
-    // The author's word that a record is gone takes back nothing that somebody gave.
+    assert!(!other.gathers(), "the second replica adds nothing");
+    // A buffered record is used even if the author reports it as gone.
     let mut last = other;
     last.written(Some(LocalSeq(3)));
     last.written(Some(LocalSeq(5)));
@@ -125,71 +125,72 @@ fn what_no_holder_has_whole_is_put_together() {
 }
 
 #[test]
-fn what_is_gathered_must_be_the_authors() {
+fn read_ahead_batches_are_verified() {
     let mut author = Author::new();
     let batches = [author.batch(&[1, 2]), author.batch(&[3, 4]), author.batch(&[5])];
     let mut applier = applier().fed_by_holder(conceded(0, 0, 0));
     applier.receive(partial(&batches[0], &[0])).unwrap_err();
-    assert!(applier.gather(batches[2].clone()).is_err(), "one is left out");
+    assert!(applier.gather(batches[2].clone()).is_err(), "an operation is skipped");
     let mut wrong = batches[1].clone();
     wrong.slots[0] = present(&record(9, "a.x"));
     assert!(matches!(applier.gather(wrong), Err(Violation::Digest { index: 0, .. })));
 }
 
 #[test]
-fn a_holder_may_leave_out_what_the_author_left_out_for_it() {
+fn replica_may_omit_records_with_a_signed_omission() {
     let mut author = Author::new();
     let batch = author.batch_of(&[(at(1), record(1, "a.x")), (at(2), record(2, "a.y"))]);
     let operation = Operation::verify(batch.operation.clone()).unwrap();
     let omission = |signer: &SigningKey, text| {
-        let said = Omission::new(operation.hash(), filter(text), [1].into_iter());
-        Some(SignedOmission::sign(signer, said).raw().clone())
+        let reported = Omission::new(operation.hash(), filter(text), [1].into_iter());
+        Some(SignedOmission::sign(signer, reported).raw().clone())
     };
     let narrow = || applier_of("a.x", vec![], Cursor::default(), FoundRecords::default());
     let with = |omission| {
         let slots = vec![batch.slots[0].clone(), Slot::LeftOut];
         Batch { slots, omission, ..batch.clone() }
     };
-    // From the author it is kept, for others.
+    // An omission from the author is stored for forwarding.
     let good = omission(&key(), "a.x");
-    let mut reader = narrow();
-    reader.receive(with(good.clone())).unwrap();
-    reader.written(Some(LocalSeq(1)));
-    assert_eq!(reader.commit().unwrap().omission(0), good.as_ref());
+    let mut subscriber = narrow();
+    subscriber.receive(with(good.clone())).unwrap();
+    subscriber.written(Some(LocalSeq(1)));
+    assert_eq!(subscriber.commit().unwrap().omission(0), good.as_ref());
 
-    let held =
+    let via_replica =
         |omission| narrow().fed_by_holder(conceded(0, 0, 0)).receive(with(omission)).map(|write| sources(&write));
-    assert_eq!(held(good), Ok(vec![1]));
-    assert_eq!(held(omission(&key(), "a.>")), Ok(vec![1]), "whoever wants more was told so");
+    assert_eq!(via_replica(good), Ok(vec![1]));
+    assert_eq!(via_replica(omission(&key(), "a.>")), Ok(vec![1]), "an omission for a wider filter applies");
     let withheld = Err(Violation::Withheld { seq: OpSeq(0), index: 1 });
-    assert_eq!(held(None), withheld);
-    assert_eq!(held(omission(&SigningKey::from_bytes(&[2; 32]), "a.x")), withheld, "another one says it");
-    assert_eq!(held(omission(&key(), "b.x")), withheld, "it is about something else");
+    assert_eq!(via_replica(None), withheld);
+    assert_eq!(via_replica(omission(&SigningKey::from_bytes(&[2; 32]), "a.x")), withheld, "wrong signer");
+    assert_eq!(via_replica(omission(&key(), "b.x")), withheld, "unrelated filter");
 }
 
 #[test]
-fn what_the_author_had_dropped_is_unclear_through_a_holder_too() {
+fn dropped_record_is_a_possible_loss_from_any_provider() {
     let mut author = Author::new();
     let batch = author.batch_of(&[(at(1), record(1, "a.x")), (at(2), record(2, "a.y")), (at(3), record(3, "a.x"))]);
     let operation = Operation::verify(batch.operation.clone()).unwrap();
     let selection = Selection::new(filter("a.x"), vec![], &filter("a.>"));
-    let said = selection.omission(&operation, &[Selected::Dropped, Selected::Outside, Selected::Record(0)]).unwrap();
-    let omission = Some(SignedOmission::sign(&key(), said).raw().clone());
+    let reported =
+        selection.omission(&operation, &[Selected::Dropped, Selected::Outside, Selected::Record(0)]).unwrap();
+    let omission = Some(SignedOmission::sign(&key(), reported).raw().clone());
     let narrow = |floors: Vec<Floor>| applier_of("a.x", floors, Cursor::default(), FoundRecords::default());
-    let held = |floors: Vec<Floor>| narrow(floors).fed_by_holder(conceded(0, 0, 0));
+    let via_replica = |floors: Vec<Floor>| narrow(floors).fed_by_holder(conceded(0, 0, 0));
     let unclear = |mut applier: Applier, first: Slot| {
         let slots = vec![first, Slot::LeftOut, batch.slots[2].clone()];
         applier.receive(Batch { slots, omission: omission.clone(), ..batch.clone() }).unwrap();
         applier.written(Some(LocalSeq(1)));
         applier.commit().unwrap();
         applier.committed();
-        assert_eq!(applier.lost(), Lost::default(), "nobody knows whose it was");
+        assert_eq!(applier.lost(), Lost::default(), "the subject is unknown");
         applier.unclear().unfetched
     };
     assert_eq!(unclear(narrow(vec![]), Slot::Gone), 1, "from the author");
-    assert_eq!(unclear(held(vec![]), Slot::LeftOut), 1);
-    assert_eq!(unclear(held(vec![]), Slot::Gone), 1);
-    assert_eq!(unclear(held(vec![]), batch.slots[0].clone()), 0, "the holder has it all the same");
-    let floor = Floor { filter: filter("a.>"), through: at(1) };
-    assert_eq!(unclear(held(vec![floor]), Slot::LeftOut), 0, "it came before");
+    assert_eq!(unclear(via_replica(vec![]), Slot::LeftOut), 1);
+    assert_eq!(unclear(via_replica(vec![]), Slot::Gone), 1);
+    assert_eq!(unclear(via_replica(vec![]), batch.slots[0].clone()), 0, "the replica still has the record");
+    let watermark = Floor { filter: filter("a.>"), through: at(1) };
+    assert_eq!(unclear(via_replica(vec![watermark]), Slot::LeftOut), 0, "below the watermark");
 }
