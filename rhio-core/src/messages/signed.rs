@@ -1,8 +1,31 @@
-//! Messages that an app signs itself, with a key of its own. The payload stays what the app sends. A p2panda header that
-//! covers payload, subject and the app's headers travels in the NATS header [`HEADER`].
+//! Messages that an application signs with its own key.
 //!
-//! `docs/reference/signed-messages.md` has the layout byte by byte, and what is proved to whom. `tests/vectors/signed-messages.json`
-//! has examples for other languages.
+//! The payload is unchanged. The NATS header [`HEADER`] carries a p2panda header that covers the payload, the subject
+//! and the application's headers.
+//!
+//! ```
+//! use p2panda_core::SigningKey;
+//! use rhio_core::id::PublicKey;
+//! use rhio_core::messages::signed::{Flaw, HEADER, MessageRef, sign, verify};
+//!
+//! let key = SigningKey::from_bytes(&[7; 32]); // Use a random key in production.
+//! let now_micros = 1_700_000_000_000_000;
+//! let message = MessageRef { subject: b"meter.energy", headers: &[], payload: b"42" };
+//! let signature = sign(&key, &message, None, now_micros)?;
+//!
+//! let headers = [(HEADER.as_bytes(), signature.value.as_bytes())];
+//! let received = MessageRef { headers: &headers, ..message };
+//! let proof = verify(&received)?.ok_or("unsigned message")?;
+//! // Any key can sign, so check that it is the expected one.
+//! assert_eq!(proof.signer, PublicKey::from(key.verifying_key()));
+//!
+//! let altered = MessageRef { payload: b"43", ..received };
+//! assert_eq!(verify(&altered).unwrap_err().why, Flaw::Payload);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! `docs/reference/signed-messages.md` specifies the format and its guarantees. `tests/vectors/signed-messages.json`
+//! has test vectors for other languages.
 
 mod mapping;
 mod order;
@@ -27,14 +50,14 @@ pub use resume::{Forked, go_on, is_alone, survived};
 
 /// The NATS header that holds the signed p2panda header, in Base64.
 pub const HEADER: &str = headers::SIGNATURE;
-/// Longest p2panda header: its fixed fields and hashes take at most 300 bytes, the rest is the subject.
+/// Maximum p2panda header length, in bytes: at most 300 for the fixed fields and hashes, plus the subject.
 const MAX_LEN: usize = 300 + MAX_SUBJECT_LEN;
 
-/// Headers that tracing writes while a message is on its way, in the spelling of W3C and in that of a NATS server that
-/// does not want the next one to trace, too.
-const OF_TRACING: [&str; 5] = ["traceparent", "tracestate", "baggage", "Xraceparent", "Xats-Trace-Dest"];
+/// Headers that tracing writes in transit: the W3C names, and those that a NATS server substitutes to disable tracing
+/// at the next hop.
+const TRACING_HEADERS: [&str; 5] = ["traceparent", "tracestate", "baggage", "Xraceparent", "Xats-Trace-Dest"];
 
-/// A message, as far as a signature covers it.
+/// The parts of a message that are signed or verified.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageRef<'a> {
     /// Its subject.
@@ -45,21 +68,21 @@ pub struct MessageRef<'a> {
     pub payload: &'a [u8],
 }
 
-/// What makes a message a signed one.
+/// The result of signing a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signature {
     /// The value of [`HEADER`].
     pub value: String,
-    /// The message in its log. The next one of this key under this subject is signed behind it.
+    /// The message's sequence number and hash. Pass it as `previous` for the next message with this key and subject.
     pub head: Head,
 }
 
-/// What is proved about a message: that whoever holds `signer`'s private key has sent it, as it is.
+/// A verified signature: the owner of `signer`'s private key signed exactly this message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proof {
-    /// The key.
+    /// The application's public key.
     pub signer: PublicKey,
-    /// The message in its log, which is that of this key under this subject.
+    /// The message's sequence number and hash. Each pair of key and subject has its own log.
     pub head: Head,
     /// The message before it in the log; `None` for the first one.
     pub backlink: Option<OpHash>,
@@ -81,49 +104,49 @@ impl Proof {
 /// A message that can't be signed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Unsignable {
-    /// NATS would not take it.
+    /// The subject is invalid in NATS.
     #[error("the subject {0}")]
     Subject(#[from] SubjectError),
-    /// Some clients see only one of them.
+    /// A covered header occurs twice. Some clients expose only one value, and could not verify the message.
     #[error("cannot sign a message with duplicate header '{0}'")]
     Repeated(String),
-    /// It has [`HEADER`].
+    /// The message already has [`HEADER`].
     #[error("the message is already signed")]
     Signed,
-    /// A message goes to one subject.
+    /// The subject has a wildcard token.
     #[error("cannot publish to wildcard subject '{0}'; use a literal subject")]
     Wildcard(String),
-    /// It has the header by which rhio knows what came through it.
+    /// The message has [`PUBLIC_KEY`], which marks replicated messages.
     #[error("header '{PUBLIC_KEY}' is reserved for rhio; messages that carry it are not replicated")]
     Replicated,
 }
 
-/// A message whose signature proves nothing.
+/// A signed message that failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{why}")]
 pub struct Invalid {
-    /// Who is said to have signed it, where that can be read.
+    /// The unverified signer, if the header could be decoded.
     pub claimed: Option<PublicKey>,
-    /// What is wrong.
+    /// The check that failed.
     pub why: Flaw,
 }
 
-/// What can be wrong with a signed message.
+/// Why a signed message failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Flaw {
     /// More than one [`HEADER`].
     #[error("multiple signatures")]
     Signatures,
-    /// The value is no header of this kind, in its one encoding.
+    /// The value is not a canonically encoded signature header.
     #[error("malformed signature")]
     Unreadable,
-    /// Nobody has signed that.
+    /// The signature is invalid.
     #[error("signature verification failed")]
     Signature,
     /// It was signed for another subject.
     #[error("signed for a different subject, '{0}'")]
     Subject(String),
-    /// Headers were changed, added or taken away.
+    /// Covered headers were changed, added or removed.
     #[error("headers do not match the signature")]
     Headers,
     /// The payload was changed.
@@ -131,10 +154,10 @@ pub enum Flaw {
     Payload,
 }
 
-/// Whether a message can go to this subject.
+/// Checks that a message can be published to `subject`.
 ///
 /// # Errors
-/// Says why not.
+/// When the subject is invalid or has a wildcard.
 pub fn check_target(subject: &[u8]) -> Result<(), Unsignable> {
     check_subject(subject)?;
     if subject.split(|byte| *byte == b'.').any(|token| matches!(token, b"*" | b">")) {
@@ -146,7 +169,7 @@ pub fn check_target(subject: &[u8]) -> Result<(), Unsignable> {
 /// Signs the next message of a log. `previous` is the one before it, `time` is in microseconds since the Unix epoch.
 ///
 /// # Errors
-/// When the message can't be sent, or could not be verified by everybody.
+/// When the message cannot be published, or some clients could not verify it.
 pub fn sign(
     key: &SigningKey,
     content: &MessageRef<'_>,
@@ -178,10 +201,10 @@ pub fn sign(
     Ok(Signature { value: BASE64.encode(&bytes), head })
 }
 
-/// Checks a message. `None`: it is not signed.
+/// Verifies a message's signature. Returns `None` for an unsigned message.
 ///
 /// # Errors
-/// When it is signed, and not by whom or not as it says.
+/// When the signature is malformed, repeated or invalid, or does not match the message.
 pub fn verify(content: &MessageRef<'_>) -> Result<Option<Proof>, Invalid> {
     let mut values = content.headers.iter().filter(|(name, _)| is_signature(name)).map(|(_, value)| value);
     let Some(value) = values.next() else { return Ok(None) };
@@ -194,7 +217,7 @@ pub fn verify(content: &MessageRef<'_>) -> Result<Option<Proof>, Invalid> {
     Ok(Some(Proof::new(&header, hash)))
 }
 
-/// The same for a message with its headers as a block.
+/// Like [`verify`], for a raw header block.
 ///
 /// # Errors
 /// As [`verify`].
@@ -203,8 +226,10 @@ pub fn verify_block(subject: &[u8], block: &[u8], payload: &[u8]) -> Result<Opti
     verify(&MessageRef { subject, headers: &headers, payload })
 }
 
-/// What the signature in a block of headers says when it is this signer's and for this subject, whatever has become of the
-/// message. One for another subject belongs to another log: anybody can copy it here.
+/// Verifies only the signature header in `block`, ignoring the payload and the other headers.
+///
+/// Returns `None` unless `signer` signed it for `subject`. A signature for another subject belongs to another log, and
+/// any publisher could have copied it.
 pub fn said_by(signer: PublicKey, subject: &[u8], block: &[u8]) -> Option<Proof> {
     let (header, hash) = read(headers::get(block, HEADER)?)?;
     let is_own = PublicKey::from(header.verifying_key) == signer
@@ -220,7 +245,7 @@ fn read(value: &[u8]) -> Option<(Header<Covered>, OpHash)> {
     }
     let bytes = BASE64.decode(value).ok()?;
     let header: Header<Covered> = p2panda_core::cbor::decode_cbor(&bytes[..]).ok()?;
-    // The hash names the bytes and the signature covers a re-encoding: both must be about one thing.
+    // The hash covers the received bytes and the signature covers a re-encoding, so the two must be equal.
     (header.to_bytes() == bytes).then(|| (header, hash(&bytes)))
 }
 
@@ -249,15 +274,14 @@ fn is_signature(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(HEADER.as_bytes())
 }
 
-/// Whether a header is the app's own, so that it must arrive as it was sent. What NATS servers, replication and tracing
-/// write is not.
+/// Whether the signature covers this header. Those that NATS servers, replication and tracing write are excluded.
 fn is_covered(name: &[u8]) -> bool {
     let begins = |prefix: &str| name.get(..prefix.len()).is_some_and(|s| s.eq_ignore_ascii_case(prefix.as_bytes()));
-    let of_others = begins("Nats-") || begins(PREFIX) || is_signature(name);
-    !of_others && !OF_TRACING.iter().any(|other| name.eq_ignore_ascii_case(other.as_bytes()))
+    let is_infrastructure = begins("Nats-") || begins(PREFIX) || is_signature(name);
+    !is_infrastructure && !TRACING_HEADERS.iter().any(|other| name.eq_ignore_ascii_case(other.as_bytes()))
 }
 
-/// One digest for the headers that are covered, in whatever order a client has them; `None` for none.
+/// An order-independent digest of the covered headers; `None` if there are none.
 fn digest(headers: &[(&[u8], &[u8])]) -> Result<Option<Octets>, Unsignable> {
     let mut covered: Vec<_> = headers.iter().filter(|(name, _)| is_covered(name)).collect();
     if covered.is_empty() {
@@ -279,8 +303,7 @@ fn digest(headers: &[(&[u8], &[u8])]) -> Result<Option<Octets>, Unsignable> {
     Ok(Some(Octets(hasher.finalize().as_bytes().to_vec())))
 }
 
-/// Our header extension: what of a message p2panda's own fields do not cover. A struct with fixed fields, so it has one
-/// encoding.
+/// The p2panda header extension that covers the subject and headers. Fixed fields give it one canonical encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Covered {
@@ -290,7 +313,7 @@ struct Covered {
     headers: Option<Octets>,
 }
 
-/// Bytes that CBOR has as bytes, not as a list of numbers.
+/// Serializes as a CBOR byte string instead of an array of integers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Octets(Vec<u8>);
 

@@ -141,13 +141,13 @@ mod tests {
     use super::*;
     use crate::messages::signed::{HEADER, sign};
 
-    /// Signs a message for one subject and passes it to `look` as replicated under another.
-    fn moved<T>(signed: &str, stored: &str, given: &[&str], look: impl Fn(&[SubjectMapping], MessageRef) -> T) -> T {
+    /// Signs a message for one subject and passes it to `check` as replicated under another.
+    fn moved<T>(signed: &str, stored: &str, given: &[&str], check: impl Fn(&[SubjectMapping], MessageRef) -> T) -> T {
         let message = MessageRef { subject: signed.as_bytes(), headers: &[], payload: b"x" };
         let signature = sign(&SigningKey::from_bytes(&[1; 32]), &message, None, 0).unwrap();
         let headers = [(HEADER.as_bytes(), signature.value.as_bytes()), (PUBLIC_KEY.as_bytes(), b"00")];
         let given: Vec<_> = given.iter().map(|text| text.parse().unwrap()).collect();
-        look(&given, MessageRef { subject: stored.as_bytes(), headers: &headers, ..message })
+        check(&given, MessageRef { subject: stored.as_bytes(), headers: &headers, ..message })
     }
 
     #[test]

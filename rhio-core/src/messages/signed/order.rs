@@ -1,48 +1,48 @@
-//! What the numbers and links of signed messages say about those that are not there, or there again.
+//! Detects gaps, duplicates and forks from the sequence numbers and backlinks of signed messages.
 
 use std::collections::HashMap;
 
 use super::Proof;
 use crate::log::operation::Head;
 
-/// Logs that are followed; messages of any further one are [`Place::Unfollowed`].
+/// Maximum tracked logs. Messages of any further log are [`Place::Unfollowed`].
 pub const MAX_LOGS: usize = 100_000;
-/// Messages of a log that are remembered by their hashes: the ones with the highest numbers.
-const REMEMBERED: usize = 16;
-/// Gaps of a log that are remembered: the newest ones.
+/// Maximum hashes kept per log, for the highest sequence numbers.
+const MAX_RECENT: usize = 16;
+/// Maximum gaps kept per log; the oldest is evicted.
 const MAX_GAPS: usize = 16;
 
-/// Where a message stands among those of its log that came before it.
+/// How a message relates to those already received from its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// None came before it. So many of the log are older than it.
+    /// The first message received, with the number of messages that precede it in the log.
     First(u64),
-    /// Right behind the one before it.
+    /// The direct successor of the log's latest message.
     Next,
-    /// So many are missing before it.
+    /// This many messages are missing before it.
     Gap(u64),
-    /// It should have come earlier: it was missing, or is older than the first one that came.
+    /// Out of order: it fills a gap, or precedes the first message received.
     Late,
-    /// It was there before. Somebody has sent it again.
+    /// A duplicate of a message already received.
     Repeated,
-    /// Another message has its number, or stands where it says that it follows: two clients use one key, or one has lost
-    /// its memory.
+    /// Its sequence number or backlink conflicts with another message: two clients share a key, or one has lost its
+    /// state.
     Forked,
-    /// There are too many logs to tell.
+    /// The log is not tracked, because [`MAX_LOGS`] is reached.
     Unfollowed,
 }
 
 impl Place {
-    /// Whether the log is whole and in order so far as this message tells.
+    /// Whether the message is in order, with no gap or conflict.
     pub fn is_good(self) -> bool {
         matches!(self, Self::First(_) | Self::Next)
     }
 }
 
-/// Follows the messages of a stream, or of a subscription, in the order in which they come.
+/// Tracks the signed messages of a stream or subscription, in arrival order.
 #[derive(Debug, Default)]
 pub struct Order {
-    /// By a hash of signer and subject.
+    /// Keyed by a hash of signer and subject.
     logs: HashMap<[u8; 32], Log>,
 }
 
@@ -50,13 +50,13 @@ pub struct Order {
 struct Log {
     first: u64,
     last: u64,
-    /// First and last number of what is missing in between.
+    /// Inclusive ranges of missing sequence numbers.
     gaps: Vec<(u64, u64)>,
-    remembered: Vec<Head>,
+    recent: Vec<Head>,
 }
 
 impl Order {
-    /// Takes the next message.
+    /// Records and classifies the next message.
     pub fn place(&mut self, subject: &[u8], proof: &Proof) -> Place {
         let mut name = blake3::Hasher::new();
         name.update(proof.signer.as_bytes()).update(subject);
@@ -68,11 +68,11 @@ impl Order {
         if self.logs.len() >= MAX_LOGS {
             return Place::Unfollowed;
         }
-        self.logs.insert(name, Log { first: seq, last: seq, gaps: Vec::new(), remembered: vec![proof.head] });
+        self.logs.insert(name, Log { first: seq, last: seq, gaps: Vec::new(), recent: vec![proof.head] });
         Place::First(seq)
     }
 
-    /// Logs that were followed.
+    /// The number of tracked logs.
     pub fn logs(&self) -> usize {
         self.logs.len()
     }
@@ -81,10 +81,10 @@ impl Order {
 impl Log {
     fn place(&mut self, proof: &Proof) -> Place {
         let Head { seq, hash } = proof.head;
-        if self.remembered.iter().any(|head| head.hash == hash) {
+        if self.recent.iter().any(|head| head.hash == hash) {
             return Place::Repeated;
         }
-        let place = if self.remembered.iter().any(|head| head.seq == seq) {
+        let place = if self.recent.iter().any(|head| head.seq == seq) {
             Place::Forked
         } else if seq.0 > self.last {
             self.advance(proof)
@@ -93,10 +93,10 @@ impl Log {
         } else {
             Place::Repeated
         };
-        self.remembered.push(proof.head);
-        if self.remembered.len() > REMEMBERED {
-            self.remembered.sort_unstable_by_key(|head| std::cmp::Reverse(head.seq));
-            self.remembered.truncate(REMEMBERED);
+        self.recent.push(proof.head);
+        if self.recent.len() > MAX_RECENT {
+            self.recent.sort_unstable_by_key(|head| std::cmp::Reverse(head.seq));
+            self.recent.truncate(MAX_RECENT);
         }
         place
     }
@@ -113,17 +113,17 @@ impl Log {
         self.last = seq;
         let follows = |head: &Head| head.seq.next() == proof.head.seq && Some(head.hash) == proof.backlink;
         match missing {
-            0 if self.remembered.iter().any(follows) => Place::Next,
+            0 if self.recent.iter().any(follows) => Place::Next,
             0 => Place::Forked,
             missing => Place::Gap(missing),
         }
     }
 
-    /// Takes a number out of the gaps; whether it was in one.
+    /// Removes `seq` from the gaps. Returns whether it was missing.
     fn fill(&mut self, seq: u64) -> bool {
         let Some(at) = self.gaps.iter().position(|(first, last)| (*first..=*last).contains(&seq)) else { return false };
         let (first, last) = self.gaps.remove(at);
-        // Before a gap there is a message, so no number in one is zero.
+        // A gap always follows a message, so `seq` is not zero.
         let parts = [(first, seq.saturating_sub(1)), (seq.saturating_add(1), last)];
         self.gaps.extend(parts.into_iter().filter(|(from, to)| from <= to));
         true
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_late_or_there_again_is_told() {
+    fn gaps_late_messages_and_duplicates_are_classified() {
         use Place::*;
         for (messages, expected) in [
             (&[0, 1, 2][..], &[First(0), Next, Next][..]),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_long_ago_and_comes_again_is_a_repeat() {
+    fn duplicate_is_detected_after_its_hash_is_evicted() {
         let mut order = Order::default();
         for seq in 0..1000 {
             order.place(b"a", &message(seq, 0));
@@ -183,10 +183,10 @@ mod tests {
     }
 
     #[test]
-    fn two_clients_with_one_key_are_noticed_where_they_part() {
+    fn two_clients_with_one_key_fork_the_log() {
         use Place::*;
         assert_eq!(places(&[(0, 0), (1, 0), (1, 1), (2, 1), (2, 0)]), [First(0), Next, Forked, Next, Forked]);
-        // One that continues what is not there.
+        // The backlink names an unknown message.
         assert_eq!(places(&[(0, 0), (1, 0), (2, 1)]), [First(0), Next, Forked]);
     }
 
@@ -201,7 +201,7 @@ mod tests {
     }
 
     proptest! {
-        /// Any order, with repeats: every message is told apart as what it is.
+        /// In any arrival order, exactly the duplicates are reported as repeated.
         #[test]
         fn every_message_is_counted_once(order_of in prop::collection::vec(0_u64..14, 1..60)) {
             let mut order = Order::default();

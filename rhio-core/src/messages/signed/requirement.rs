@@ -1,39 +1,39 @@
-//! What is asked of apps' signatures before a message is published to others.
+//! The signature policy that a message must satisfy to be replicated.
 
 use thiserror::Error;
 
 use super::{Flaw, verify_block};
 use crate::log::record::CanonicalRecord;
 
-/// What is asked of apps' signatures.
+/// A publication's policy for application signatures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Signatures {
-    /// One that is there must hold.
+    /// A signature is optional, but must be valid if present.
     #[default]
     Check,
-    /// There must be one, and it must hold.
+    /// A valid signature is required.
     Require,
-    /// Nothing.
+    /// Signatures are not checked.
     Ignore,
 }
 
-/// A message that is not published.
+/// Why the signature policy rejects a message.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Inadmissible {
-    /// It should be signed.
+    /// The required signature is missing.
     #[error("the message is unsigned, but 'signatures' requires an application signature")]
     Unsigned,
-    /// Somebody else has sent it, or changed it.
+    /// The message is forged or altered.
     #[error("invalid application signature: {0}")]
     Invalid(#[from] Flaw),
 }
 
 impl Signatures {
-    /// Whether a message may be published. `is_signed` is what its [`Marks`](crate::messages::headers::Marks) say: without it nothing is
-    /// looked at.
+    /// Checks a record against the policy. `is_signed` comes from its [`Marks`](crate::messages::headers::Marks); the
+    /// record is parsed only if it is set.
     ///
     /// # Errors
-    /// When it may not.
+    /// When the signature is invalid, or required and missing.
     pub fn admit(self, record: &CanonicalRecord, is_signed: bool) -> Result<(), Inadmissible> {
         match (self, is_signed) {
             (Self::Ignore, _) | (Self::Check, false) => Ok(()),
@@ -55,14 +55,14 @@ mod tests {
     use crate::messages::signed::{HEADER, MessageRef, sign};
 
     #[test]
-    fn each_demand_admits_what_it_says() {
+    fn each_policy_handles_valid_altered_and_unsigned_messages() {
         let content = MessageRef { subject: b"a", headers: &[], payload: b"x" };
         let signature = sign(&SigningKey::from_bytes(&[1; 32]), &content, None, 0).unwrap().value;
         let signed = block([(HEADER, &*signature)]);
         let admitted = |headers: &[u8], payload: &[u8]| {
             let record = CanonicalRecord::encode("a", headers, payload).unwrap();
             let is_signed = Marks::of(headers).is_signed;
-            [Signatures::Check, Signatures::Require, Signatures::Ignore].map(|demand| demand.admit(&record, is_signed))
+            [Signatures::Check, Signatures::Require, Signatures::Ignore].map(|policy| policy.admit(&record, is_signed))
         };
         let altered = || Err(Inadmissible::Invalid(Flaw::Payload));
         assert_eq!(admitted(&signed, b"x"), [Ok(()), Ok(()), Ok(())]);

@@ -1,56 +1,58 @@
-//! Where a key's log under a subject goes on, for a program that was started again.
+//! Finds the head at which an application resumes its log for one key and subject.
 
 use thiserror::Error;
 
 use super::Proof;
 use crate::log::operation::Head;
 
-/// Two programs have signed with one key under one subject.
+/// Two processes have signed with the same key and subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("another process is publishing to this subject with the same key")]
 pub struct Forked;
 
-/// What comes next: behind what was noted, or behind what the stream holds, whatever is further.
+/// The head to resume at: the application's `checkpoint` or the stream's last message, whichever is later.
 ///
 /// # Errors
-/// When the two do not belong to one log.
-pub fn go_on(noted: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
-    let (Some(noted), Some(stored)) = (noted, stored) else {
-        return Ok(noted.or(stored.map(|proof| proof.head)));
+/// When the two conflict.
+pub fn go_on(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
+    let (Some(checkpoint), Some(stored)) = (checkpoint, stored) else {
+        return Ok(checkpoint.or(stored.map(|proof| proof.head)));
     };
-    let same = stored.head.seq == noted.seq && stored.head.hash != noted.hash;
-    let next = stored.head.seq == noted.seq.next() && stored.backlink != Some(noted.hash);
+    let same = stored.head.seq == checkpoint.seq && stored.head.hash != checkpoint.hash;
+    let next = stored.head.seq == checkpoint.seq.next() && stored.backlink != Some(checkpoint.hash);
     if same || next {
         return Err(Forked);
     }
-    Ok(Some(if stored.head.seq > noted.seq { stored.head } else { noted }))
+    Ok(Some(if stored.head.seq > checkpoint.seq { stored.head } else { checkpoint }))
 }
 
-/// Whether nobody else has signed with the key, for a program that knows all that it has signed itself: then a stream holds
-/// nothing that is further.
+/// Checks that no other process has signed with the key. `checkpoint` must be the last message that this process
+/// signed, so the stream cannot hold a later one.
 ///
 /// # Errors
-/// When somebody has.
-pub fn is_alone(noted: Option<Head>, stored: Option<&Proof>) -> Result<(), Forked> {
+/// When the stream's last message is later than `checkpoint` or conflicts with it.
+pub fn is_alone(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<(), Forked> {
     let Some(stored) = stored.map(|proof| proof.head) else { return Ok(()) };
-    match noted {
-        Some(noted) if stored.seq < noted.seq || stored == noted => Ok(()),
+    match checkpoint {
+        Some(checkpoint) if stored.seq < checkpoint.seq || stored == checkpoint => Ok(()),
         _ => Err(Forked),
     }
 }
 
-/// Where a log ends whose last messages may have got lost on their way. `taken`: the last one that did not; `sent`: the last
-/// one that was signed; `stored`: the last one that the stream has. What the stream does not have gives its number to the
-/// next. But a stream may also have dropped what it had, and then nobody can tell.
+/// The head to resume at when messages in flight may have been lost. `acked` is the last message known to have arrived,
+/// `sent` the last one signed, and `stored` the stream's last.
+///
+/// The sequence numbers of lost messages are reused. If the stream has dropped even `acked`, it is unknown which
+/// messages arrived, and the log resumes at `sent`.
 ///
 /// # Errors
-/// When the stream has what this log does not.
-pub fn survived(taken: Option<Head>, sent: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
-    match (taken, stored) {
+/// When the stream's last message conflicts with this log.
+pub fn survived(acked: Option<Head>, sent: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
+    match (acked, stored) {
         (None, None) => Ok(None),
-        (Some(taken), Some(stored)) if stored.head.seq == taken.seq && stored.head != taken => Err(Forked),
-        (taken, Some(stored))
-            if taken.is_none_or(|taken| taken.seq <= stored.head.seq)
+        (Some(acked), Some(stored)) if stored.head.seq == acked.seq && stored.head != acked => Err(Forked),
+        (acked, Some(stored))
+            if acked.is_none_or(|acked| acked.seq <= stored.head.seq)
                 && sent.is_some_and(|sent| stored.head.seq < sent.seq) =>
         {
             Ok(Some(stored.head))
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_goes_on_behind_what_is_furthest() {
+    fn log_resumes_at_the_later_head() {
         assert_eq!(go_on(None, None), Ok(None));
         assert_eq!(go_on(Some(head(3, 1)), None), Ok(Some(head(3, 1))));
         assert_eq!(go_on(None, Some(&stored(3, 1, 0))), Ok(Some(head(3, 1))));
@@ -84,28 +86,28 @@ mod tests {
     }
 
     #[test]
-    fn what_got_lost_on_its_way_gives_its_number_to_the_next() {
-        let (taken, sent) = (Some(head(3, 1)), Some(head(9, 1)));
-        let ends = |taken, stored: Option<Proof>| survived(taken, sent, stored.as_ref());
-        assert_eq!(ends(taken, Some(stored(3, 1, 0))), Ok(taken), "nothing arrived");
-        assert_eq!(ends(taken, Some(stored(5, 7, 6))), Ok(Some(head(5, 7))), "two did");
-        assert_eq!(ends(taken, Some(stored(9, 1, 0))), Ok(sent), "all did");
+    fn sequences_lost_in_flight_are_reused() {
+        let (acked, sent) = (Some(head(3, 1)), Some(head(9, 1)));
+        let ends = |acked, stored: Option<Proof>| survived(acked, sent, stored.as_ref());
+        assert_eq!(ends(acked, Some(stored(3, 1, 0))), Ok(acked), "nothing arrived");
+        assert_eq!(ends(acked, Some(stored(5, 7, 6))), Ok(Some(head(5, 7))), "two did");
+        assert_eq!(ends(acked, Some(stored(9, 1, 0))), Ok(sent), "all did");
         assert_eq!(ends(None, None), Ok(None));
         assert_eq!(ends(None, Some(stored(0, 4, 0))), Ok(Some(head(0, 4))));
-        // What was there has been dropped, or an old message was repeated.
-        assert_eq!(ends(taken, None), Ok(sent));
-        assert_eq!(ends(taken, Some(stored(1, 1, 0))), Ok(sent));
-        // Somebody else's.
-        assert_eq!(ends(taken, Some(stored(3, 2, 0))), Err(Forked));
-        assert_eq!(ends(taken, Some(stored(9, 2, 0))), Err(Forked));
-        assert_eq!(ends(taken, Some(stored(10, 2, 7))), Err(Forked));
+        // The stream dropped the stored messages, or an old one was replayed.
+        assert_eq!(ends(acked, None), Ok(sent));
+        assert_eq!(ends(acked, Some(stored(1, 1, 0))), Ok(sent));
+        // Another process signed these.
+        assert_eq!(ends(acked, Some(stored(3, 2, 0))), Err(Forked));
+        assert_eq!(ends(acked, Some(stored(9, 2, 0))), Err(Forked));
+        assert_eq!(ends(acked, Some(stored(10, 2, 7))), Err(Forked));
     }
 
     #[test]
-    fn another_program_with_the_same_key_is_noticed() {
+    fn second_process_with_the_same_key_is_detected() {
         assert_eq!(go_on(Some(head(3, 1)), Some(&stored(3, 2, 0))), Err(Forked));
         assert_eq!(go_on(Some(head(3, 1)), Some(&stored(4, 2, 9))), Err(Forked));
-        // Who runs knows what is its own, however far the other one is.
+        // A running process knows its own head, so it detects a signer that is any distance ahead.
         for other in [stored(3, 2, 0), stored(4, 2, 1), stored(9, 2, 0)] {
             assert_eq!(is_alone(Some(head(3, 1)), Some(&other)), Err(Forked));
         }

@@ -13,7 +13,7 @@ fn content<'a>(subject: &'a str, headers: &'a Headers<'a>, payload: &'a str) -> 
     MessageRef { subject: subject.as_bytes(), headers, payload: payload.as_bytes() }
 }
 
-/// What a reader finds, for a message with these headers and the signature of `signed`.
+/// Verifies a message that has these parts and the signature of `signed`.
 fn read_back(signed: &MessageRef<'_>, headers: &[(&str, &str)], subject: &str, payload: &str) -> Result<Proof, Flaw> {
     let signature = sign(&key(1), signed, None, 5).unwrap();
     let mut all: Headers<'_> = headers.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect();
@@ -25,13 +25,13 @@ fn read_back(signed: &MessageRef<'_>, headers: &[(&str, &str)], subject: &str, p
     Ok(proof.expect("it has a signature"))
 }
 
-/// Texts of the vectors stand for bytes: one character, one byte.
+/// Decodes a test vector string as Latin-1: one byte per character.
 fn latin(text: &Value) -> Vec<u8> {
     text.as_str().unwrap().chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect()
 }
 
 #[test]
-fn the_format_is_the_one_that_was_agreed() {
+fn signatures_match_test_vectors() {
     let vectors: Vec<Value> =
         serde_json::from_str(include_str!("../../../tests/vectors/signed-messages.json")).unwrap();
     for vector in &vectors {
@@ -58,13 +58,13 @@ fn the_format_is_the_one_that_was_agreed() {
 }
 
 #[test]
-fn a_message_without_a_signature_is_none_and_no_error() {
+fn unsigned_message_is_not_an_error() {
     assert_eq!(verify(&content("a", &vec![(b"A", b"1")], "x")), Ok(None));
     assert_eq!(verify_block(b"a", b"", b"x"), Ok(None));
 }
 
 #[test]
-fn what_was_changed_is_named() {
+fn error_names_the_altered_part() {
     let headers = vec![(&b"Unit"[..], &b"kWh"[..])];
     let signed = content("a.b", &headers, "5");
     let unit = ("Unit", "kWh");
@@ -79,7 +79,7 @@ fn what_was_changed_is_named() {
 }
 
 #[test]
-fn what_servers_replication_and_tracing_write_changes_nothing() {
+fn server_replication_and_tracing_headers_are_not_covered() {
     let headers = vec![(&b"Unit"[..], &b"kWh"[..]), (b"Nats-Msg-Id", b"7"), (b"traceparent", b"00")];
     let signed = content("a.b", &headers, "5");
     for added in
@@ -90,18 +90,18 @@ fn what_servers_replication_and_tracing_write_changes_nothing() {
 }
 
 #[test]
-fn a_message_is_verified_where_rhio_has_brought_it() {
+fn replicated_message_still_verifies() {
     let headers = vec![(&b"Unit"[..], &b"kWh"[..]), (b"Nats-Msg-Id", b"7")];
     let signature = sign(&key(1), &content("a.b", &headers, "5"), None, 5).unwrap();
     let block = format!("NATS/1.0\r\nUnit: kWh\r\nNats-Msg-Id: 7\r\n{HEADER}: {}\r\n\r\n", signature.value);
     let stamp = headers::Stamp::new(key(9).verifying_key().into(), "0123456789abcdef", signature.head.hash);
-    let mut there = Vec::new();
-    stamp.put(&mut there, block.as_bytes(), 3, Default::default(), headers::Lifetimes::None);
-    assert_eq!(verify_block(b"a.b", &there, b"5").unwrap().unwrap().head, signature.head);
+    let mut replicated = Vec::new();
+    stamp.put(&mut replicated, block.as_bytes(), 3, Default::default(), headers::Lifetimes::None);
+    assert_eq!(verify_block(b"a.b", &replicated, b"5").unwrap().unwrap().head, signature.head);
 }
 
 #[test]
-fn a_signature_that_is_none_is_refused() {
+fn malformed_or_repeated_signature_is_rejected() {
     let headers = Vec::new();
     let signed = content("a", &headers, "x");
     let value = sign(&key(1), &signed, None, 5).unwrap().value;
@@ -115,14 +115,14 @@ fn a_signature_that_is_none_is_refused() {
     for unreadable in ["", "x", &value[4..], &value[..value.len() - 4], &format!("{value}AAAA"), &long] {
         assert_eq!(flaw(&[unreadable]), Err(Flaw::Unreadable), "{unreadable}");
     }
-    // An operation of a log is signed by the same kind of header, and about something else.
+    // A log operation also has a p2panda header, but with a different extension.
     let operation = hex::decode(include_str!("../../../tests/vectors/operation-0.hex").trim()).unwrap();
     let len = usize::from(u16::from_be_bytes([operation[1], operation[2]]));
     assert_eq!(flaw(&[&BASE64.encode(&operation[3..3 + len])]), Err(Flaw::Unreadable));
 }
 
 #[test]
-fn what_not_everybody_could_verify_is_not_signed() {
+fn invalid_subjects_and_headers_are_not_signed() {
     let refused = |subject: &str, headers: Headers<'_>| sign(&key(1), &content(subject, &headers, ""), None, 5).err();
     assert_eq!(refused("a b", Vec::new()), Some(Unsignable::Subject(SubjectError::Whitespace)));
     assert_eq!(refused("a", vec![(b"x", b"1"), (b"y", b""), (b"X", b"2")]), Some(Unsignable::Repeated("x".into())));
@@ -131,13 +131,13 @@ fn what_not_everybody_could_verify_is_not_signed() {
     for wildcard in ["*", "a.>", "a.*.b"] {
         assert_eq!(refused(wildcard, Vec::new()), Some(Unsignable::Wildcard(wildcard.into())));
     }
-    assert_eq!(refused("a.b*.c>", Vec::new()), None, "a letter like any other");
+    assert_eq!(refused("a.b*.c>", Vec::new()), None, "wildcard characters inside a token are literal");
     assert_eq!(refused("a", vec![(b"Nats-X", b"1"), (b"Nats-X", b"2")]), None, "they are not covered");
 }
 
 proptest! {
     #[test]
-    fn whatever_bit_of_a_signature_is_turned_it_proves_nothing(at in 0_usize..10_000, bit in 0_u8..8) {
+    fn any_bit_flip_invalidates_the_signature(at in 0_usize..10_000, bit in 0_u8..8) {
         let headers = vec![(&b"a"[..], &b"b"[..])];
         let signed = content("a.b", &headers, "x");
         let first = sign(&key(1), &signed, None, 5).unwrap();
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_is_signed_is_verified(
+    fn any_signed_message_verifies(
         subject in "[a-z]{1,4}(\\.[a-z*>]{1,3}){0,3}",
         headers in prop::collection::btree_map("[a-zA-Z0-9 ]{1,5}", prop::collection::vec(any::<u8>(), 0..9), 0..5),
         payload in prop::collection::vec(any::<u8>(), 0..99),
