@@ -1,5 +1,20 @@
-//! NATS subjects and filters, by the server's own rules: tokens separated by dots, none of them empty, no white space;
-//! in a filter `*` stands for exactly one token and `>`, as the last token, for one or more.
+//! NATS subjects and filters, following the server's rules.
+//!
+//! A subject consists of non-empty tokens separated by dots, without whitespace. In a filter, `*` matches exactly one
+//! token, and a final `>` matches one or more.
+//!
+//! ```
+//! use rhio_core::subject::Filter;
+//!
+//! let energy = Filter::parse("meter.*.energy")?;
+//! assert!(energy.matches("meter.berlin.energy"));
+//! assert!(!energy.matches("meter.berlin.power"));
+//!
+//! let berlin = Filter::parse("meter.berlin.>")?;
+//! assert!(!berlin.covers(&energy));
+//! assert_eq!(berlin.intersection(&energy), Some(Filter::parse("meter.berlin.energy")?));
+//! # Ok::<(), rhio_core::subject::SubjectError>(())
+//! ```
 
 use std::fmt;
 
@@ -13,7 +28,7 @@ pub const MAX_SUBJECT_LEN: usize = 4096;
 /// Why NATS would not accept a subject or a filter.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum SubjectError {
-    /// Nothing at all.
+    /// The input is empty.
     #[error("is empty")]
     Empty,
     /// Longer than [`MAX_SUBJECT_LEN`].
@@ -46,11 +61,11 @@ fn check_tokens(text: &str) -> Result<(), SubjectError> {
     Ok(())
 }
 
-/// Whether a stream can hold a message under this subject. Servers take subjects as bytes: anything but white space,
-/// and what is a wildcard in a filter is a token like any other.
+/// Checks that a stream can store a message under `subject`. Servers accept any bytes except whitespace, and treat `*`
+/// and `>` as literal tokens.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// When the subject is empty or too long, or has whitespace or an empty token.
 pub fn check_subject(subject: &[u8]) -> Result<(), SubjectError> {
     if subject.is_empty() {
         return Err(SubjectError::Empty);
@@ -72,10 +87,10 @@ pub fn check_subject(subject: &[u8]) -> Result<(), SubjectError> {
 pub struct Filter(Box<str>);
 
 impl Filter {
-    /// Reads a filter.
+    /// Parses a filter.
     ///
     /// # Errors
-    /// When NATS would refuse it.
+    /// When the filter is invalid in NATS.
     pub fn parse(text: &str) -> Result<Self, SubjectError> {
         check_tokens(text)?;
         let mut tokens = text.split('.').peekable();
@@ -87,12 +102,12 @@ impl Filter {
         Ok(Self(text.into()))
     }
 
-    /// As it was written.
+    /// The filter's text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether the subject falls under this filter. Wildcards in `subject` have no meaning.
+    /// Whether `subject` matches this filter. Wildcards in `subject` are literal.
     pub fn matches<S: AsRef<[u8]> + ?Sized>(&self, subject: &S) -> bool {
         let mut tokens = subject.as_ref().split(|byte| *byte == b'.');
         for want in self.0.as_bytes().split(|byte| *byte == b'.') {
@@ -107,7 +122,7 @@ impl Filter {
         tokens.next().is_none()
     }
 
-    /// Whether some subject falls under both filters.
+    /// Whether some subject matches both filters.
     pub fn overlaps(&self, other: &Self) -> bool {
         let (mut left, mut right) = (self.0.split('.'), other.0.split('.'));
         loop {
@@ -121,7 +136,7 @@ impl Filter {
         }
     }
 
-    /// The filter of the subjects that fall under both. `None` when there are none.
+    /// The filter for the subjects that match both; `None` if there are none.
     pub fn intersection(&self, other: &Self) -> Option<Self> {
         let (mut left, mut right) = (self.0.split('.'), other.0.split('.'));
         let mut both = Vec::new();
@@ -146,7 +161,7 @@ impl Filter {
         Self::parse(&both.join(".")).ok()
     }
 
-    /// Whether every subject that falls under `other` falls under this filter too.
+    /// Whether every subject that matches `other` also matches this filter.
     pub fn covers(&self, other: &Self) -> bool {
         let (mut outer, mut inner) = (self.0.split('.'), other.0.split('.'));
         loop {

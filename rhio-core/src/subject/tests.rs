@@ -7,7 +7,7 @@ fn filter(text: &str) -> Filter {
 }
 
 #[test]
-fn wildcards_mean_what_they_mean_in_nats() {
+fn wildcards_follow_nats_semantics() {
     for (pattern, subject, expected) in [
         ("foo", "foo", true),
         ("foo", "foo.bar", false),
@@ -24,7 +24,7 @@ fn wildcards_mean_what_they_mean_in_nats() {
         ("foo*", "foo*", true),
         ("foo*", "foobar", false),
         ("foo.b>", "foo.b>", true),
-        // In a subject that was published, the characters mean themselves.
+        // Wildcard characters in a published subject are literal.
         ("foo.bar", "foo.*", false),
     ] {
         assert_eq!(filter(pattern).matches(subject), expected, "{pattern} against {subject}");
@@ -34,7 +34,7 @@ fn wildcards_mean_what_they_mean_in_nats() {
 }
 
 #[test]
-fn what_nats_refuses_is_refused() {
+fn invalid_subjects_and_filters_are_rejected() {
     assert_eq!(Filter::parse(""), Err(SubjectError::Empty));
     assert_eq!(Filter::parse("a..b"), Err(SubjectError::EmptyToken));
     assert_eq!(Filter::parse(".a"), Err(SubjectError::EmptyToken));
