@@ -117,16 +117,6 @@ impl Stamp {
         }
     }
 
-    /// Keeps `Nats-Rollup: sub` on the records at `indexes`, so that the destination applies it. Their subjects must
-    /// have no wildcard: the server would purge every match.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn applying_rollups(mut self, indexes: &[usize]) -> Self {
-        self.rollups = indexes.to_vec();
-        self.rollups.sort_unstable();
-        self
-    }
-
     /// Appends the block that a record gets at the destination.
     pub fn put(&self, out: &mut Vec<u8>, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) {
         self.put_behind(out, block, index, position, lifetimes, None);
@@ -207,6 +197,18 @@ impl Stamp {
         let mut stored = Vec::with_capacity(MAX_HEADERS_LEN);
         self.put(&mut stored, block, index, position, lifetimes);
         stored.len() <= MAX_HEADERS_LEN
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl Stamp {
+    /// Keeps `Nats-Rollup: sub` on the records at `indexes`, so that the destination applies it. Their subjects must
+    /// have no wildcard: the server would purge every match.
+    #[must_use]
+    pub fn applying_rollups(mut self, indexes: &[usize]) -> Self {
+        self.rollups = indexes.to_vec();
+        self.rollups.sort_unstable();
+        self
     }
 }
 
@@ -537,6 +539,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "unstable")]
     fn only_the_subject_rollups_of_chosen_records_are_applied() {
         let stored = |index: usize, lines: &str| {
             let (block, mut out) = (format!("NATS/1.0\r\n{lines}\r\nNats-TTL: 2s\r\n\r\n"), Vec::new());

@@ -34,7 +34,9 @@ mod violation;
 
 pub use crate::messages::subscriber::found::FoundRecords;
 pub use cursor::{Cursor, Lost};
-#[doc(hidden)]
+#[cfg(not(feature = "unstable"))]
+use losses::PendingLosses;
+#[cfg(feature = "unstable")]
 pub use losses::PendingLosses;
 pub use newest::{Last, LastWriteDecision, Written};
 pub use partial::PartialOperations;
@@ -169,26 +171,6 @@ impl Applier {
     #[must_use]
     pub fn fed_by_holder(self, conceded: Conceded) -> Self {
         Self { replica: Some(conceded), ..self }
-    }
-
-    /// The uncommitted losses up to a record, for a session that skips the log up to there.
-    #[doc(hidden)]
-    pub fn pending_losses(&self, through: Position) -> PendingLosses {
-        self.pending.up_to(through.seq)
-    }
-
-    /// Takes over an earlier session's [`Applier::pending_losses`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_pending_losses(self, pending: PendingLosses) -> Self {
-        Self { pending, ..self }
-    }
-
-    /// Reports no [possible losses](Applier::unclear) for the operations up to `history`, which predate the subscription.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_history(self, history: Option<OpSeq>) -> Self {
-        Self { history, ..self }
     }
 
     /// The pull request for the next operation.
@@ -572,6 +554,26 @@ impl Applier {
         self.committing = 0;
         self.pending.committed(self.durable.through.seq);
         self.durable.head
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl Applier {
+    /// The uncommitted losses up to a record, for a session that skips the log up to there.
+    pub fn pending_losses(&self, through: Position) -> PendingLosses {
+        self.pending.up_to(through.seq)
+    }
+
+    /// Takes over an earlier session's [`Applier::pending_losses`].
+    #[must_use]
+    pub fn with_pending_losses(self, pending: PendingLosses) -> Self {
+        Self { pending, ..self }
+    }
+
+    /// Reports no [possible losses](Applier::unclear) for the operations up to `history`, which predate the subscription.
+    #[must_use]
+    pub fn with_history(self, history: Option<OpSeq>) -> Self {
+        Self { history, ..self }
     }
 }
 

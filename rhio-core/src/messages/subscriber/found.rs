@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hasher};
 use super::applier::Outgoing;
 use crate::id::{LocalSeq, SourceSeq};
 use crate::log::record::Position;
+#[cfg(feature = "unstable")]
 use crate::messages::headers;
 
 /// The destination's records after the last commit, in destination order. They come from one source stream incarnation,
@@ -51,21 +52,6 @@ impl FoundRecords {
     /// power cut, and mistaking a new message for a stored one would lose it.
     pub fn push_at(&mut self, subject: &[u8], source: Position, local: LocalSeq) {
         self.push_record(FoundRecord { seq: source.seq, time: Some(source.time), local, subject: hash(subject) });
-    }
-
-    /// Like [`FoundRecords::push_at`]. The stored header block shows which earlier records this one removed.
-    #[doc(hidden)]
-    pub fn push_stored(&mut self, subject: &[u8], block: &[u8], source: Position, local: LocalSeq) {
-        self.push_at(subject, source, local);
-        // Metadata that replaces an object is written on a condition, and only after everything before it is acknowledged.
-        let replaces_object =
-            is_of_object(subject, b"M") && headers::get(block, "Nats-Expected-Last-Subject-Sequence").is_some();
-        if replaces_object {
-            self.chunks_stored = Some(source);
-        }
-        if replaces_object || headers::get(block, "Nats-Rollup").is_some() {
-            self.oldest.insert(hash(subject), source);
-        }
     }
 
     /// Adds a record without a timestamp. See [`FoundRecords::push_at`] for the risk.
@@ -173,12 +159,6 @@ impl FoundRecords {
         self.records.iter().find(|found| found.position(position) == position).map(|found| found.local)
     }
 
-    /// The record whose predecessors are presumed stored and expired, because every checkpoint is lost.
-    #[doc(hidden)]
-    pub fn presumed_start(&self) -> Option<Position> {
-        self.presumed_start
-    }
-
     /// Whether nothing was found.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
@@ -187,6 +167,28 @@ impl FoundRecords {
     /// How many were found.
     pub fn len(&self) -> usize {
         self.records.len()
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl FoundRecords {
+    /// Like [`FoundRecords::push_at`]. The stored header block shows which earlier records this one removed.
+    pub fn push_stored(&mut self, subject: &[u8], block: &[u8], source: Position, local: LocalSeq) {
+        self.push_at(subject, source, local);
+        // Metadata that replaces an object is written on a condition, and only after everything before it is acknowledged.
+        let replaces_object =
+            is_of_object(subject, b"M") && headers::get(block, "Nats-Expected-Last-Subject-Sequence").is_some();
+        if replaces_object {
+            self.chunks_stored = Some(source);
+        }
+        if replaces_object || headers::get(block, "Nats-Rollup").is_some() {
+            self.oldest.insert(hash(subject), source);
+        }
+    }
+
+    /// The record whose predecessors are presumed stored and expired, because every checkpoint is lost.
+    pub fn presumed_start(&self) -> Option<Position> {
+        self.presumed_start
     }
 }
 
@@ -209,6 +211,7 @@ pub(super) fn is_before(one: Position, other: Position) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(feature = "unstable")]
 mod tests {
     use super::*;
     use crate::log::record::RecordParts;

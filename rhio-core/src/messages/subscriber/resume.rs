@@ -117,13 +117,13 @@ pub trait LocalStream {
     fn is_whole(&self) -> impl Future<Output = Result<bool, Self::Error>>;
 
     /// Whether it is known to hold a message at every sequence between these two, both exclusive.
-    #[doc(hidden)]
+    #[cfg(feature = "unstable")]
     fn is_contiguous(&self, _after: LocalSeq, _before: LocalSeq) -> impl Future<Output = Result<bool, Self::Error>> {
         async { Ok(false) }
     }
 
     /// If `found` may have overtaken a rejected write: the last record that was acknowledged before that one.
-    #[doc(hidden)]
+    #[cfg(feature = "unstable")]
     fn gap_before(&self, _found: Position) -> impl Future<Output = Result<Option<Position>, Self::Error>> {
         async { Ok(None) }
     }
@@ -346,8 +346,10 @@ where
     {
         // The records before the first one found were stored and have expired or been consumed since. If nothing was removed
         // there, they were rejected, dropped, or written to an earlier incarnation of the stream, and must be written again.
-        let before = Position { seq: SourceSeq(first.seq.0.saturating_sub(1)), time: first.time };
-        watermarks.push(Floor { filter: filter.clone(), through: local.gap_before(first).await?.unwrap_or(before) });
+        let through = Position { seq: SourceSeq(first.seq.0.saturating_sub(1)), time: first.time };
+        #[cfg(feature = "unstable")]
+        let through = local.gap_before(first).await?.unwrap_or(through);
+        watermarks.push(Floor { filter: filter.clone(), through });
         found.presumed_start = is_reset.then_some(first);
     }
     if ahead.iter().any(|copy| copy.is_narrower) {
@@ -367,10 +369,11 @@ async fn may_have_expired<L: LocalStream>(
     if first == Some(after.next()) || local.is_whole().await? {
         return Ok(false);
     }
-    match first {
-        Some(first) => Ok(!local.is_contiguous(after, first).await?),
-        None => Ok(true),
+    #[cfg(feature = "unstable")]
+    if let Some(first) = first {
+        return Ok(!local.is_contiguous(after, first).await?);
     }
+    Ok(true)
 }
 
 /// Reconciles the logs of earlier stream incarnations with the destination, and returns how many records were rolled
