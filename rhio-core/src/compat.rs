@@ -2,6 +2,7 @@
 #![allow(deprecated, missing_docs, reason = "each deprecation names the documented module")]
 
 mod objects;
+mod messages;
 
 #[deprecated(note = "use `rhio_core::peers::address_book`")]
 pub mod address_book {

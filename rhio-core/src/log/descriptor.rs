@@ -164,7 +164,7 @@ impl LogDescriptor {
     }
 
     /// Identifies the author's stream incarnation or bucket in 16 hex digits, independently of epoch and filter.
-    pub fn life(&self) -> String {
+    pub fn incarnation(&self) -> String {
         let mut text = self.author.as_bytes().to_vec();
         match &self.about {
             About::Messages(source) => {
@@ -271,7 +271,7 @@ mod tests {
             source.created += 1;
         }
         assert_ne!(again.id(), messages().id());
-        assert_ne!(again.life(), messages().life());
+        assert_ne!(again.incarnation(), messages().incarnation());
         assert!(!again.same_origin(&messages()));
         let epoch = LogDescriptor { epoch: 5, ..messages() };
         assert_ne!(epoch.id(), messages().id());

@@ -15,10 +15,10 @@ pub use transform::{Lifetimes, Stamp, Stamped, read_source, restore};
 pub const PUBLIC_KEY: &str = "X-Rhio-PublicKey";
 /// Names the operation: the first 16 hex digits of its hash, `/`, and the record's index in it.
 pub const OPERATION: &str = "X-Rhio-Operation";
-/// The source position, as `<incarnation>/<sequence>/<timestamp in ns>`; see [`LogDescriptor::life`]. Recovery reads it
+/// The source position, as `<incarnation>/<sequence>/<timestamp in ns>`; see [`LogDescriptor::incarnation`]. Recovery reads it
 /// to find the records that are already written, even from a log that the author has since lost.
 ///
-/// [`LogDescriptor::life`]: crate::log::descriptor::LogDescriptor::life
+/// [`LogDescriptor::incarnation`]: crate::log::descriptor::LogDescriptor::incarnation
 pub const SOURCE: &str = "X-Rhio-Source";
 /// The `Nats-Msg-Id` that the message had at its source.
 pub const MSG_ID: &str = "X-Rhio-Msg-Id";

@@ -36,7 +36,7 @@ impl Selection {
 
     /// Marks the [`Selected::Outside`] slots before `first`, the source's first sequence, as [`Selected::Dropped`].
     /// Under a narrower filter, a dropped record is otherwise indistinguishable from one with another subject.
-    pub fn tell_gone(&self, operation: &Operation, selected: &mut [Selected], first: SourceSeq) {
+    pub fn mark_dropped(&self, operation: &Operation, selected: &mut [Selected], first: SourceSeq) {
         for (entry, slot) in operation.records().iter().zip(selected) {
             if *slot == Selected::Outside && entry.position.seq < first {
                 *slot = Selected::Dropped;
@@ -45,7 +45,7 @@ impl Selection {
     }
 
     /// Whether one watermark covers every wanted subject up to `position`, so that those records need not be read.
-    pub fn is_below_floors(&self, position: Position) -> bool {
+    pub fn is_below_watermarks(&self, position: Position) -> bool {
         self.watermarks.iter().any(|watermark| {
             position.seq <= watermark.through.seq
                 && position.time <= watermark.through.time
@@ -81,7 +81,7 @@ impl Selection {
                 Some((index, r)) if self.wants(position, r.record.subject()) => Selected::Record(index),
                 Some((_, r)) if self.is_outside(r.record.subject()) => Selected::Outside,
                 Some(_) => Selected::LeftOut,
-                None if self.is_below_floors(position) => Selected::LeftOut,
+                None if self.is_below_watermarks(position) => Selected::LeftOut,
                 // Under a narrower filter, only matching records were read.
                 None if !self.covers_log => Selected::Outside,
                 None => Selected::Gone,
@@ -94,7 +94,7 @@ impl Selection {
     ///
     /// A missing record may be available elsewhere, unless an omission that covers this subscriber's filter lists it.
     /// An unwanted record gets a subject proof, because subscribers do not trust replicas.
-    pub fn select_held(
+    pub fn select_at_replica(
         &self,
         operation: &Operation,
         records: &[SourceRecord],
@@ -107,7 +107,7 @@ impl Selection {
             match records.next_if(|(_, r)| r.position == position) {
                 Some((index, r)) if self.wants(position, r.record.subject()) => Selected::Record(index),
                 Some((index, _)) => Selected::Proven(index),
-                None if self.is_below_floors(position) => Selected::LeftOut,
+                None if self.is_below_watermarks(position) => Selected::LeftOut,
                 None if omission.is_some_and(|omission| omission.has(index)) => Selected::Outside,
                 None => Selected::Gone,
             }

@@ -119,12 +119,12 @@ impl Stamp {
 
     /// Appends the block that a record gets at the destination.
     pub fn put(&self, out: &mut Vec<u8>, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) {
-        self.put_behind(out, block, index, position, lifetimes, None);
+        self.put_conditional(out, block, index, position, lifetimes, None);
     }
 
     /// Like [`put`](Self::put). With `last`, the server stores the record only if its subject's last message has that
     /// sequence; 0 requires an empty subject.
-    pub fn put_behind(
+    pub fn put_conditional(
         &self,
         out: &mut Vec<u8>,
         block: &[u8],
@@ -189,7 +189,7 @@ impl Stamp {
     }
 
     /// Whether the rewritten block stays within [`MAX_HEADERS_LEN`].
-    pub fn has_room(&self, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) -> bool {
+    pub fn fits(&self, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) -> bool {
         // The added headers and escape prefixes cannot push a block this small over the limit.
         if block.len() <= MAX_HEADERS_LEN / 3 {
             return true;
@@ -445,7 +445,7 @@ mod tests {
             [&b"NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 3\r\nA: 1\r\n\r\n"[..], b"", b"odd", b"odd\r\n"]
         {
             let mut out = Vec::new();
-            stamp().put_behind(&mut out, block, 3, POSITION, Lifetimes::None, Some(LocalSeq(17)));
+            stamp().put_conditional(&mut out, block, 3, POSITION, Lifetimes::None, Some(LocalSeq(17)));
             let text = String::from_utf8_lossy(&out);
             assert_eq!(text.matches("\r\nNats-Expected-Last-Subject-Sequence: 17\r\n").count(), 1, "{text}");
             assert_eq!(text.matches("\r\nNats-").count(), 1, "{text}");
@@ -455,11 +455,11 @@ mod tests {
 
     #[test]
     fn block_near_the_size_limit_does_not_fit() {
-        let has_room = |len: usize| {
+        let fits = |len: usize| {
             let block = format!("NATS/1.0\r\nA: {}\r\n\r\n", "v".repeat(len));
-            stamp().has_room(block.as_bytes(), 1023, POSITION, Lifetimes::None)
+            stamp().fits(block.as_bytes(), 1023, POSITION, Lifetimes::None)
         };
-        assert!(has_room(1) && has_room(65_000) && !has_room(65_400));
+        assert!(fits(1) && fits(65_000) && !fits(65_400));
     }
 
     #[test]

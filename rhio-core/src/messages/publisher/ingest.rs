@@ -90,9 +90,9 @@ impl<A> Ingest<A> {
     ) -> Self {
         let possible =
             PossibleLosses::new(sealer.log(), source.checkpoint, source.after, source.first_ever, source.created);
-        sealer.doubt(possible.unreported());
+        sealer.record_possible_losses(possible.unreported());
         let log = sealer.descriptor();
-        let stamp = Stamp::new(log.author, &log.life(), OpHash::from_bytes([0; 32]));
+        let stamp = Stamp::new(log.author, &log.incarnation(), OpHash::from_bytes([0; 32]));
         let closed = closed.iter().map(|log| LogRange::new(&log.descriptor, log.through)).collect();
         let attribution = if source.is_destination { Attribution::Mixed } else { Attribution::Unchecked };
         Self { sealer, ledger, source, closed, stamp, attribution, history, possible }
@@ -208,7 +208,7 @@ impl<A> Ingest<A> {
         let bounds = Bounds { holes: if self.is_mixed() { 0 } else { bounds.holes }, ..*bounds };
         let is_idle = self.sealer.is_idle() && !has_backlog;
         let (count, new) = self.possible.poll(&mut self.history, &bounds, is_idle, is_counted, unix_nanos);
-        self.sealer.doubt(count);
+        self.sealer.record_possible_losses(count);
         new
     }
 

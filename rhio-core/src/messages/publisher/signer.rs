@@ -110,17 +110,17 @@ impl Signer {
     }
 
     /// Whether the queue can take another record.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.queued_bytes < QUEUE_BYTES && self.queue.len() < QUEUE_RECORDS
     }
 
-    /// Like [`has_room`](Self::has_room), with the queue's memory also limited to `limit` bytes.
-    pub fn has_room_within(&self, limit: usize) -> bool {
-        self.has_room() && self.held() < limit
+    /// Like [`has_capacity`](Self::has_capacity), with the queue's memory also limited to `limit` bytes.
+    pub fn has_capacity_within(&self, limit: usize) -> bool {
+        self.has_capacity() && self.queued_memory() < limit
     }
 
     /// Memory used by the queued records, in bytes.
-    pub fn held(&self) -> usize {
+    pub fn queued_memory(&self) -> usize {
         self.queued_bytes + self.queue.len() * size_of::<(SourceRecord, Losses)>()
     }
 
@@ -149,7 +149,7 @@ impl Signer {
     }
 
     /// Records `count` possible losses. The operation that lists the next delivered record reports them.
-    pub fn doubt(&mut self, count: u64) {
+    pub fn record_possible_losses(&mut self, count: u64) {
         self.lost = self.lost.plus(Losses { unclear: count, ..Losses::default() });
     }
 
@@ -169,7 +169,7 @@ impl Signer {
     ///
     /// The caller appends the operation to the state stream and calls [`Signer::appended`]. If the append fails, the
     /// caller must drop this signer and recover the log.
-    pub fn seal(&mut self, now: u64) -> Option<&Operation> {
+    pub fn sign_batch(&mut self, now: u64) -> Option<&Operation> {
         if self.writer.staged().is_some() || self.queue.is_empty() {
             return None;
         }

@@ -49,7 +49,7 @@ fn dropped_records_are_distinguished_from_unwanted_ones() {
     let operation = operation(&all);
     let selection = Selection::new(filter("a.>"), vec![], &filter(">"));
     let mut selected = selection.select(&operation, &all[3..]);
-    selection.tell_gone(&operation, &mut selected, SourceSeq(4));
+    selection.mark_dropped(&operation, &mut selected, SourceSeq(4));
     let dropped = Selected::Dropped;
     assert_eq!(selected, [dropped, dropped, Selected::Outside, Selected::Record(0)]);
     assert!(selected[0].slot(&all).is_err_and(|absent| matches!(absent, crate::wire::Absent::Gone)));
@@ -64,7 +64,7 @@ fn records_below_a_watermark_are_left_out() {
     let operation = operation(&all);
     let watermarks = vec![Floor { filter: filter("a.x"), through: Position { seq: SourceSeq(2), time: 20 } }];
     let selection = Selection::new(filter("a.>"), watermarks, &filter(">"));
-    assert!(!selection.is_below_floors(all[0].position), "the watermark does not cover a.y");
+    assert!(!selection.is_below_watermarks(all[0].position), "the watermark does not cover a.y");
     assert_eq!(selection.select(&operation, &all), [Selected::LeftOut, Selected::Record(1), Selected::Record(2)]);
 }
 
@@ -74,13 +74,13 @@ fn replica_proves_unwanted_records_and_marks_missing_ones() {
     let operation = operation(&all);
     let whole = filter("a.>");
     let selection = Selection::new(filter("a.x"), vec![], &whole);
-    let selected = selection.select_held(&operation, &all[..2], None);
+    let selected = selection.select_at_replica(&operation, &all[..2], None);
     assert_eq!(selected, [Selected::Record(0), Selected::Proven(1), Selected::Gone]);
     let Err(crate::wire::Absent::Proven(subject, proof)) = selected[1].slot(&all) else { panic!("no proof") };
     assert_eq!((subject, proof.digest(subject)), (&b"a.y"[..], all[1].record.digest()));
     let watermark = Floor { filter: whole.clone(), through: all[2].position };
     let known = Selection::new(filter("a.x"), vec![watermark], &whole);
-    assert_eq!(known.select_held(&operation, &[], None), [Selected::LeftOut; 3]);
+    assert_eq!(known.select_at_replica(&operation, &[], None), [Selected::LeftOut; 3]);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn replica_forwards_the_authors_omission() {
     // The replica has lost the third record.
     let held = [all[0].clone(), all[3].clone()];
     let (gone, outside) = (Selected::Gone, Selected::Outside);
-    let serve = |text| narrow(text).select_held(&operation, &held, Some(&omission));
+    let serve = |text| narrow(text).select_at_replica(&operation, &held, Some(&omission));
     assert_eq!(serve("a.*"), [Selected::Record(0), outside, gone, Selected::Record(1)]);
     assert_eq!(serve("a.x"), [Selected::Record(0), outside, gone, Selected::Proven(1)]);
     assert_eq!(serve(">"), [Selected::Record(0), gone, gone, Selected::Record(1)], "another replica may have more");

@@ -169,7 +169,7 @@ impl Applier {
     /// Treats the provider as a replica. Its missing records may be available elsewhere, and it must prove every
     /// omission.
     #[must_use]
-    pub fn fed_by_holder(self, conceded: Conceded) -> Self {
+    pub fn with_replica_provider(self, conceded: Conceded) -> Self {
         Self { replica: Some(conceded), ..self }
     }
 
@@ -194,17 +194,17 @@ impl Applier {
     }
 
     /// Upper bound on further losses: messages that may not have matched the filter, or may never have existed.
-    pub fn unclear(&self) -> Lost {
+    pub fn possible_losses(&self) -> Lost {
         self.unclear
     }
 
     /// Whether the applier can accept another batch.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.staged.len() < MAX_STAGED && self.staged_bytes < MAX_STAGED_BYTES
     }
 
     /// Canonical bytes of the uncommitted records.
-    pub fn held(&self) -> usize {
+    pub fn staged_bytes(&self) -> usize {
         self.staged_bytes
     }
 
@@ -248,7 +248,7 @@ impl Applier {
     /// # Errors
     /// See [`Applier::receive`].
     pub fn accept(&mut self, batch: Batch) -> Result<Write, Violation> {
-        if !self.has_room() {
+        if !self.has_capacity() {
             return Err(Violation::Flood);
         }
         let operation = Operation::verify(batch.operation)?;
@@ -570,7 +570,7 @@ impl Applier {
         Self { pending, ..self }
     }
 
-    /// Reports no [possible losses](Applier::unclear) for the operations up to `history`, which predate the subscription.
+    /// Reports no [possible losses](Applier::possible_losses) for the operations up to `history`, which predate the subscription.
     #[must_use]
     pub fn with_history(self, history: Option<OpSeq>) -> Self {
         Self { history, ..self }

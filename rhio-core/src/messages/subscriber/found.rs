@@ -70,7 +70,7 @@ impl FoundRecords {
 
     /// Forbids deletes: out-of-order records stay, and missing ones are appended after them.
     #[must_use]
-    pub fn fixed(self) -> Self {
+    pub fn without_deletes(self) -> Self {
         let positions = self.records.iter().map(|found| found.position(Position::default()));
         let earliest = positions.min_by_key(|position| (position.time, position.seq));
         Self { fixed: true, earliest, ..self }
@@ -79,7 +79,7 @@ impl FoundRecords {
     /// Accounts for the destination's per-subject limit. A record with `max_per_subject` newer ones on its subject
     /// counts as stored and evicted; rewriting it would put it after them.
     #[must_use]
-    pub fn keeping(mut self, max_per_subject: usize) -> Self {
+    pub fn with_subject_limit(mut self, max_per_subject: usize) -> Self {
         let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
         for found in self.records.iter().rev() {
             let count = counts.entry(found.subject).or_default();
@@ -225,7 +225,7 @@ mod tests {
         let mut found = FoundRecords::default();
         found.push_stored(subject.as_bytes(), format!("NATS/1.0\r\n{header}\r\n\r\n").as_bytes(), at(5), LocalSeq(9));
         let parts = RecordParts { subject: missing.into(), headers: "".into(), payload: "".into() };
-        found.keeping(2).has_replaced(&Outgoing { index: 0, position: at(seq), parts })
+        found.with_subject_limit(2).has_replaced(&Outgoing { index: 0, position: at(seq), parts })
     }
 
     #[test]

@@ -354,7 +354,7 @@ where
     }
     if ahead.iter().any(|copy| copy.is_narrower) {
         // The stored records were in order under the narrower filter, and applications may have consumed them.
-        found = found.fixed();
+        found = found.without_deletes();
     }
     let bygone = reconcile_past_incarnations(copies, local, descriptor, &all).await?;
     Ok(ResumePoint { cursor, state_seq: reconciled.state_seq, found, floors: watermarks, bygone })

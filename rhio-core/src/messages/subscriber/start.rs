@@ -86,8 +86,8 @@ impl StartPosition {
 
     fn key(&self, log: &LogDescriptor) -> String {
         match (self.setting, log.filter()) {
-            (Start::Sequence(_), _) | (_, None) => log.life(),
-            (_, Some(filter)) => format!("{} {filter}", log.life()),
+            (Start::Sequence(_), _) | (_, None) => log.incarnation(),
+            (_, Some(filter)) => format!("{} {filter}", log.incarnation()),
         }
     }
 }

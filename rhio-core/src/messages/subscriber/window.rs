@@ -20,7 +20,7 @@ pub struct Window {
 
 impl Window {
     /// How many more records may be sent while `in_flight` are unacknowledged.
-    pub fn room(&mut self, in_flight: u64, now: u64) -> u64 {
+    pub fn capacity(&mut self, in_flight: u64, now: u64) -> u64 {
         let Some((limit, changed)) = &mut self.limit else { return u64::MAX };
         let steps = now.saturating_sub(*changed) / GROWTH_INTERVAL_MS;
         for _ in 0..steps {
@@ -58,31 +58,31 @@ mod tests {
     #[test]
     fn window_is_unlimited_without_drops() {
         let mut window = Window::default();
-        assert_eq!((window.room(1 << 20, 7), window.is_limited()), (u64::MAX, false));
+        assert_eq!((window.capacity(1 << 20, 7), window.is_limited()), (u64::MAX, false));
     }
 
     #[test]
     fn overrun_halves_the_limit() {
         let mut window = Window::default();
         window.overrun(3_000, 0);
-        assert_eq!((window.room(0, 0), window.room(1_400, 0), window.room(9_000, 0)), (1_500, 100, 0));
+        assert_eq!((window.capacity(0, 0), window.capacity(1_400, 0), window.capacity(9_000, 0)), (1_500, 100, 0));
         window.overrun(1_500, 1);
         assert_eq!(window.limit(), Some(750));
         // Fewer records were in flight than the limit allows.
         window.overrun(100, 2);
         assert_eq!(window.limit(), Some(50));
         (0..9).for_each(|now| window.overrun(1, now));
-        assert_eq!(window.room(0, 9), 1, "the limit is at least one");
+        assert_eq!(window.capacity(0, 9), 1, "the limit is at least one");
     }
 
     #[test]
     fn limit_grows_in_steps_until_it_is_lifted() {
         let mut window = Window::default();
         window.overrun(64, 1_000);
-        assert_eq!(window.room(0, 5_999), 32);
-        assert_eq!(window.room(0, 6_000), 34);
-        assert_eq!(window.room(0, 11_000), 36, "steps accumulate");
-        assert_eq!(window.room(0, u64::MAX / 2), u64::MAX);
+        assert_eq!(window.capacity(0, 5_999), 32);
+        assert_eq!(window.capacity(0, 6_000), 34);
+        assert_eq!(window.capacity(0, 11_000), 36, "steps accumulate");
+        assert_eq!(window.capacity(0, u64::MAX / 2), u64::MAX);
         assert!(!window.is_limited());
     }
 }

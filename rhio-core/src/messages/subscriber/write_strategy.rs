@@ -135,7 +135,7 @@ pub struct Throttle {
 impl Throttle {
     /// How many more messages may be sent.
     pub fn capacity(&mut self, in_flight: u64, now: u64) -> u64 {
-        let capacity = self.window.room(in_flight, now);
+        let capacity = self.window.capacity(in_flight, now);
         if self.is_denied(now) { capacity.min(1_u64.saturating_sub(in_flight)) } else { capacity }
     }
 

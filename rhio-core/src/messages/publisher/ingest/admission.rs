@@ -59,7 +59,7 @@ impl Content {
             Self::Record { record, is_signed } => {
                 signatures.admit(&record, is_signed)?;
                 // No subscriber could store it, and a queue would lose it.
-                let fits = stamp.has_room(record.headers(), MAX_RECORDS - 1, position, Lifetimes::None);
+                let fits = stamp.fits(record.headers(), MAX_RECORDS - 1, position, Lifetimes::None);
                 if fits { Ok(Some(record)) } else { Err(Rejection::HeaderLimit) }
             }
         }

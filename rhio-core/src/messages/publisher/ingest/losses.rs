@@ -89,7 +89,7 @@ impl PossibleLosses {
     }
 
     pub fn read(&mut self, seq: SourceSeq) {
-        self.unseen.came(seq);
+        self.unseen.delivered(seq);
         self.last_read = seq;
     }
 
@@ -102,7 +102,7 @@ impl PossibleLosses {
     }
 
     fn checkpoint(&self, history: &mut LossHistory) -> SeenCheckpoint {
-        let checkpoint = SeenCheckpoint { unsaid: self.unreported, ..self.unseen.seen() };
+        let checkpoint = SeenCheckpoint { unsaid: self.unreported, ..self.unseen.checkpoint() };
         history.checkpoint = Some((self.log, checkpoint));
         checkpoint
     }
@@ -117,8 +117,8 @@ impl PossibleLosses {
         is_counted: bool,
         now: u64,
     ) -> (u64, u64) {
-        let (has_begun, from) = (is_idle || self.unseen.has_gaps(), self.unseen.seen().next);
-        let missing = self.unseen.look(Held { first: bounds.first, last: bounds.last, holes: bounds.holes }, is_idle);
+        let (has_begun, from) = (is_idle || self.unseen.has_gaps(), self.unseen.checkpoint().next);
+        let missing = self.unseen.poll(Held { first: bounds.first, last: bounds.last, holes: bounds.holes }, is_idle);
         let max_missing = max_messages_in(now.saturating_sub(std::mem::replace(&mut self.polled_at, now)));
         let is_uncertain = (bounds.may_lose || bounds.needs_interest && self.is_first) && !is_counted;
         let count = if is_uncertain && !self.is_consuming && missing <= max_missing { missing } else { 0 };

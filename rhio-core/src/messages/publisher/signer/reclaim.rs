@@ -59,7 +59,7 @@ pub enum ReclaimOutcome {
 
 impl ReclaimOutcome {
     /// Whether there is nothing left to reclaim from this subscriber.
-    pub fn is_settled(self) -> bool {
+    pub fn is_conclusive(self) -> bool {
         matches!(self, Self::Whole | Self::Foreign)
     }
 }

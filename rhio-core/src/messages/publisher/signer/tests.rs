@@ -20,14 +20,14 @@ fn record(seq: u64, len: usize) -> SourceRecord {
 #[test]
 fn first_message_is_signed_at_once_and_later_ones_wait_for_the_ack() {
     let mut signer = signer();
-    assert!(signer.seal(0).is_none());
+    assert!(signer.sign_batch(0).is_none());
     signer.deliver(record(1, 5));
-    assert_eq!(signer.seal(0).unwrap().records().len(), 1);
+    assert_eq!(signer.sign_batch(0).unwrap().records().len(), 1);
     signer.deliver(record(2, 5));
     signer.deliver(record(4, 5));
-    assert!(signer.seal(0).is_none(), "the first operation is not durable yet");
+    assert!(signer.sign_batch(0).is_none(), "the first operation is not durable yet");
     let first = signer.appended().unwrap();
-    let second = signer.seal(0).unwrap().clone();
+    let second = signer.sign_batch(0).unwrap().clone();
     let mut chain = Chain::new(first.operation.author(), signer.log(), Kind::Messages);
     chain.accept(&first.operation).unwrap();
     chain.accept(&second).unwrap();
@@ -42,7 +42,7 @@ fn redeliveries_are_signed_once() {
     for seq in [1, 2, 1, 2, 3, 3] {
         signer.deliver(record(seq, 1));
     }
-    let operation = signer.seal(0).unwrap();
+    let operation = signer.sign_batch(0).unwrap();
     let seqs: Vec<u64> = operation.records().iter().map(|e| e.position.seq.0).collect();
     assert_eq!(seqs, [1, 2, 3]);
 }
@@ -51,18 +51,18 @@ fn redeliveries_are_signed_once() {
 fn batches_are_bounded_in_records_and_in_bytes() {
     let mut many = signer();
     (1..=MAX_RECORDS as u64 + 1).for_each(|seq| many.deliver(record(seq, 1)));
-    assert_eq!(many.seal(0).unwrap().records().len(), MAX_RECORDS);
+    assert_eq!(many.sign_batch(0).unwrap().records().len(), MAX_RECORDS);
 
     let mut large = signer();
     large.deliver(record(1, TARGET_BATCH_LEN * 2));
     large.deliver(record(2, TARGET_BATCH_LEN - 100));
     large.deliver(record(3, 200));
     for expected in [1, 2, 3] {
-        assert_eq!(large.seal(0).unwrap().first().seq, SourceSeq(expected));
+        assert_eq!(large.sign_batch(0).unwrap().first().seq, SourceSeq(expected));
         large.appended().unwrap();
     }
     large.deliver(record(4, QUEUE_BYTES));
-    assert!(!large.has_room());
+    assert!(!large.has_capacity());
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Unseen {
     }
 
     /// The current checkpoint. The caller fills in [`SeenCheckpoint::unsaid`].
-    pub fn seen(&self) -> SeenCheckpoint {
+    pub fn checkpoint(&self) -> SeenCheckpoint {
         // Gaps that no poll has evaluated are checked again after a restart.
         let next = self.gaps.map_or(self.next, |(start, _)| start);
         SeenCheckpoint { next: SourceSeq(next), holes: self.holes.unwrap_or_default(), unsaid: 0 }
@@ -65,7 +65,7 @@ impl Unseen {
     }
 
     /// Records a delivery. Skipped sequences had other subjects or were dropped; the next poll bounds the dropped ones.
-    pub fn came(&mut self, seq: SourceSeq) {
+    pub fn delivered(&mut self, seq: SourceSeq) {
         let Some(gap) = seq.0.checked_sub(self.next) else { return };
         if gap > 0 {
             let (start, missing) = self.gaps.unwrap_or((self.next, 0));
@@ -77,7 +77,7 @@ impl Unseen {
 
     /// Takes a snapshot of the stream, and returns the number of new possible losses. `is_idle`: no delivery is known
     /// to be pending.
-    pub fn look(&mut self, held: Held, is_idle: bool) -> u64 {
+    pub fn poll(&mut self, held: Held, is_idle: bool) -> u64 {
         let Held { first: SourceSeq(first), last: SourceSeq(last), holes } = held;
         // Every matching message that existed at the last poll has been delivered.
         if let Some(end) = self.end.take().filter(|_| is_idle) {
@@ -114,65 +114,65 @@ mod tests {
     fn messages_retained_until_delivery_are_not_lost() {
         let mut unseen = at(1);
         for seq in [3, 4, 90] {
-            unseen.came(SourceSeq(seq));
+            unseen.delivered(SourceSeq(seq));
         }
-        assert_eq!(unseen.look(held(1, 100), false), 0);
-        assert_eq!(unseen.look(held(91, 200), true), 0, "they expired after delivery");
+        assert_eq!(unseen.poll(held(1, 100), false), 0);
+        assert_eq!(unseen.poll(held(91, 200), true), 0, "they expired after delivery");
     }
 
     #[test]
     fn drops_before_the_first_poll_count_once() {
         let mut unseen = at(1);
-        assert_eq!(unseen.look(held(901, 1000), true), 900);
-        assert_eq!(unseen.look(held(901, 1000), true), 0);
-        unseen.came(SourceSeq(950));
-        assert_eq!(unseen.look(held(901, 1000), true), 0);
+        assert_eq!(unseen.poll(held(901, 1000), true), 900);
+        assert_eq!(unseen.poll(held(901, 1000), true), 0);
+        unseen.delivered(SourceSeq(950));
+        assert_eq!(unseen.poll(held(901, 1000), true), 0);
 
         // A delivery before the first poll gives the same count.
         let mut unseen = at(1);
-        unseen.came(SourceSeq(950));
-        assert_eq!(unseen.look(held(901, 1000), false), 900);
+        unseen.delivered(SourceSeq(950));
+        assert_eq!(unseen.poll(held(901, 1000), false), 900);
     }
 
     #[test]
     fn lagging_consumer_counts_undelivered_drops() {
         let mut unseen = at(1);
-        (1..=10).for_each(|seq| unseen.came(SourceSeq(seq)));
-        assert_eq!(unseen.look(held(1, 500), false), 0);
-        unseen.came(SourceSeq(400));
-        unseen.came(SourceSeq(420));
-        assert_eq!(unseen.look(held(300, 900), false), 289, "11 to 299");
+        (1..=10).for_each(|seq| unseen.delivered(SourceSeq(seq)));
+        assert_eq!(unseen.poll(held(1, 500), false), 0);
+        unseen.delivered(SourceSeq(400));
+        unseen.delivered(SourceSeq(420));
+        assert_eq!(unseen.poll(held(300, 900), false), 289, "11 to 299");
     }
 
     #[test]
     fn idle_publication_ignores_expiry_of_other_subjects() {
         let mut unseen = at(1);
-        assert_eq!(unseen.look(held(1, 100), true), 0);
+        assert_eq!(unseen.poll(held(1, 100), true), 0);
         for round in 1..50 {
-            assert_eq!(unseen.look(held(round * 100 - 50, round * 100 + 100), true), 0, "{round}");
+            assert_eq!(unseen.poll(held(round * 100 - 50, round * 100 + 100), true), 0, "{round}");
         }
-        assert_eq!(unseen.look(held(9_000, 9_100), true), 9_000 - 5_001, "dropped between two polls");
+        assert_eq!(unseen.poll(held(9_000, 9_100), true), 9_000 - 5_001, "dropped between two polls");
     }
 
     #[test]
     fn interior_deletes_are_possible_losses() {
         let mut unseen = at(1);
-        assert_eq!(unseen.look(Held { holes: 7, ..held(1, 100) }, false), 7);
-        unseen.came(SourceSeq(100));
-        assert_eq!(unseen.look(Held { holes: 7, ..held(1, 100) }, true), 0, "already counted");
-        assert_eq!(unseen.look(Held { holes: 20, ..held(1, 100) }, true), 0, "deleted after delivery");
+        assert_eq!(unseen.poll(Held { holes: 7, ..held(1, 100) }, false), 7);
+        unseen.delivered(SourceSeq(100));
+        assert_eq!(unseen.poll(Held { holes: 7, ..held(1, 100) }, true), 0, "already counted");
+        assert_eq!(unseen.poll(Held { holes: 20, ..held(1, 100) }, true), 0, "deleted after delivery");
     }
 
     #[test]
     fn restart_resumes_at_the_checkpoint() {
         let mut unseen = at(1);
-        unseen.look(Held { holes: 5, ..held(1, 100) }, true);
-        unseen.look(Held { holes: 5, ..held(1, 100) }, true);
-        let seen = unseen.seen();
+        unseen.poll(Held { holes: 5, ..held(1, 100) }, true);
+        unseen.poll(Held { holes: 5, ..held(1, 100) }, true);
+        let seen = unseen.checkpoint();
         assert_eq!(seen, SeenCheckpoint { next: SourceSeq(101), holes: 5, unsaid: 0 });
         let mut next = Unseen::resume(seen, SourceSeq(20));
-        assert_eq!(next.look(Held { holes: 5, ..held(90, 200) }, true), 0);
+        assert_eq!(next.poll(Held { holes: 5, ..held(90, 200) }, true), 0);
         let mut later = Unseen::resume(seen, SourceSeq(20));
-        assert_eq!(later.look(Held { holes: 5, ..held(150, 200) }, true), 49);
+        assert_eq!(later.poll(Held { holes: 5, ..held(150, 200) }, true), 49);
     }
 }

@@ -187,7 +187,7 @@ fn possible_losses_are_bounded_and_counted_separately() {
         applier.written(Some(LocalSeq(1)));
         applier.commit().unwrap();
         applier.committed();
-        (applier.lost(), applier.unclear())
+        (applier.lost(), applier.possible_losses())
     };
     // The stream has only assigned twelve sequences.
     let certain = Lost { unsealed: 4, unfetched: 1, unreplicable: 1 };
@@ -337,10 +337,10 @@ fn unrequested_record_is_rejected() {
 fn batch_beyond_the_in_flight_limit_is_rejected() {
     let (mut author, mut applier) = (Author::new(), applier());
     for seq in 1..=MAX_STAGED as u64 {
-        assert!(applier.has_room());
+        assert!(applier.has_capacity());
         applier.receive(author.batch(&[seq])).unwrap();
     }
-    assert!(!applier.has_room());
+    assert!(!applier.has_capacity());
     let next = author.batch(&[1000]);
     assert_eq!(applier.receive(next.clone()).unwrap_err(), Violation::Flood);
     applier.written(Some(LocalSeq(1)));
@@ -360,7 +360,7 @@ fn capacity_counts_received_bytes_instead_of_claimed_bytes() {
         let content = Manifest::new(claimed, vec![entry]).unwrap().into();
         let operation = Operation::sign(&key(), LOG, head, 0, Body { before: total, content });
         (head, total) = (Some(operation.head()), operation.after());
-        assert_eq!(applier.has_room(), seq < 3);
+        assert_eq!(applier.has_capacity(), seq < 3);
         if seq < 3 {
             applier.receive(Batch { slots: vec![present(&big)], ..Batch::bare(operation.raw().clone()) }).unwrap();
             applier.written(Some(LocalSeq(seq)));
@@ -368,7 +368,7 @@ fn capacity_counts_received_bytes_instead_of_claimed_bytes() {
     }
     applier.commit().unwrap();
     applier.committed();
-    assert!(applier.has_room());
+    assert!(applier.has_capacity());
 }
 
 // Pruned logs.

@@ -125,8 +125,8 @@ fn operations_that_do_not_continue_the_log_are_rejected() {
     }
     let noise = [vec![ReplicaResponse::Operation(Bytes::from_static(b"noise"))], end].concat();
     assert_eq!(reclaim(noise, 9), (Ok(ReclaimOutcome::Foreign), 2));
-    assert!(ReclaimOutcome::Foreign.is_settled() && ReclaimOutcome::Whole.is_settled());
-    assert!(!ReclaimOutcome::Astray.is_settled() && !ReclaimOutcome::Silent.is_settled());
+    assert!(ReclaimOutcome::Foreign.is_conclusive() && ReclaimOutcome::Whole.is_conclusive());
+    assert!(!ReclaimOutcome::Astray.is_conclusive() && !ReclaimOutcome::Silent.is_conclusive());
 }
 
 #[test]

@@ -113,8 +113,8 @@ proptest! {
                 existing.push_at(subject(seq).as_bytes(), at(seq), LocalSeq(seq));
             }
         }
-        let existing = existing.keeping(limit);
-        let existing = if fixed { existing.fixed() } else { existing };
+        let existing = existing.with_subject_limit(limit);
+        let existing = if fixed { existing.without_deletes() } else { existing };
         let records: Vec<_> = (1..=last).map(|seq| (at(seq), record(seq, subject(seq)))).collect();
         let mut applier = applier_of("a.>", vec![], Cursor::default(), existing);
         let write = applier.receive(Author::new().batch_of(&records)).unwrap();
@@ -125,7 +125,7 @@ proptest! {
 
 #[test]
 fn missing_value_within_the_subject_limit_is_written() {
-    let existing = found(&[(1, 11), (3, 12), (4, 13)]).keeping(3).fixed();
+    let existing = found(&[(1, 11), (3, 12), (4, 13)]).with_subject_limit(3).without_deletes();
     let mut applier = applier_of("a.>", vec![], Cursor::default(), existing);
     let write = applier.receive(Author::new().batch(&[1, 2, 3, 4])).unwrap();
     assert_eq!((sources(&write), write.late), (vec![2], 1));
@@ -135,7 +135,7 @@ fn missing_value_within_the_subject_limit_is_written() {
 fn last_value_of_a_key_confirms_its_evicted_predecessors() {
     let records = applier().receive(Author::new().batch(&[1, 2, 3, 4])).unwrap().records;
     let stored = |existing: &[(u64, u64)], limit| {
-        let existing = found(existing).keeping(limit).among(&records);
+        let existing = found(existing).with_subject_limit(limit).among(&records);
         existing.iter().map(|(position, local)| (position.seq.0, local.0)).collect::<Vec<_>>()
     };
     assert_eq!(stored(&[(3, 13)], 1), [(1, 13), (2, 13), (3, 13)]);
@@ -146,7 +146,7 @@ fn last_value_of_a_key_confirms_its_evicted_predecessors() {
 #[test]
 fn without_deletes_missing_records_are_appended_once() {
     let mut author = Author::new();
-    let existing = found(&[(1, 11), (4, 12), (5, 13), (2, 14)]).fixed();
+    let existing = found(&[(1, 11), (4, 12), (5, 13), (2, 14)]).without_deletes();
     let mut applier = applier_of("a.>", vec![], Cursor::default(), existing);
     let write = applier.receive(author.batch(&[1, 2, 3, 4, 5, 6])).unwrap();
     assert_eq!((sources(&write), locals(&write), write.late), (vec![3, 6], vec![], 1));

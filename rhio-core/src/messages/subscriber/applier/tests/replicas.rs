@@ -19,7 +19,7 @@ fn record_missing_from_a_replica_is_not_lost() {
     let mut bad = good.clone();
     bad.slots[1] = Slot::Gone;
     for bounds in [conceded(0, 0, 0), conceded(9, 9, 0), conceded(9, 2, 9)] {
-        let mut applier = applier().fed_by_holder(bounds);
+        let mut applier = applier().with_replica_provider(bounds);
         assert_eq!(refused(&mut applier, bad.clone(), good.clone()), lacking(0, 1), "{bounds:?}");
         assert_eq!(applier.lost(), Lost::default());
     }
@@ -31,7 +31,7 @@ fn record_is_lost_once_trimmed_and_unavailable_elsewhere() {
     let mut batch = author.batch(&[1, 2, 3]);
     batch.slots[0] = Slot::Gone;
     batch.slots[1] = Slot::Gone;
-    let mut applier = applier().fed_by_holder(conceded(0, 3, 1));
+    let mut applier = applier().with_replica_provider(conceded(0, 3, 1));
     assert_eq!(sources(&applier.receive(batch).unwrap()), [3]);
     applier.written(Some(LocalSeq(1)));
     assert_eq!(applier.commit().unwrap().gone, 2);
@@ -45,7 +45,7 @@ fn records_truncated_from_the_source_are_lost() {
     let fed = |to| {
         let trimmed = Trimmed { to: SourceSeq(to), ..Trimmed::default() };
         applier()
-            .fed_by_holder(Conceded { trimmed, before: OpSeq(1) })
+            .with_replica_provider(Conceded { trimmed, before: OpSeq(1) })
             .receive(batch.clone())
             .map(|write| sources(&write))
     };
@@ -58,7 +58,7 @@ fn pruning_at_a_replica_does_not_prove_a_loss() {
     let mut author = Author::new();
     let batches: Vec<_> = (1..=4).map(|seq| author.batch(&[seq])).collect();
     let pruned = |bounds: Conceded, first: u64| {
-        let mut applier = applier().fed_by_holder(bounds);
+        let mut applier = applier().with_replica_provider(bounds);
         applier.pruned(OpSeq(first))?;
         applier.receive(batches[first as usize].clone()).map(|_| ())
     };
@@ -80,12 +80,12 @@ fn replica_must_prove_its_omissions() {
     left_out.slots[1] = Slot::LeftOut;
     let narrow = || applier_of("a.x", vec![], Cursor::default(), FoundRecords::default());
     assert_eq!(sources(&narrow().receive(left_out.clone()).unwrap()), [1], "the author needs no proof");
-    let mut via_replica = narrow().fed_by_holder(conceded(0, 0, 0));
+    let mut via_replica = narrow().with_replica_provider(conceded(0, 0, 0));
     assert!(matches!(refused(&mut via_replica, left_out.clone(), proven), Violation::Withheld { index: 1, .. }));
     // Records below a watermark need no proof.
     let watermark = Floor { filter: filter("a.>"), through: at(2) };
     let mut known = applier_of("a.x", vec![watermark], Cursor::default(), FoundRecords::default());
-    known = known.fed_by_holder(conceded(0, 0, 0));
+    known = known.with_replica_provider(conceded(0, 0, 0));
     assert!(sources(&known.receive(left_out).unwrap()).is_empty());
 }
 
@@ -102,14 +102,14 @@ fn partial(batch: &Batch, has: &[usize]) -> Batch {
 fn partial_operations_are_assembled_across_replicas() {
     let mut author = Author::new();
     let batches = [author.batch(&[1, 2, 3]), author.batch(&[4, 5]), author.batch(&[6, 7])];
-    let mut one = applier().fed_by_holder(conceded(0, 0, 0));
+    let mut one = applier().with_replica_provider(conceded(0, 0, 0));
     assert_eq!(one.receive(partial(&batches[0], &[0, 2])).unwrap_err(), lacking(0, 1));
     assert!(one.gathers());
     one.gather(partial(&batches[1], &[1])).unwrap();
     one.gather(partial(&batches[2], &[0])).unwrap();
     assert!(one.commit().is_none() && one.pull().next == OpSeq(0), "nothing of it is applied");
 
-    let mut other = applier().fed_by_holder(conceded(0, 0, 0)).with_pieces(one.take_pieces());
+    let mut other = applier().with_replica_provider(conceded(0, 0, 0)).with_pieces(one.take_pieces());
     assert_eq!(sources(&other.receive(partial(&batches[0], &[1])).unwrap()), [1, 2, 3]);
     assert_eq!(sources(&other.receive(partial(&batches[1], &[0])).unwrap()), [4, 5]);
     assert_eq!(other.receive(partial(&batches[2], &[0])).unwrap_err(), lacking(2, 3));
@@ -128,7 +128,7 @@ fn partial_operations_are_assembled_across_replicas() {
 fn read_ahead_batches_are_verified() {
     let mut author = Author::new();
     let batches = [author.batch(&[1, 2]), author.batch(&[3, 4]), author.batch(&[5])];
-    let mut applier = applier().fed_by_holder(conceded(0, 0, 0));
+    let mut applier = applier().with_replica_provider(conceded(0, 0, 0));
     applier.receive(partial(&batches[0], &[0])).unwrap_err();
     assert!(applier.gather(batches[2].clone()).is_err(), "an operation is skipped");
     let mut wrong = batches[1].clone();
@@ -157,8 +157,9 @@ fn replica_may_omit_records_with_a_signed_omission() {
     subscriber.written(Some(LocalSeq(1)));
     assert_eq!(subscriber.commit().unwrap().omission(0), good.as_ref());
 
-    let via_replica =
-        |omission| narrow().fed_by_holder(conceded(0, 0, 0)).receive(with(omission)).map(|write| sources(&write));
+    let via_replica = |omission| {
+        narrow().with_replica_provider(conceded(0, 0, 0)).receive(with(omission)).map(|write| sources(&write))
+    };
     assert_eq!(via_replica(good), Ok(vec![1]));
     assert_eq!(via_replica(omission(&key(), "a.>")), Ok(vec![1]), "an omission for a wider filter applies");
     let withheld = Err(Violation::Withheld { seq: OpSeq(0), index: 1 });
@@ -177,20 +178,20 @@ fn dropped_record_is_a_possible_loss_from_any_provider() {
         selection.omission(&operation, &[Selected::Dropped, Selected::Outside, Selected::Record(0)]).unwrap();
     let omission = Some(SignedOmission::sign(&key(), reported).raw().clone());
     let narrow = |floors: Vec<Floor>| applier_of("a.x", floors, Cursor::default(), FoundRecords::default());
-    let via_replica = |floors: Vec<Floor>| narrow(floors).fed_by_holder(conceded(0, 0, 0));
-    let unclear = |mut applier: Applier, first: Slot| {
+    let via_replica = |floors: Vec<Floor>| narrow(floors).with_replica_provider(conceded(0, 0, 0));
+    let possible_losses = |mut applier: Applier, first: Slot| {
         let slots = vec![first, Slot::LeftOut, batch.slots[2].clone()];
         applier.receive(Batch { slots, omission: omission.clone(), ..batch.clone() }).unwrap();
         applier.written(Some(LocalSeq(1)));
         applier.commit().unwrap();
         applier.committed();
         assert_eq!(applier.lost(), Lost::default(), "the subject is unknown");
-        applier.unclear().unfetched
+        applier.possible_losses().unfetched
     };
-    assert_eq!(unclear(narrow(vec![]), Slot::Gone), 1, "from the author");
-    assert_eq!(unclear(via_replica(vec![]), Slot::LeftOut), 1);
-    assert_eq!(unclear(via_replica(vec![]), Slot::Gone), 1);
-    assert_eq!(unclear(via_replica(vec![]), batch.slots[0].clone()), 0, "the replica still has the record");
+    assert_eq!(possible_losses(narrow(vec![]), Slot::Gone), 1, "from the author");
+    assert_eq!(possible_losses(via_replica(vec![]), Slot::LeftOut), 1);
+    assert_eq!(possible_losses(via_replica(vec![]), Slot::Gone), 1);
+    assert_eq!(possible_losses(via_replica(vec![]), batch.slots[0].clone()), 0, "the replica still has the record");
     let watermark = Floor { filter: filter("a.>"), through: at(1) };
-    assert_eq!(unclear(via_replica(vec![watermark]), Slot::LeftOut), 0, "below the watermark");
+    assert_eq!(possible_losses(via_replica(vec![watermark]), Slot::LeftOut), 0, "below the watermark");
 }
