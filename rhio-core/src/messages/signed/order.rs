@@ -4,12 +4,13 @@ use std::collections::HashMap;
 
 use super::Proof;
 use crate::log::operation::Head;
+use crate::ranges::Ranges;
 
 /// Maximum tracked logs. Messages of any further log are [`Place::Unfollowed`].
 pub const MAX_LOGS: usize = 100_000;
 /// Maximum hashes kept per log, for the highest sequence numbers.
 const MAX_RECENT: usize = 16;
-/// Maximum gaps kept per log; the oldest is evicted.
+/// Maximum gaps kept per log; the lowest is evicted.
 const MAX_GAPS: usize = 16;
 
 /// How a message relates to those already received from its log.
@@ -21,7 +22,7 @@ pub enum Place {
     Next,
     /// This many messages are missing before it.
     Gap(u64),
-    /// Out of order: it fills a gap, or precedes the first message received.
+    /// Out of order: it fills a gap, or is too old to be told from a duplicate.
     Late,
     /// A duplicate of a message already received.
     Repeated,
@@ -48,10 +49,11 @@ pub struct Order {
 
 #[derive(Debug)]
 struct Log {
+    /// Nothing is known about the sequence numbers below this one.
     first: u64,
     last: u64,
-    /// Inclusive ranges of missing sequence numbers.
-    gaps: Vec<(u64, u64)>,
+    /// The missing sequence numbers.
+    gaps: Ranges,
     recent: Vec<Head>,
 }
 
@@ -68,7 +70,7 @@ impl Order {
         if self.logs.len() >= MAX_LOGS {
             return Place::Unfollowed;
         }
-        self.logs.insert(name, Log { first: seq, last: seq, gaps: Vec::new(), recent: vec![proof.head] });
+        self.logs.insert(name, Log { first: seq, last: seq, gaps: Ranges::default(), recent: vec![proof.head] });
         Place::First(seq)
     }
 
@@ -88,11 +90,12 @@ impl Log {
             Place::Forked
         } else if seq.0 > self.last {
             self.advance(proof)
-        } else if seq.0 < self.first || self.fill(seq.0) {
+        } else if seq.0 < self.first || self.gaps.remove_one(seq.0) {
             Place::Late
         } else {
             Place::Repeated
         };
+        self.evict_gap();
         self.recent.push(proof.head);
         if self.recent.len() > MAX_RECENT {
             self.recent.sort_unstable_by_key(|head| std::cmp::Reverse(head.seq));
@@ -104,12 +107,7 @@ impl Log {
     fn advance(&mut self, proof: &Proof) -> Place {
         let seq = proof.head.seq.0;
         let missing = seq - self.last - 1;
-        if missing > 0 {
-            if self.gaps.len() == MAX_GAPS {
-                self.gaps.remove(0);
-            }
-            self.gaps.push((self.last + 1, seq - 1));
-        }
+        self.gaps.insert(self.last + 1..seq);
         self.last = seq;
         let follows = |head: &Head| head.seq.next() == proof.head.seq && Some(head.hash) == proof.backlink;
         match missing {
@@ -119,14 +117,12 @@ impl Log {
         }
     }
 
-    /// Removes `seq` from the gaps. Returns whether it was missing.
-    fn fill(&mut self, seq: u64) -> bool {
-        let Some(at) = self.gaps.iter().position(|(first, last)| (*first..=*last).contains(&seq)) else { return false };
-        let (first, last) = self.gaps.remove(at);
-        // A gap always follows a message, so `seq` is not zero.
-        let parts = [(first, seq.saturating_sub(1)), (seq.saturating_add(1), last)];
-        self.gaps.extend(parts.into_iter().filter(|(from, to)| from <= to));
-        true
+    /// A message adds at most one gap, by skipping numbers or by splitting a gap.
+    fn evict_gap(&mut self) {
+        if self.gaps.iter().len() > MAX_GAPS {
+            self.first = self.gaps.iter().next().map_or(self.first, |lowest| lowest.end);
+            self.gaps.keep_highest(MAX_GAPS);
+        }
     }
 }
 
@@ -180,6 +176,16 @@ mod tests {
         }
         assert_eq!(order.place(b"a", &message(3, 0)), Place::Repeated);
         assert_eq!(order.place(b"a", &message(1000, 0)), Place::Next);
+    }
+
+    #[test]
+    fn split_gaps_are_bounded_and_an_evicted_one_yields_no_duplicate() {
+        let mut order = Order::default();
+        for seq in [0, 1000].into_iter().chain((2..1000).step_by(2)) {
+            order.place(b"a", &message(seq, 0));
+        }
+        assert!(order.logs.values().all(|log| log.gaps.iter().len() == MAX_GAPS));
+        assert_eq!(order.place(b"a", &message(1, 0)), Place::Late);
     }
 
     #[test]
