@@ -1,13 +1,13 @@
-//! Memory that all publications, or all subscriptions, of a node share for one purpose.
+//! A memory budget that all publications, or all subscriptions, of a node share.
 //!
-//! Each may hold an equal part of it, and beyond that what the others leave. So one that is busy among many that rest loses no
-//! speed, and nobody waits for another one: what is stuck holds up only itself. The price is that together they may hold twice the
-//! budget, until those that took more than their part have let go of it.
+//! Each member is guaranteed an equal share and may also use what the others leave. Idle members therefore do not slow
+//! a busy one, and a stalled member blocks no other. In exchange, total usage can reach twice the budget until the
+//! members above their share release memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// So many bytes for all together.
+/// A shared limit, in bytes.
 #[derive(Debug)]
 pub struct Budget {
     total: usize,
@@ -16,19 +16,19 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// A budget of `total` bytes, of which nobody holds any.
+    /// Creates an unused budget of `total` bytes.
     pub fn new(total: usize) -> Arc<Self> {
         Arc::new(Self { total, held: AtomicUsize::new(0), members: AtomicUsize::new(0) })
     }
 
-    /// One more shares it, until what is returned is dropped.
+    /// Adds a member. Dropping the allotment removes it and releases its bytes.
     pub fn join(self: &Arc<Self>) -> Allotment {
         self.members.fetch_add(1, Relaxed);
         Allotment { budget: Arc::clone(self), held: 0 }
     }
 }
 
-/// What one member has of a [`Budget`].
+/// One member's usage of a [`Budget`].
 #[derive(Debug)]
 pub struct Allotment {
     budget: Arc<Budget>,
@@ -36,25 +36,25 @@ pub struct Allotment {
 }
 
 impl Allotment {
-    /// Tells the others how many bytes this member holds now.
+    /// Sets this member's current usage.
     pub fn hold(&mut self, bytes: usize) {
-        // Atomic sums wrap, so this takes away as well.
+        // Atomic addition wraps, so this also subtracts.
         self.budget.held.fetch_add(bytes.wrapping_sub(self.held), Relaxed);
         self.held = bytes;
     }
 
-    /// Bytes that it may hold whatever the others do; one at least, so that whoever holds nothing may take something.
+    /// The guaranteed share, in bytes. It is at least 1, so that a member without usage can always make progress.
     pub fn part(&self) -> usize {
         (self.budget.total / self.budget.members.load(Relaxed).max(1)).max(1)
     }
 
-    /// Bytes that it may hold now.
+    /// The current limit, in bytes: the guaranteed share or what the others leave, whichever is larger.
     pub fn limit(&self) -> usize {
         let others = self.budget.held.load(Relaxed).saturating_sub(self.held);
         self.budget.total.saturating_sub(others).max(self.part())
     }
 
-    /// Whether more than half of the budget is taken.
+    /// Whether more than half of the budget is in use.
     pub fn is_tight(&self) -> bool {
         self.budget.held.load(Relaxed) > self.budget.total / 2
     }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_takes_what_others_leave_and_never_their_part() {
+    fn a_member_borrows_unused_bytes_and_keeps_its_share() {
         let budget = Budget::new(100);
         let (mut busy, mut other) = (budget.join(), budget.join());
         other.hold(10);
@@ -87,12 +87,12 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn all_together_hold_at_most_twice_the_budget(wishes in proptest::collection::vec((0..10_usize, 0..2000_usize), 0..200)) {
+        fn total_usage_is_at_most_twice_the_budget(requests in proptest::collection::vec((0..10_usize, 0..2000_usize), 0..200)) {
             let budget = Budget::new(1000);
             let mut members: Vec<_> = (0..10).map(|_| budget.join()).collect();
-            for (who, wish) in wishes {
-                let granted = wish.min(members[who].limit());
-                members[who].hold(granted);
+            for (index, requested) in requests {
+                let granted = requested.min(members[index].limit());
+                members[index].hold(granted);
                 assert!(members.iter().map(|member| member.held).sum::<usize>() <= 2000);
             }
         }

@@ -1,15 +1,17 @@
-//! Reading and writing bytes for every format of ours. Integers are big-endian and of fixed width unless a layout says
-//! `varint` (LEB128, at most ten bytes, shortest form only: one value has one encoding).
+//! Encoding primitives for all of rhio's binary formats.
+//!
+//! Integers are big-endian and of fixed width unless a layout specifies `varint`: LEB128 of at most ten bytes. Only the
+//! shortest form is valid, so each value has one encoding.
 
-#![expect(clippy::indexing_slicing, reason = "a text is cut at a boundary that was looked for")]
+#![expect(clippy::indexing_slicing, reason = "the index is clamped to the string's length")]
 
 use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
 
-/// Bytes that do not follow the layout they should have.
+/// Input that does not match its format.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum DecodeError {
-    /// The bytes end before the field does.
+    /// The input ends inside the named field.
     #[error("is truncated at field '{0}'")]
     Truncated(&'static str),
     /// A length or count above what the format allows.
@@ -17,25 +19,25 @@ pub enum DecodeError {
     TooLarge {
         /// The field.
         what: &'static str,
-        /// What the bytes say.
+        /// The decoded value.
         got: u64,
         /// The bound.
         max: u64,
     },
-    /// A value that the format does not know.
+    /// The named field has an invalid value.
     #[error("has an invalid value in field '{0}'")]
     Invalid(&'static str),
-    /// A format version that this program does not know.
+    /// An unsupported format version.
     #[error("has unsupported {what} format version {got}; this build supports version {known}")]
     Version {
         /// The format.
         what: &'static str,
         /// The version found.
         got: u8,
-        /// The version known here.
+        /// The supported version.
         known: u8,
     },
-    /// Bytes after the end.
+    /// The number of unexpected bytes after the last field.
     #[error("has {0} unexpected trailing bytes")]
     Trailing(usize),
 }
@@ -57,7 +59,7 @@ impl Decoder {
         self.bytes.len()
     }
 
-    /// The bytes that are left, without taking them.
+    /// The remaining bytes, without consuming them.
     pub fn peek(&self) -> Bytes {
         self.bytes.clone()
     }
@@ -76,7 +78,7 @@ impl Decoder {
     /// One byte.
     ///
     /// # Errors
-    /// At the end.
+    /// If the input is truncated.
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         self.bytes.try_get_u8().map_err(|_| DecodeError::Truncated(what))
     }
@@ -84,7 +86,7 @@ impl Decoder {
     /// Two bytes, big-endian.
     ///
     /// # Errors
-    /// At the end.
+    /// If the input is truncated.
     pub fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
         self.bytes.try_get_u16().map_err(|_| DecodeError::Truncated(what))
     }
@@ -92,7 +94,7 @@ impl Decoder {
     /// Four bytes, big-endian.
     ///
     /// # Errors
-    /// At the end.
+    /// If the input is truncated.
     pub fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         self.bytes.try_get_u32().map_err(|_| DecodeError::Truncated(what))
     }
@@ -100,7 +102,7 @@ impl Decoder {
     /// Eight bytes, big-endian.
     ///
     /// # Errors
-    /// At the end.
+    /// If the input is truncated.
     pub fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         self.bytes.try_get_u64().map_err(|_| DecodeError::Truncated(what))
     }
@@ -108,7 +110,7 @@ impl Decoder {
     /// Thirty-two bytes: a hash or a key.
     ///
     /// # Errors
-    /// At the end.
+    /// If the input is truncated.
     pub fn array32(&mut self, what: &'static str) -> Result<[u8; 32], DecodeError> {
         let mut out = [0; 32];
         self.bytes.try_copy_to_slice(&mut out).map_err(|_| DecodeError::Truncated(what))?;
@@ -118,7 +120,7 @@ impl Decoder {
     /// A varint in its shortest form.
     ///
     /// # Errors
-    /// At the end, above `u64`, or with needless bytes.
+    /// If it is truncated, overflows `u64` or is not in its shortest form.
     pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0u64;
         for shift in (0..70).step_by(7) {
@@ -138,7 +140,7 @@ impl Decoder {
         Err(DecodeError::Invalid(what))
     }
 
-    /// A string with a 16-bit length before it, of at most `max` bytes of UTF-8.
+    /// A UTF-8 string of at most `max` bytes, with a 16-bit length prefix.
     ///
     /// # Errors
     /// Too long, truncated, or not UTF-8.
@@ -148,14 +150,14 @@ impl Decoder {
             return Err(DecodeError::TooLarge { what, got: len as u64, max: max as u64 });
         }
         let bytes = self.take(len, what)?;
-        // Turned into a text, the last piece of a buffer would keep all of it.
+        // Copy, because converting the last slice of a buffer in place would keep its whole allocation.
         String::from_utf8(bytes.to_vec()).map_err(|_| DecodeError::Invalid(what))
     }
 
-    /// Checks that nothing is left.
+    /// Checks that all input is consumed.
     ///
     /// # Errors
-    /// When something is.
+    /// If there are trailing bytes.
     pub fn finish(&self) -> Result<(), DecodeError> {
         if self.bytes.is_empty() { Ok(()) } else { Err(DecodeError::Trailing(self.bytes.len())) }
     }
@@ -170,13 +172,13 @@ pub fn put_varint(out: &mut impl BufMut, mut value: u64) {
     out.put_u8(value as u8);
 }
 
-/// A number in decimal digits, and nothing else; `None` above `u64`.
+/// Parses ASCII decimal digits. Returns `None` for empty input, any other character, or overflow.
 pub fn decimal(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }
     let value = |digit: &u8| Some(u64::from(digit.wrapping_sub(b'0'))).filter(|value| *value <= 9);
-    // Nineteen digits can't overflow, and each message comes with some fifty.
+    // Nineteen digits cannot overflow. Skipping the checks matters, because each message carries about fifty digits.
     let (safe, rest) = digits.split_at(digits.len().min(19));
     let number = safe.iter().try_fold(0, |number, digit| Some(number * 10 + value(digit)?))?;
     rest.iter().try_fold(number, |number: u64, digit| number.checked_mul(10)?.checked_add(value(digit)?))
@@ -187,7 +189,7 @@ pub fn put_decimal(out: &mut impl BufMut, number: u64) {
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Appends a string with a 16-bit length before it. Longer strings are cut off at the bound, which callers check first.
+/// Appends a string with a 16-bit length prefix. The caller must check the length: a longer string is truncated.
 pub fn put_string16(out: &mut impl BufMut, text: &str) {
     debug_assert!(text.len() <= usize::from(u16::MAX));
     let len = text.len().min(usize::from(u16::MAX));
@@ -202,14 +204,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_varint_with_needless_bytes_is_refused() {
+    fn malformed_varints_are_rejected() {
         assert_eq!(Decoder::new(Bytes::from_static(&[0x80, 0])).varint("n"), Err(DecodeError::Invalid("n")));
         assert_eq!(Decoder::new(Bytes::from_static(&[0xff; 11])).varint("n"), Err(DecodeError::Invalid("n")));
         assert_eq!(Decoder::new(Bytes::from_static(&[0x80])).varint("n"), Err(DecodeError::Truncated("n")));
     }
 
     #[test]
-    fn a_text_does_not_keep_what_it_came_with() {
+    fn a_decoded_string_does_not_retain_the_input_buffer() {
         let mut bytes = vec![0; 1 << 20];
         put_string16(&mut bytes, "text");
         let mut reader = Decoder::new(bytes.into());
@@ -220,7 +222,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn varints_read_back(value in any::<u64>()) {
+        fn varints_round_trip(value in any::<u64>()) {
             let mut out = Vec::new();
             put_varint(&mut out, value);
             let mut reader = Decoder::new(out.into());

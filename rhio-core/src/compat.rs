@@ -3,6 +3,7 @@
 
 mod objects;
 mod messages;
+mod peers;
 
 #[deprecated(note = "use `rhio_core::peers::address_book`")]
 pub mod address_book {

@@ -1,5 +1,5 @@
-//! Identities and positions. Every role has a type of its own, so that a position in the source's stream can never be
-//! taken for one in the local stream, or an operation's number for either.
+//! Identifiers and sequence numbers. Source, destination and operation sequence numbers have distinct types, so that
+//! they cannot be confused.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,21 +7,21 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
-/// Text that should have been a fixed number of hex digits and was not.
+/// An invalid identifier.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum IdError {
     /// Wrong number of characters.
     #[error("expected {expected} hex digits, got {got} characters")]
     Length {
-        /// Digits that the id has.
+        /// The required number of digits.
         expected: usize,
-        /// Characters that were given.
+        /// The number of characters in the input.
         got: usize,
     },
     /// A character outside `0-9a-fA-F`.
     #[error("expected only hex digits (0-9, a-f)")]
     NotHex,
-    /// 32 bytes that are no point on the curve.
+    /// The 32 bytes are not a point on the curve.
     #[error("is not a valid Ed25519 public key")]
     NotAKey,
 }
@@ -105,8 +105,8 @@ id32!(
 );
 
 impl OpHash {
-    /// What names the operation in a replicated message's headers: its first 16 hex digits. The whole hash would take
-    /// 48 bytes more of every message; within one author's logs these are enough.
+    /// The first 16 hex digits, which identify the operation in a replicated message's headers. They suffice within one
+    /// author's logs, and save 48 bytes per message over the full hash.
     pub fn mark(&self) -> String {
         hex::encode(&self.0[..8])
     }
@@ -166,7 +166,7 @@ macro_rules! position {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The position right after this one. Saturates: no stream gets there.
+            /// The next sequence number. Saturates at `u64::MAX`, which no stream reaches.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -199,13 +199,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_public_key_reads_back_from_its_own_text() {
+    fn a_public_key_round_trips_through_hex() {
         let key: PublicKey = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
         assert_eq!(key.to_string().parse::<PublicKey>().unwrap(), key);
     }
 
     #[test]
-    fn wrong_text_is_refused_with_the_reason() {
+    fn invalid_keys_are_rejected_with_the_reason() {
         assert_eq!("abc".parse::<PublicKey>(), Err(IdError::Length { expected: 64, got: 3 }));
         assert_eq!("zz".repeat(32).parse::<PublicKey>(), Err(IdError::NotHex));
         assert_eq!("02".repeat(32).parse::<PublicKey>(), Err(IdError::NotAKey));

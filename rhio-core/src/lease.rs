@@ -88,7 +88,7 @@ pub struct Standby {
     seq: Option<u64>,
     holder: Option<Record>,
     renewed: Duration,
-    /// A holder has been seen to renew or release. Whoever else has the key by then is fenced, not awaited.
+    /// A holder has been seen to renew or release. Any other process with the key is then fenced, not awaited.
     has_seen_activity: bool,
     /// Whether a probe for a process without a lease has ended, and when such a process last responded.
     is_probed: bool,
@@ -167,7 +167,7 @@ impl Standby {
         self.holder.as_ref().map_or(0, |holder| holder.term)
     }
 
-    /// Whether a leader that only broadcasts would have been heard.
+    /// Whether a leader that only broadcasts would have been detected by now.
     pub fn may_lead_unrecorded(&self, now: Duration) -> bool {
         let saw_release = self.has_seen_activity && self.holder.as_ref().is_some_and(|holder| holder.released);
         saw_release || now >= self.renewed + LISTEN

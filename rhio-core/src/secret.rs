@@ -1,18 +1,18 @@
-//! Texts that must not be shown.
+//! Keeps credentials out of logs and error messages.
 
 use std::fmt;
 
-/// A text that is never shown.
+/// A string whose `Debug` and `Display` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps a text from being shown.
+    /// Wraps a string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for the one place that needs it.
+    /// The unredacted value.
     pub fn expose(&self) -> &str {
         &self.0
     }

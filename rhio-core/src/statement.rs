@@ -1,14 +1,14 @@
-//! What a node says under its own key outside of any log. A statement stands alone; a newer one takes its place.
+//! Signed statements outside of any log. Each is self-contained, and a newer one replaces it.
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | format version | u8, [`VERSION`] |
-//! | who says it | 32 |
-//! | what is said | by its kind |
+//! | signer | 32 |
+//! | body | depends on the kind |
 //! | signature | 64 |
 //!
-//! What is signed is a hash of everything before the signature, made under a context that each kind has for itself. So no
-//! statement can be taken for one of another kind, nor for an operation of a log.
+//! The signature covers a hash of all preceding bytes. Each kind hashes under its own context, so a statement cannot be
+//! replayed as another kind or as a log operation.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use p2panda_core::{Signature, SigningKey, VerifyingKey};
@@ -24,71 +24,72 @@ const SIGNATURE_LEN: usize = 64;
 
 /// A kind of statement.
 pub trait Statement: Sized {
-    /// What its signatures are made for.
+    /// The signature context, unique to this kind.
     const CONTEXT: &'static str;
-    /// Most bytes that what is said takes.
+    /// Maximum length of the encoded body, in bytes.
     const MAX_LEN: usize;
 
-    /// Appends its bytes.
+    /// Appends the encoded body.
     fn put(&self, out: &mut BytesMut);
 
-    /// Reads them.
+    /// Decodes the body.
     ///
     /// # Errors
-    /// When they do not follow the layout or break a bound.
+    /// If it is malformed or exceeds a limit.
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError>;
 }
 
-/// Bytes that are no valid statement.
+/// An invalid signed statement.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum StatementError {
-    /// They do not follow the layout.
+    /// The encoding is malformed.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// Whoever is named has not signed them.
+    /// The signature does not match the named signer.
     #[error("is not signed by {0}")]
     Signature(PublicKey),
 }
 
-/// Longest statement of a kind, with everything around it.
+/// Maximum encoded length of a signed `S`, including version, signer and signature.
 pub const fn max_len<S: Statement>() -> usize {
     1 + 32 + S::MAX_LEN + SIGNATURE_LEN
 }
 
-/// A statement whose signature is known to be good.
+/// A statement with a verified signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signed<S> {
     by: PublicKey,
-    said: S,
+    statement: S,
     raw: Bytes,
 }
 
 impl<S: Statement> Signed<S> {
-    /// Says something.
-    pub fn sign(key: &SigningKey, said: S) -> Self {
+    /// Encodes and signs a statement.
+    pub fn sign(key: &SigningKey, statement: S) -> Self {
         let by = PublicKey::from(key.verifying_key());
         let mut out = BytesMut::with_capacity(256);
         out.put_u8(VERSION);
         out.put_slice(by.as_bytes());
-        said.put(&mut out);
+        statement.put(&mut out);
         let signature = key.sign(&blake3::derive_key(S::CONTEXT, &out));
         out.put_slice(&signature.to_bytes());
-        Self { by, said, raw: out.freeze() }
+        Self { by, statement, raw: out.freeze() }
     }
 
-    /// Reads a statement and checks its signature.
+    /// Decodes a statement and verifies its signature.
     ///
     /// # Errors
-    /// When it is none, or nobody signed it.
+    /// If the encoding or the signature is invalid.
     pub fn read(raw: Bytes) -> Result<Self, StatementError> {
-        Self::read_again(raw, |_, _| false)
+        Self::read_cached(raw, |_, _| false)
     }
 
-    /// The same, where many bring the same: `is_known` tells whether the bytes of what somebody says were checked before.
+    /// Like [`Signed::read`], for statements that arrive from many peers. Skips verification if `is_verified` returns
+    /// true, which it may do only if exactly the bytes of `raw` were verified before.
     ///
     /// # Errors
     /// As [`Signed::read`].
-    pub fn read_again(raw: Bytes, is_known: impl FnOnce(&PublicKey, &S) -> bool) -> Result<Self, StatementError> {
+    pub fn read_cached(raw: Bytes, is_verified: impl FnOnce(&PublicKey, &S) -> bool) -> Result<Self, StatementError> {
         if raw.len() > max_len::<S>() {
             let (got, max) = (raw.len() as u64, max_len::<S>() as u64);
             return Err(DecodeError::TooLarge { what: "statement", got, max }.into());
@@ -99,32 +100,32 @@ impl<S: Statement> Signed<S> {
             return Err(DecodeError::Version { what: "statement", got: version, known: VERSION }.into());
         }
         let by = PublicKey::from_bytes(reader.array32("signer")?).map_err(|_| DecodeError::Invalid("signer"))?;
-        let said = S::read(&mut reader)?;
+        let statement = S::read(&mut reader)?;
         let signed = raw.slice(..raw.len() - reader.remaining());
         let signature = reader.take(SIGNATURE_LEN, "signature")?;
         reader.finish()?;
-        if is_known(&by, &said) {
-            return Ok(Self { by, said, raw });
+        if is_verified(&by, &statement) {
+            return Ok(Self { by, statement, raw });
         }
         let key = VerifyingKey::from_bytes(by.as_bytes()).map_err(|_| DecodeError::Invalid("signer"))?;
         let signature = signature.as_ref().try_into().map_err(|_| DecodeError::Invalid("signature"))?;
         if !key.verify(&blake3::derive_key(S::CONTEXT, &signed), &Signature::from_bytes(signature)) {
             return Err(StatementError::Signature(by));
         }
-        Ok(Self { by, said, raw })
+        Ok(Self { by, statement, raw })
     }
 
-    /// Who says it.
+    /// The signer.
     pub fn by(&self) -> PublicKey {
         self.by
     }
 
-    /// What is said.
-    pub fn said(&self) -> &S {
-        &self.said
+    /// The decoded body.
+    pub fn statement(&self) -> &S {
+        &self.statement
     }
 
-    /// The bytes to store and to hand on.
+    /// The signed encoding, for storing and forwarding.
     pub fn raw(&self) -> &Bytes {
         &self.raw
     }
@@ -155,14 +156,17 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_reads_back_and_names_who_said_it() {
+    fn a_statement_round_trips_with_its_signer() {
         let read = Signed::<Number<0>>::read(signed().raw().clone()).unwrap();
-        assert_eq!((read.by(), read.said()), (SigningKey::from_bytes(&[1; 32]).verifying_key().into(), &Number(7)));
+        assert_eq!(
+            (read.by(), read.statement()),
+            (SigningKey::from_bytes(&[1; 32]).verifying_key().into(), &Number(7))
+        );
         assert_eq!(read, signed());
     }
 
     #[test]
-    fn whatever_bit_is_turned_nobody_has_said_it() {
+    fn modified_statements_are_rejected() {
         for at in 0..signed().raw().len() {
             let mut raw = signed().raw().to_vec();
             raw[at] ^= 1;
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_of_one_kind_is_none_of_another() {
+    fn a_signature_is_invalid_for_another_kind() {
         let raw = signed().raw().clone();
         assert_eq!(Signed::<Number<1>>::read(raw), Err(StatementError::Signature(signed().by())));
     }

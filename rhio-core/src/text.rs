@@ -1,17 +1,16 @@
-//! Text that comes from elsewhere, made fit for a terminal. Names of objects, subjects, payloads and servers' words are
-//! chosen by other people: what would steer the terminal, or reorder what is read, is not shown as it is.
+//! Sanitizes untrusted text for terminals. Object keys, subjects, payloads and server errors can contain escape
+//! sequences and bidirectional overrides.
 
 use std::fmt::Write;
 
-/// Replaces everything that is not one visible character: line ends and tabs by a space, what else steers terminals,
-/// has no width or changes the direction of reading by `�`.
+/// Replaces line breaks and tabs with a space, and other control, zero-width and bidirectional characters with `�`.
 pub fn plain(text: &str) -> String {
-    let one = |c: char| match c {
+    let sanitize = |c: char| match c {
         '\n' | '\r' | '\t' => ' ',
         c if c.is_control() || is_invisible(c) => '\u{fffd}',
         c => c,
     };
-    text.chars().map(one).collect()
+    text.chars().map(sanitize).collect()
 }
 
 fn is_invisible(c: char) -> bool {
@@ -22,8 +21,7 @@ fn is_invisible(c: char) -> bool {
     )
 }
 
-/// Any bytes on one line, so that each can still be told: what is no visible character is written as `\n`, `\u{1b}` or
-/// `\xff`.
+/// Renders arbitrary bytes on one line. Invisible characters and invalid UTF-8 are escaped as `\n`, `\u{1b}` or `\xff`.
 pub fn visible(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -31,14 +29,14 @@ pub fn visible(bytes: &[u8]) -> String {
             if c.is_control() || is_invisible(c) { text.extend(c.escape_default()) } else { text.push(c) }
         }
         for byte in chunk.invalid() {
-            // Writing to a text never fails.
+            // Writing to a `String` cannot fail.
             let _ = write!(text, "\\x{byte:02x}");
         }
     }
     text
 }
 
-/// JSON that no terminal is steered by: what is no visible character is written as `\u202e`, which means the same.
+/// Replaces control and invisible characters in JSON with equivalent escapes, such as `\u202e`.
 pub fn visible_json(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
@@ -53,7 +51,7 @@ pub fn visible_json(json: &str) -> String {
     text
 }
 
-/// What sentences have in common that differ in numbers alone, such as counts and sequence numbers.
+/// Removes ASCII digits, so that messages that differ only in counts or sequence numbers compare equal.
 pub fn without_digits(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_ascii_digit()).collect()
 }
@@ -63,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_a_name_reaches_the_terminal_as_a_command() {
+    fn plain_replaces_control_and_invisible_characters() {
         assert_eq!(plain("a\x1b[2Jb\x07c\u{9b}31md"), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}31md");
         assert_eq!(plain("two\nlines\tand\rmore"), "two lines and more");
         assert_eq!(plain("re\u{202e}txt.exe \u{200b}\u{2066}"), "re\u{fffd}txt.exe \u{fffd}\u{fffd}");
@@ -71,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_one_line_and_none_is_lost() {
+    fn visible_escapes_unprintable_bytes() {
         assert_eq!(visible("Zürich: 5 °C {\"a\": 1}".as_bytes()), "Zürich: 5 °C {\"a\": 1}");
         assert_eq!(visible(b"a\r\n\x1b]0;x\x07\xff\xc3"), "a\\r\\n\\u{1b}]0;x\\u{7}\\xff\\xc3");
         assert_eq!(visible("\u{202e}\u{9b}".as_bytes()), "\\u{202e}\\u{9b}");
