@@ -1,10 +1,10 @@
-//! Who may read what. Closed by default: a node that is not listed reads nothing.
+//! Read access to publications. By default, an unlisted node is denied.
 
 use std::collections::BTreeSet;
 
 use crate::id::PublicKey;
 
-/// Who may read a publication.
+/// The nodes that may read a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readers {
     /// Every node of the network.
@@ -14,7 +14,7 @@ pub enum Readers {
 }
 
 impl Readers {
-    /// The rule of one publication: its own list when it has one, else what holds for the node.
+    /// The rule for one publication: its `allow` list if it has one, else any node if `open`, else the `known` nodes.
     pub fn of(open: bool, known: &BTreeSet<PublicKey>, allow: Option<&[PublicKey]>) -> Self {
         match allow {
             Some(keys) => Self::Listed(keys.iter().copied().collect()),
@@ -23,7 +23,7 @@ impl Readers {
         }
     }
 
-    /// Whether this node may read.
+    /// Whether `peer` may read.
     pub fn admit(&self, peer: &PublicKey) -> bool {
         match self {
             Self::Anyone => true,
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entrys_own_list_wins_over_the_nodes_rule() {
+    fn an_allow_list_overrides_the_node_default() {
         let known = BTreeSet::from([key(1)]);
         assert!(Readers::of(false, &known, None).admit(&key(1)));
         assert!(!Readers::of(false, &known, None).admit(&key(2)));

@@ -1,8 +1,9 @@
-//! Charters: what an author lets others say and do about a publication while it is not there itself.
+//! Forwarding grants: an author's permission for replicas to serve a publication in its absence.
 //!
-//! A holder forwards only to whom a charter admits, and only until the time that it names. What would end a wait for
-//! ever (a log is closed, it begins later now, records are gone) counts from a holder only as far as a charter says it.
-//! A charter is a [`Statement`]: the newest one about a publication wins, whoever brings it.
+//! A replica forwards only to the subscribers that a grant admits, and only until the grant expires. A subscriber
+//! believes a replica that a log is closed or pruned, or that records are gone, only if a grant confirms it, because it
+//! then stops waiting for that data permanently. A grant is a [`Statement`]: the newest for a publication wins,
+//! regardless of its sender.
 //!
 //! | field | bytes |
 //! | --- | --- |
@@ -10,15 +11,15 @@
 //! | kind 1: stream, filter | string16, string16 |
 //! | kind 2: bucket | string16 |
 //! | version, until | u64, u64 |
-//! | who may read | u8: 0 anyone, 1 those that are marked |
-//! | marked: salt, count, marks in ascending order | 16, u16, 16 each |
+//! | access rule | u8: 0 anyone, 1 listed keys |
+//! | listed keys: salt, count, key hashes in ascending order | 16, u16, 16 each |
 //! | log count | u8 |
 //! | per log: epoch; of messages: when the stream was created | u64, u64 |
 //! | per log: closed | u8: 0 no, 1 yes, 2 yes and empty |
 //! | per log that is closed and not empty: number and hash of its last operation | u64, 32 |
 //! | per log: first operation that the author has; of messages: first and last sequence number that its stream has kept | u64, u64, u64 |
 
-#![expect(clippy::indexing_slicing, reason = "windows of two have two")]
+#![expect(clippy::indexing_slicing, reason = "`windows(2)` yields two elements")]
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,20 +36,20 @@ use crate::subject::{Filter, MAX_SUBJECT_LEN};
 use crate::wire::pull::Interest;
 use crate::wire::state::LogState;
 
-/// Most readers that a charter marks. More than that many nodes never read one publication; whoever comes behind them in
-/// the order of their marks gets nothing from holders.
+/// Maximum subscribers that a grant lists, which exceeds any expected deployment. Replicas do not serve those beyond
+/// the limit, in hash order.
 pub const MAX_READERS: usize = 4096;
-/// Most logs that a charter tells of: the one that is written, and closed ones.
+/// Maximum logs in a grant, counting the open log and closed ones.
 pub const MAX_LOGS: usize = 64;
 
-const MARK_LEN: usize = 16;
-const ABOUT_LEN: usize = 1 + 2 + MAX_STREAM_NAME_LEN + 2 + MAX_SUBJECT_LEN;
-const LOG_LEN: usize = 8 + 8 + 1 + 40 + 8 + 8 + 8;
+const KEY_HASH_LEN: usize = 16;
+const MAX_OFFER_LEN: usize = 1 + 2 + MAX_STREAM_NAME_LEN + 2 + MAX_SUBJECT_LEN;
+const MAX_TERMS_LEN: usize = 8 + 8 + 1 + 40 + 8 + 8 + 8;
 
-/// A charter with its author's signature.
+/// A grant with its author's signature.
 pub type SignedGrant = Signed<Grant>;
 
-/// What a publication offers, whatever log tells of it.
+/// The data that a publication offers, across all its logs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Offer {
     /// Messages of a stream, under a filter.
@@ -62,81 +63,81 @@ pub enum Offer {
     Bucket(String),
 }
 
-/// A reader's key, so that only who knows the key can tell that it is meant.
-pub type Mark = [u8; MARK_LEN];
+/// A salted hash of a public key. Only a node that already knows the key can recognize it.
+pub type Mark = [u8; KEY_HASH_LEN];
 
-/// Whom a charter admits.
+/// The nodes that a grant admits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Every node of the network.
     Anyone,
-    /// Those whose keys give one of these marks with this salt. In ascending order.
+    /// The nodes whose salted key hash is listed.
     Marked {
         /// The salt.
         salt: [u8; 16],
-        /// The marks.
+        /// The key hashes, in ascending order.
         marks: Vec<Mark>,
     },
 }
 
-/// What an author still has of a log. Every record outside of that is gone.
+/// The range of a log that its author retains. Records outside of it are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trimmed {
     /// The first operation.
     pub first: OpSeq,
-    /// The first sequence number that its stream holds.
+    /// The first sequence number in the source stream.
     pub from: SourceSeq,
-    /// The last one of the log's that its stream has kept: after a power cut it may have forgotten the end.
+    /// The log's last sequence number that the source stream retains. A power cut can truncate the stream.
     pub to: SourceSeq,
 }
 
 impl Default for Trimmed {
-    /// All of it.
+    /// Everything is retained.
     fn default() -> Self {
         Self { first: OpSeq(0), from: SourceSeq(0), to: SourceSeq(u64::MAX) }
     }
 }
 
 impl Trimmed {
-    /// Nothing at all: the author is gone for good.
+    /// Nothing is retained: the author is gone permanently.
     pub const ALL: Self = Self { first: OpSeq(u64::MAX), from: SourceSeq(u64::MAX), to: SourceSeq(u64::MAX) };
 
-    /// Whether the author has a record with this number no longer.
+    /// Whether `seq` is outside the retained range.
     pub fn lacks(&self, seq: SourceSeq) -> bool {
         seq < self.from || seq > self.to
     }
 }
 
-/// What an author says of one of its logs.
+/// A grant's entry for one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogTerms {
     /// The log's epoch.
     pub epoch: u64,
-    /// When the author's stream was created that it is about; 0 for a bucket.
+    /// The creation time of the source stream; 0 for a bucket.
     pub created: u64,
-    /// Where it ends, when nothing is added any more.
+    /// `None` while the log is open. Once it is closed, its last operation, or `Some(None)` if it is empty.
     pub closed: Option<Option<Head>>,
-    /// What the author still has of it.
+    /// The range that the author retains.
     pub trimmed: Trimmed,
 }
 
-/// What an author says about a publication.
+/// An author's forwarding terms for one publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// What is offered.
+    /// The published data.
     pub offer: Offer,
-    /// Later ones have greater numbers: milliseconds since the Unix epoch, by the author's clock.
+    /// Increases with each grant: milliseconds since the Unix epoch, by the author's clock.
     pub version: u64,
-    /// Until when others may forward it, in milliseconds since the Unix epoch; 0 for never.
+    /// When forwarding ends, in milliseconds since the Unix epoch; 0 forbids forwarding.
     pub until: u64,
-    /// Who may read it.
+    /// The nodes that may read the publication.
     pub admission: Admission,
     /// Its logs, at most [`MAX_LOGS`].
     pub logs: Vec<LogTerms>,
 }
 
 impl Offer {
-    /// What a log is about.
+    /// The offer that a log belongs to.
     pub fn of(descriptor: &LogDescriptor) -> Self {
         match &descriptor.about {
             About::Messages(source) => Self::Messages { stream: source.stream.clone(), filter: source.filter.clone() },
@@ -144,14 +145,14 @@ impl Offer {
         }
     }
 
-    /// Its name where charters are kept: 16 hex digits.
+    /// The key under which the offer's grant is stored: 16 hex digits.
     pub fn name(&self) -> String {
         let mut bytes = BytesMut::new();
         self.put(&mut bytes);
         hex::encode(&blake3::derive_key("rhio offer 1", &bytes)[..8])
     }
 
-    /// Whether it has anything that somebody asks for.
+    /// Whether the offer overlaps `interest`.
     pub fn meets(&self, interest: &Interest) -> bool {
         match (self, interest) {
             (Self::Messages { filter, .. }, Interest::Messages(wanted)) => filter.overlaps(wanted),
@@ -160,7 +161,7 @@ impl Offer {
         }
     }
 
-    /// Whether everything in `other` comes through this one too, and more.
+    /// Whether this offer is a strict superset of `other`.
     fn is_wider(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Messages { stream, filter }, Self::Messages { stream: same, filter: narrow }) => {
@@ -210,12 +211,12 @@ impl fmt::Display for Offer {
 }
 
 impl Admission {
-    /// The same rule, told in a charter. `salt` should be another one each time.
+    /// Converts an access rule to its hashed form. Use a fresh `salt` each time.
     pub fn of(readers: &Readers, salt: [u8; 16]) -> Self {
         match readers {
             Readers::Anyone => Self::Anyone,
             Readers::Listed(keys) => {
-                let mut marks: Vec<_> = keys.iter().map(|key| mark(&salt, key)).collect();
+                let mut marks: Vec<_> = keys.iter().map(|key| hash_key(&salt, key)).collect();
                 marks.sort_unstable();
                 marks.dedup();
                 marks.truncate(MAX_READERS);
@@ -224,27 +225,27 @@ impl Admission {
         }
     }
 
-    /// Whether this node may read.
-    pub fn admits(&self, reader: &PublicKey) -> bool {
+    /// Whether `subscriber` may read.
+    pub fn admits(&self, subscriber: &PublicKey) -> bool {
         match self {
             Self::Anyone => true,
-            Self::Marked { salt, marks } => marks.binary_search(&mark(salt, reader)).is_ok(),
+            Self::Marked { salt, marks } => marks.binary_search(&hash_key(salt, subscriber)).is_ok(),
         }
     }
 
-    /// Whether everybody whom it admits may still read.
+    /// Whether `readers` still allows every node that this admits.
     pub fn is_kept_by(&self, readers: &Readers) -> bool {
         match (self, readers) {
             (_, Readers::Anyone) => true,
             (Self::Anyone, Readers::Listed(_)) => false,
             (Self::Marked { salt, marks }, Readers::Listed(keys)) => {
-                let kept: BTreeSet<Mark> = keys.iter().map(|key| mark(salt, key)).collect();
-                marks.iter().all(|mark| kept.contains(mark))
+                let kept: BTreeSet<Mark> = keys.iter().map(|key| hash_key(salt, key)).collect();
+                marks.iter().all(|key_hash| kept.contains(key_hash))
             }
         }
     }
 
-    /// Whether it tells just this rule.
+    /// Whether this is the hashed form of exactly `readers`.
     pub fn is_of(&self, readers: &Readers) -> bool {
         let salt = match self {
             Self::Anyone => [0; 16],
@@ -253,9 +254,9 @@ impl Admission {
         *self == Self::of(readers, salt)
     }
 
-    /// Most bytes that it takes with so many marks.
+    /// Maximum encoded length with `marks` key hashes.
     pub(crate) const fn max_len(marks: usize) -> usize {
-        1 + 16 + 2 + marks * MARK_LEN
+        1 + 16 + 2 + marks * KEY_HASH_LEN
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
@@ -266,7 +267,7 @@ impl Admission {
                 out.put_slice(salt);
                 let marks = marks.iter().take(MAX_READERS);
                 out.put_u16(marks.len() as u16);
-                marks.for_each(|mark| out.put_slice(mark));
+                marks.for_each(|key_hash| out.put_slice(key_hash));
             }
         }
     }
@@ -277,12 +278,12 @@ impl Admission {
             1 => {}
             _ => return Err(DecodeError::Invalid("access rule")),
         }
-        let salt = read_mark(reader, "salt")?;
+        let salt = read_hash(reader, "salt")?;
         let count = usize::from(reader.u16("reader count")?);
         if count > MAX_READERS {
             return Err(DecodeError::TooLarge { what: "reader count", got: count as u64, max: MAX_READERS as u64 });
         }
-        let marks: Vec<Mark> = (0..count).map(|_| read_mark(reader, "reader")).collect::<Result<_, _>>()?;
+        let marks: Vec<Mark> = (0..count).map(|_| read_hash(reader, "reader")).collect::<Result<_, _>>()?;
         if marks.windows(2).any(|pair| pair[0] >= pair[1]) {
             return Err(DecodeError::Invalid("order of readers"));
         }
@@ -290,16 +291,16 @@ impl Admission {
     }
 }
 
-fn mark(salt: &[u8; 16], reader: &PublicKey) -> Mark {
+fn hash_key(salt: &[u8; 16], subscriber: &PublicKey) -> Mark {
     let mut hasher = blake3::Hasher::new_derive_key("rhio charter reader 1");
-    hasher.update(salt).update(reader.as_bytes());
-    let mut mark = [0; MARK_LEN];
-    mark.copy_from_slice(&hasher.finalize().as_bytes()[..MARK_LEN]);
-    mark
+    hasher.update(salt).update(subscriber.as_bytes());
+    let mut key_hash = [0; KEY_HASH_LEN];
+    key_hash.copy_from_slice(&hasher.finalize().as_bytes()[..KEY_HASH_LEN]);
+    key_hash
 }
 
-fn read_mark(reader: &mut Decoder, what: &'static str) -> Result<Mark, DecodeError> {
-    let bytes = reader.take(MARK_LEN, what)?;
+fn read_hash(reader: &mut Decoder, what: &'static str) -> Result<Mark, DecodeError> {
+    let bytes = reader.take(KEY_HASH_LEN, what)?;
     bytes.as_ref().try_into().map_err(|_| DecodeError::Invalid(what))
 }
 
@@ -349,7 +350,7 @@ impl LogTerms {
 
 impl Statement for Grant {
     const CONTEXT: &'static str = "rhio charter 1";
-    const MAX_LEN: usize = ABOUT_LEN + 16 + Admission::max_len(MAX_READERS) + 1 + MAX_LOGS * LOG_LEN;
+    const MAX_LEN: usize = MAX_OFFER_LEN + 16 + Admission::max_len(MAX_READERS) + 1 + MAX_LOGS * MAX_TERMS_LEN;
 
     fn put(&self, out: &mut BytesMut) {
         self.offer.put(out);
@@ -375,12 +376,12 @@ impl Statement for Grant {
 }
 
 impl Grant {
-    /// Whether others may forward it to this node at this time, in milliseconds since the Unix epoch.
-    pub fn admits(&self, reader: &PublicKey, now: u64) -> bool {
-        now < self.until && self.admission.admits(reader)
+    /// Whether replicas may serve `subscriber` at `now`, in milliseconds since the Unix epoch.
+    pub fn admits(&self, subscriber: &PublicKey, now: u64) -> bool {
+        now < self.until && self.admission.admits(subscriber)
     }
 
-    /// What a log of these terms is about.
+    /// The descriptor of the log that `terms` describes.
     pub fn descriptor(&self, author: PublicKey, terms: &LogTerms) -> LogDescriptor {
         match &self.offer {
             Offer::Messages { stream, filter } => {
@@ -397,27 +398,28 @@ impl Grant {
     }
 }
 
-/// The charters under which a node gets what it asks for at this time: those that admit it, but for what comes through a
-/// wider one as well. Whoever holds and whoever asks go by the same ones.
+/// The grants that overlap `interest` and admit `subscriber` at `now`, except those that a wider one among them covers.
+/// Replicas and subscribers both use this selection.
 pub fn governing<'a>(
-    charters: impl Iterator<Item = &'a SignedGrant>,
+    grants: impl Iterator<Item = &'a SignedGrant>,
     interest: &Interest,
-    reader: &PublicKey,
+    subscriber: &PublicKey,
     now: u64,
 ) -> Vec<&'a SignedGrant> {
-    let admitted: Vec<_> =
-        charters.filter(|c| c.said().offer.meets(interest) && c.said().admits(reader, now)).collect();
-    let is_wider = |one: &SignedGrant, other: &SignedGrant| one.said().offer.is_wider(&other.said().offer);
-    admitted.iter().filter(|c| !admitted.iter().any(|other| is_wider(other, c))).copied().collect()
+    let admitted: Vec<_> = grants
+        .filter(|grant| grant.statement().offer.meets(interest) && grant.statement().admits(subscriber, now))
+        .collect();
+    let is_wider = |one: &SignedGrant, other: &SignedGrant| one.statement().offer.is_wider(&other.statement().offer);
+    admitted.iter().filter(|grant| !admitted.iter().any(|other| is_wider(other, grant))).copied().collect()
 }
 
-/// The logs of an author as its charters have them, each as far as a holder says that it has it. Whether one is closed,
-/// and where, is the author's to say.
-pub fn listed(charters: &[&SignedGrant], told: &[LogState]) -> Vec<LogState> {
-    let logs = charters.iter().flat_map(|charter| charter.said().logs.iter().map(move |terms| (charter, terms)));
-    let state = |(charter, terms): (&&SignedGrant, &LogTerms)| {
-        let descriptor = charter.said().descriptor(charter.by(), terms);
-        let held = told.iter().find(|state| state.descriptor == descriptor);
+/// The logs in `grants`, each with the progress that a replica `reported`. Only the grant determines whether and where
+/// a log is closed.
+pub fn listed(grants: &[&SignedGrant], reported: &[LogState]) -> Vec<LogState> {
+    let logs = grants.iter().flat_map(|grant| grant.statement().logs.iter().map(move |terms| (grant, terms)));
+    let state = |(grant, terms): (&&SignedGrant, &LogTerms)| {
+        let descriptor = grant.statement().descriptor(grant.by(), terms);
+        let held = reported.iter().find(|state| state.descriptor == descriptor);
         LogState {
             closed: terms.closed.is_some(),
             head: terms.closed.unwrap_or(held.and_then(|state| state.head)),

@@ -1,14 +1,15 @@
-//! Invitations: a node that serves what it holds of an author's logs lets that author tell its readers where it is.
+//! Introductions: a replica's permission for an author to give its addresses to that author's subscribers.
 //!
-//! The holder signs one for each author, and gives it to that author alone. The author hands it on to a reader that it does not
-//! serve itself. So three agree: the holder, who need not know the reader; the author, whose [charter](crate::peers::grant) admits it;
-//! and the reader, who dials. Where it leads nobody has to believe: who answers must have the holder's key.
+//! The replica signs one per author and sends it only to that author, which forwards it to the subscribers that it
+//! redirects. All three consent: the replica, which need not know the subscriber; the author, whose
+//! [grant](crate::peers::grant) admits the subscriber; and the subscriber, which dials. The addresses need no trust,
+//! because the connection authenticates the replica's key.
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | author | 32 |
 //! | until | u64 |
-//! | who may be told | u8: 0 nodes that the author lists, 1 anybody who may read |
+//! | audience | u8: 0 nodes that the author lists, 1 any node that may read |
 //! | address count | u8 |
 //! | per address: IPv6, or IPv4 mapped into it; port | 16, u16 |
 
@@ -22,42 +23,42 @@ use crate::id::PublicKey;
 use crate::peers::record::{ADDRESS_LEN, MAX_ADDRESSES, put_addresses, read_addresses, usable};
 use crate::statement::{Signed, Statement};
 
-/// How long an invitation is good, in milliseconds. That compares two clocks.
+/// Lifetime of an introduction, in milliseconds. Expiry compares the signer's clock with the local one.
 pub const GOOD_FOR: u64 = 86_400_000;
-/// Readers of its own that an author keeps invitations of.
+/// Maximum introductions that an author stores from its own replicas.
 pub const MAX_OWN: usize = 1024;
-/// Holders that one author may name to a reader.
+/// Maximum introductions that a subscriber stores per author.
 pub const MAX_NAMED: usize = 64;
 
-/// An invitation with the holder's signature.
+/// An introduction with the replica's signature.
 pub type SignedIntroduction = Signed<Introduction>;
 
-/// Where an author's readers find a holder.
+/// A replica's addresses for one author's subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// Whose readers are meant.
+    /// The author that may forward the introduction.
     pub author: PublicKey,
-    /// Until when it is good, in milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub until: u64,
-    /// Whether readers may be told that the author does not list, because anybody may read.
+    /// Whether unlisted subscribers of an open publication may receive the introduction.
     pub to_anyone: bool,
-    /// The holder's addresses, the best ones first, at most [`MAX_ADDRESSES`].
+    /// The replica's addresses, best first; at most [`MAX_ADDRESSES`].
     pub addresses: Vec<SocketAddr>,
 }
 
 impl Introduction {
-    /// One that is good from now on. Leaves out addresses that are of no use to others.
+    /// Creates an introduction that is valid from `now`. Drops addresses that peers cannot dial.
     pub fn new(author: PublicKey, now: u64, to_anyone: bool, addresses: &[SocketAddr]) -> Self {
         Self { author, until: now.saturating_add(GOOD_FOR), to_anyone, addresses: usable(addresses) }
     }
 
-    /// Whether this says something else than the one before, or that one is half over.
-    pub fn is_news_after(&self, before: &Self) -> bool {
-        // Which address others see most often changes all the time: the order is no news.
-        let all = |said: &Self| said.addresses.iter().copied().collect::<BTreeSet<_>>();
-        self.to_anyone != before.to_anyone
-            || self.until > before.until.saturating_add(GOOD_FOR / 2)
-            || all(self) != all(before)
+    /// Whether the audience or the addresses differ from `previous`, or half of its lifetime has passed.
+    pub fn should_replace(&self, previous: &Self) -> bool {
+        // Ignore the order: it follows how often peers observe each address, and changes constantly.
+        let address_set = |body: &Self| body.addresses.iter().copied().collect::<BTreeSet<_>>();
+        self.to_anyone != previous.to_anyone
+            || self.until > previous.until.saturating_add(GOOD_FOR / 2)
+            || address_set(self) != address_set(previous)
     }
 }
 
@@ -87,32 +88,34 @@ impl Statement for Introduction {
 #[derive(Clone, Debug)]
 struct Entry {
     signed: SignedIntroduction,
-    /// Nobody can make one good for longer than others.
+    /// The signed expiry time, capped at [`GOOD_FOR`] after receipt.
     until: u64,
 }
 
-/// The invitations that a node has: as an author those that its readers gave it, as a reader those that authors handed on.
-/// Times are in milliseconds since the Unix epoch.
+/// The introductions that a node has received: from its replicas as an author, and from authors as a subscriber. Times
+/// are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug)]
 pub struct Introductions {
     me: PublicKey,
-    /// By author and holder.
+    /// By author and replica.
     known: BTreeMap<(PublicKey, PublicKey), Entry>,
 }
 
 impl Introductions {
-    /// None yet.
+    /// Creates an empty table for the node `me`.
     pub fn new(me: PublicKey) -> Self {
         Self { me, known: BTreeMap::new() }
     }
 
-    /// Takes in what a node has brought; the last one of each holder counts. An author hears of a holder from that holder only,
-    /// and a reader from the author only. Returns whether it is kept.
-    pub fn hear(&mut self, from: PublicKey, signed: SignedIntroduction, now: u64) -> bool {
-        let (by, author) = (signed.by(), signed.said().author);
-        let whose_to_say = if author == self.me { by } else { author };
-        let until = signed.said().until.min(now.saturating_add(GOOD_FOR));
-        if from != whose_to_say || by == author || by == self.me || until <= now {
+    /// Handles an introduction that the peer `from` sent, replacing the replica's previous one. Returns whether it was
+    /// stored.
+    ///
+    /// An author accepts it only from the replica itself, and a subscriber only from the author.
+    pub fn receive(&mut self, from: PublicKey, signed: SignedIntroduction, now: u64) -> bool {
+        let (by, author) = (signed.by(), signed.statement().author);
+        let expected_sender = if author == self.me { by } else { author };
+        let until = signed.statement().until.min(now.saturating_add(GOOD_FOR));
+        if from != expected_sender || by == author || by == self.me || until <= now {
             return false;
         }
         self.known.retain(|_, entry| now < entry.until);
@@ -128,32 +131,34 @@ impl Introductions {
         true
     }
 
-    /// A holder has left: this node names it to none of its readers any more, until it is back and lets it do so again.
-    pub fn leave(&mut self, holder: &PublicKey) {
-        self.known.remove(&(self.me, *holder));
+    /// Stops introducing a disconnected replica to this node's subscribers, until it sends a new introduction.
+    pub fn leave(&mut self, replica: &PublicKey) {
+        self.known.remove(&(self.me, *replica));
     }
 
-    /// Nodes that an author has named, with their addresses.
+    /// The replicas that `author` has introduced, with their addresses.
     pub fn holders(&self, author: &PublicKey, now: u64) -> impl Iterator<Item = (PublicKey, &[SocketAddr])> {
-        let good = self.known.iter().filter(move |((of, _), entry)| of == author && now < entry.until);
-        good.map(|((_, by), entry)| (*by, &entry.signed.said().addresses[..]))
+        let unexpired = self.known.iter().filter(move |((of, _), entry)| of == author && now < entry.until);
+        unexpired.map(|((_, by), entry)| (*by, &entry.signed.statement().addresses[..]))
     }
 
-    /// All of those that authors have named, with their addresses.
+    /// The replicas that any other author has introduced, with their addresses.
     pub fn named(&self, now: u64) -> BTreeMap<PublicKey, Vec<SocketAddr>> {
         let mut named: BTreeMap<PublicKey, Vec<SocketAddr>> = BTreeMap::new();
         for ((_, by), entry) in self.known.iter().filter(|((of, _), entry)| *of != self.me && now < entry.until) {
             let addresses = named.entry(*by).or_default();
-            let new: Vec<_> = entry.signed.said().addresses.iter().filter(|one| !addresses.contains(one)).collect();
+            let new: Vec<_> =
+                entry.signed.statement().addresses.iter().filter(|one| !addresses.contains(one)).collect();
             addresses.extend(new);
         }
         named
     }
 
-    /// What a reader of this node's is given to find a holder. `is_listed`: it may read because this node lists it.
-    pub fn to_hand_on(&self, holder: &PublicKey, is_listed: bool, now: u64) -> Option<Bytes> {
-        let entry = self.known.get(&(self.me, *holder)).filter(|entry| now < entry.until)?;
-        (is_listed || entry.signed.said().to_anyone).then(|| entry.signed.raw().clone())
+    /// The signed introduction of `replica`, if a subscriber of this node may receive it. `is_listed` means that this
+    /// node lists that subscriber explicitly.
+    pub fn to_forward(&self, replica: &PublicKey, is_listed: bool, now: u64) -> Option<Bytes> {
+        let entry = self.known.get(&(self.me, *replica)).filter(|entry| now < entry.until)?;
+        (is_listed || entry.signed.statement().to_anyone).then(|| entry.signed.raw().clone())
     }
 }
 
@@ -173,13 +178,13 @@ mod tests {
         ([10, 0, 0, 1], port).into()
     }
 
-    /// Node `by` says to readers of `author` that it is at a port.
-    fn invitation(by: u8, author: u8, port: u16) -> SignedIntroduction {
+    /// An introduction of node `by` for the subscribers of `author`.
+    fn introduction(by: u8, author: u8, port: u16) -> SignedIntroduction {
         sign(by, Introduction::new(key(author), NOW, false, &[at(port)]))
     }
 
-    fn sign(by: u8, said: Introduction) -> SignedIntroduction {
-        SignedIntroduction::sign(&SigningKey::from_bytes(&[by; 32]), said)
+    fn sign(by: u8, body: Introduction) -> SignedIntroduction {
+        SignedIntroduction::sign(&SigningKey::from_bytes(&[by; 32]), body)
     }
 
     fn ports(of: &Introductions, author: u8, now: u64) -> Vec<(PublicKey, u16)> {
@@ -187,10 +192,10 @@ mod tests {
     }
 
     #[test]
-    fn invitations_have_the_bytes_that_were_agreed_and_read_back() {
+    fn encoding_matches_the_vectors_and_round_trips() {
         let both = ["192.0.2.7:9102", "[2001:db8::1]:9103"].map(|text| text.parse::<SocketAddr>().unwrap());
         let all = [Introduction::new(key(1), 5, false, &both), Introduction::new(key(1), 6, true, &[])];
-        let signed = all.map(|said| sign(2, said));
+        let signed = all.map(|body| sign(2, body));
         let lines: Vec<_> = signed.iter().map(|signed| hex::encode(signed.raw())).collect();
         assert_eq!(lines.join("\n"), include_str!("../../tests/vectors/invitations.txt").trim());
         for signed in signed {
@@ -199,79 +204,89 @@ mod tests {
     }
 
     #[test]
-    fn an_author_hears_it_of_the_holder_and_a_reader_of_the_author() {
-        let (mut author, mut reader) = (Introductions::new(key(1)), Introductions::new(key(3)));
-        let signed = invitation(2, 1, 7);
-        assert!(!author.hear(key(3), signed.clone(), NOW), "somebody else brings it");
-        assert!(author.hear(key(2), signed.clone(), NOW));
-        let handed_on = author.to_hand_on(&key(2), true, NOW).unwrap();
-        assert_eq!(&handed_on, signed.raw());
+    fn authors_accept_only_from_the_replica_and_subscribers_only_from_the_author() {
+        let (mut author, mut subscriber) = (Introductions::new(key(1)), Introductions::new(key(3)));
+        let signed = introduction(2, 1, 7);
+        assert!(!author.receive(key(3), signed.clone(), NOW), "not sent by the replica");
+        assert!(author.receive(key(2), signed.clone(), NOW));
+        let forwarded = author.to_forward(&key(2), true, NOW).unwrap();
+        assert_eq!(&forwarded, signed.raw());
 
-        assert!(!reader.hear(key(2), signed.clone(), NOW), "the holder itself has nothing to say here");
-        assert!(reader.hear(key(1), SignedIntroduction::read(handed_on).unwrap(), NOW));
-        assert_eq!(ports(&reader, 1, NOW), [(key(2), 7)]);
-        assert!(ports(&reader, 4, NOW).is_empty(), "for that author's logs only");
-        assert_eq!(reader.named(NOW), [(key(2), vec![at(7)])].into());
-        assert!(author.named(NOW).is_empty(), "an author needs nothing of its readers");
-        assert!(!reader.hear(key(1), invitation(3, 1, 7), NOW) && !reader.hear(key(1), invitation(1, 1, 7), NOW));
+        assert!(!subscriber.receive(key(2), signed.clone(), NOW), "not sent by the author");
+        assert!(subscriber.receive(key(1), SignedIntroduction::read(forwarded).unwrap(), NOW));
+        assert_eq!(ports(&subscriber, 1, NOW), [(key(2), 7)]);
+        assert!(ports(&subscriber, 4, NOW).is_empty(), "for that author's logs only");
+        assert_eq!(subscriber.named(NOW), [(key(2), vec![at(7)])].into());
+        assert!(author.named(NOW).is_empty(), "an author does not dial its replicas");
+        assert!(
+            !subscriber.receive(key(1), introduction(3, 1, 7), NOW)
+                && !subscriber.receive(key(1), introduction(1, 1, 7), NOW)
+        );
     }
 
     #[test]
-    fn an_author_names_nobody_who_has_left() {
-        let (mut author, mut reader) = (Introductions::new(key(1)), Introductions::new(key(3)));
-        let signed = invitation(2, 1, 7);
-        assert!(author.hear(key(2), signed.clone(), NOW) && reader.hear(key(1), signed.clone(), NOW));
+    fn a_disconnected_replica_is_not_introduced() {
+        let (mut author, mut subscriber) = (Introductions::new(key(1)), Introductions::new(key(3)));
+        let signed = introduction(2, 1, 7);
+        assert!(author.receive(key(2), signed.clone(), NOW) && subscriber.receive(key(1), signed.clone(), NOW));
         author.leave(&key(2));
-        reader.leave(&key(2));
-        assert_eq!(author.to_hand_on(&key(2), true, NOW), None);
-        assert_eq!(ports(&reader, 1, NOW), [(key(2), 7)], "a reader needs it then");
-        assert!(author.hear(key(2), signed, NOW) && author.to_hand_on(&key(2), true, NOW).is_some());
+        subscriber.leave(&key(2));
+        assert_eq!(author.to_forward(&key(2), true, NOW), None);
+        assert_eq!(ports(&subscriber, 1, NOW), [(key(2), 7)], "a subscriber keeps it to reconnect");
+        assert!(author.receive(key(2), signed, NOW) && author.to_forward(&key(2), true, NOW).is_some());
     }
 
     #[test]
-    fn who_let_only_listed_nodes_know_is_named_to_no_others() {
+    fn a_restricted_introduction_goes_only_to_listed_subscribers() {
         let mut author = Introductions::new(key(1));
-        author.hear(key(2), invitation(2, 1, 7), NOW);
-        author.hear(key(3), sign(3, Introduction::new(key(1), NOW, true, &[at(8)])), NOW);
-        let told = |of, is_listed| author.to_hand_on(&key(of), is_listed, NOW).is_some();
-        assert_eq!([told(2, true), told(2, false), told(3, true), told(3, false)], [true, false, true, true]);
-        assert!(!told(4, true), "who has said nothing");
+        author.receive(key(2), introduction(2, 1, 7), NOW);
+        author.receive(key(3), sign(3, Introduction::new(key(1), NOW, true, &[at(8)])), NOW);
+        let is_forwarded = |of, is_listed| author.to_forward(&key(of), is_listed, NOW).is_some();
+        assert_eq!(
+            [is_forwarded(2, true), is_forwarded(2, false), is_forwarded(3, true), is_forwarded(3, false)],
+            [true, false, true, true]
+        );
+        assert!(!is_forwarded(4, true), "4 sent no introduction");
     }
 
     #[test]
-    fn the_last_one_counts_for_a_day_at_most() {
-        let mut reader = Introductions::new(key(3));
+    fn the_latest_introduction_wins_and_expires_after_a_day() {
+        let mut subscriber = Introductions::new(key(3));
         let endless = Introduction { until: u64::MAX, ..Introduction::new(key(1), NOW, false, &[at(7)]) };
-        assert!(reader.hear(key(1), sign(2, endless), NOW));
-        assert!(reader.hear(key(1), invitation(2, 1, 8), NOW));
-        assert_eq!(ports(&reader, 1, NOW + GOOD_FOR - 1), [(key(2), 8)]);
-        assert!(ports(&reader, 1, NOW + GOOD_FOR).is_empty() && reader.named(NOW + GOOD_FOR).is_empty());
-        assert!(!reader.hear(key(1), invitation(2, 1, 9), NOW + GOOD_FOR), "over");
+        assert!(subscriber.receive(key(1), sign(2, endless), NOW));
+        assert!(subscriber.receive(key(1), introduction(2, 1, 8), NOW));
+        assert_eq!(ports(&subscriber, 1, NOW + GOOD_FOR - 1), [(key(2), 8)]);
+        assert!(ports(&subscriber, 1, NOW + GOOD_FOR).is_empty() && subscriber.named(NOW + GOOD_FOR).is_empty());
+        assert!(!subscriber.receive(key(1), introduction(2, 1, 9), NOW + GOOD_FOR), "expired");
     }
 
     #[test]
-    fn a_crowd_of_one_authors_takes_no_room_from_anothers() {
-        let mut reader = Introductions::new(key(3));
-        reader.hear(key(4), invitation(2, 4, 7), NOW);
+    fn the_limit_applies_per_author() {
+        let mut subscriber = Introductions::new(key(3));
+        subscriber.receive(key(4), introduction(2, 4, 7), NOW);
         for n in 0..=MAX_NAMED as u64 {
             let mut seed = [9; 32];
             seed[..8].copy_from_slice(&n.to_be_bytes());
-            let said = Introduction::new(key(1), NOW, false, &[at(8)]);
-            assert!(reader.hear(key(1), SignedIntroduction::sign(&SigningKey::from_bytes(&seed), said), NOW + n));
+            let body = Introduction::new(key(1), NOW, false, &[at(8)]);
+            assert!(subscriber.receive(
+                key(1),
+                SignedIntroduction::sign(&SigningKey::from_bytes(&seed), body),
+                NOW + n
+            ));
         }
-        assert_eq!(ports(&reader, 1, NOW).len(), MAX_NAMED);
-        assert_eq!(ports(&reader, 4, NOW), [(key(2), 7)]);
+        assert_eq!(ports(&subscriber, 1, NOW).len(), MAX_NAMED);
+        assert_eq!(ports(&subscriber, 4, NOW), [(key(2), 7)]);
     }
 
     #[test]
-    fn it_is_said_again_when_it_changes_and_when_it_is_half_over() {
-        let said = |now, to_anyone, ports: &[u16]| {
+    fn an_introduction_is_replaced_on_change_or_after_half_its_lifetime() {
+        let body = |now, to_anyone, ports: &[u16]| {
             let addresses: Vec<_> = ports.iter().map(|port| at(*port)).collect();
             Introduction::new(key(1), now, to_anyone, &addresses)
         };
-        let before = said(NOW, false, &[7, 8]);
-        assert!(!said(NOW + GOOD_FOR / 2, false, &[8, 7]).is_news_after(&before));
-        assert!(said(NOW + GOOD_FOR / 2 + 1, false, &[7, 8]).is_news_after(&before));
-        assert!(said(NOW, true, &[7, 8]).is_news_after(&before) && said(NOW, false, &[7]).is_news_after(&before));
+        let previous = body(NOW, false, &[7, 8]);
+        assert!(!body(NOW + GOOD_FOR / 2, false, &[8, 7]).should_replace(&previous));
+        assert!(body(NOW + GOOD_FOR / 2 + 1, false, &[7, 8]).should_replace(&previous));
+        assert!(body(NOW, true, &[7, 8]).should_replace(&previous) && body(NOW, false, &[7]).should_replace(&previous));
     }
 }

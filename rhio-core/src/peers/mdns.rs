@@ -1,16 +1,16 @@
-//! What nodes say on the local network, where everybody hears it: multicast DNS, as far as rhio needs it.
+//! The subset of multicast DNS that peer discovery on the local network needs.
 //!
-//! A node tells of itself as a service, `<first digits of its key>._rhio._udp.local`. One answer has all of it:
+//! A node announces itself as the service instance `<key prefix>._rhio._udp.local`. One response has all records:
 //!
-//! | record | what it says |
+//! | record | content |
 //! | --- | --- |
 //! | PTR of `_rhio._udp.local` | the service's name |
 //! | SRV | port, and the host's name |
-//! | TXT | `key=` and the public key, `network=` and 16 hex digits that stand for the network's id |
+//! | TXT | `key=` and the public key, `network=` and 16 hex digits of the network id's hash |
 //! | A, AAAA | the host's addresses |
 //!
-//! Nobody signs that, and nothing is believed because of it: who is dialled must have the key. Other programs' packets
-//! are read too, so everything about them may be wrong.
+//! Announcements are public, unsigned and only hints: the connection authenticates the peer's key. The decoder also
+//! receives other programs' packets, so it trusts no field.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -20,21 +20,21 @@ use crate::codec::{DecodeError, Decoder};
 use crate::id::PublicKey;
 use crate::peers::record::{MAX_ADDRESSES, is_usable};
 
-/// Where everybody listens.
+/// The mDNS multicast group.
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
-/// The port there.
+/// The mDNS port.
 pub const PORT: u16 = 5353;
-/// Longest packet that is read or written.
+/// Maximum packet length, in bytes.
 pub const MAX_LEN: usize = 9000;
-/// How long what is said is good, in seconds.
+/// The TTL of announced records, in seconds.
 pub const TTL: u32 = 120;
 
 const SERVICE: [&str; 3] = ["_rhio", "_udp", "local"];
-const ANSWER: u16 = 0x8400;
-const IS_ANSWER: u16 = 0x8000;
+const RESPONSE_FLAGS: u16 = 0x8400;
+const IS_RESPONSE: u16 = 0x8000;
 const IN: u16 = 1;
-/// Of this name there is only one such record.
-const UNIQUE: u16 = 0x8000;
+/// Class bit that marks a record as unique to its owner.
+const CACHE_FLUSH: u16 = 0x8000;
 
 const A: u16 = 1;
 const PTR: u16 = 12;
@@ -48,29 +48,29 @@ const ANY: u16 = 255;
 pub struct Neighbour {
     /// Its public key.
     pub key: PublicKey,
-    /// Stands for the network's id.
+    /// The hash of its network id; see [`network_mark`].
     pub network: [u8; 8],
-    /// Where it listens, everywhere at the same port; at most [`MAX_ADDRESSES`].
+    /// Its listening addresses, all with the same port; at most [`MAX_ADDRESSES`].
     pub addresses: Vec<SocketAddr>,
 }
 
-/// What a packet says.
+/// An mDNS packet that concerns rhio.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet {
-    /// Somebody asks who is there.
+    /// A query for rhio nodes.
     Question,
-    /// A node tells of itself.
+    /// A node's announcement.
     Here(Neighbour),
 }
 
-/// What stands for a network's id.
+/// The hash that represents a network id in announcements.
 pub fn network_mark(network_id: &str) -> [u8; 8] {
-    let mut mark = [0; 8];
-    mark.copy_from_slice(&blake3::derive_key("rhio nearby network 1", network_id.as_bytes())[..8]);
-    mark
+    let mut hash = [0; 8];
+    hash.copy_from_slice(&blake3::derive_key("rhio nearby network 1", network_id.as_bytes())[..8]);
+    hash
 }
 
-/// A packet that asks who is there.
+/// Encodes a query for rhio nodes.
 pub fn question() -> Bytes {
     let mut out = header(0, 1, 0, 0);
     put_name(&mut out, &SERVICE);
@@ -79,22 +79,22 @@ pub fn question() -> Bytes {
     out.freeze()
 }
 
-/// A packet in which a node tells of itself. `None` when it has no address.
+/// Encodes the announcement of `node`. Returns `None` if it has no address.
 pub fn answer(node: &Neighbour) -> Option<Bytes> {
     let port = node.addresses.first()?.port();
     let short = node.key.short();
-    let (own, host) = ([&short[..], SERVICE[0], SERVICE[1], SERVICE[2]], format!("rhio-{short}"));
+    let (instance, host) = ([&short[..], SERVICE[0], SERVICE[1], SERVICE[2]], format!("rhio-{short}"));
     let ips = node.addresses.iter().filter(|address| address.port() == port).map(SocketAddr::ip);
     let ips: Vec<IpAddr> = ips.take(MAX_ADDRESSES).collect();
-    let mut out = header(ANSWER, 0, 1, 2 + ips.len() as u16);
-    put_record(&mut out, &SERVICE, (PTR, IN), |data| put_name(data, &own));
-    put_record(&mut out, &own, (SRV, IN | UNIQUE), |data| {
+    let mut out = header(RESPONSE_FLAGS, 0, 1, 2 + ips.len() as u16);
+    put_record(&mut out, &SERVICE, (PTR, IN), |data| put_name(data, &instance));
+    put_record(&mut out, &instance, (SRV, IN | CACHE_FLUSH), |data| {
         // Priority and weight.
         data.put_u32(0);
         data.put_u16(port);
         put_name(data, &[&host, SERVICE[2]]);
     });
-    put_record(&mut out, &own, (TXT, IN | UNIQUE), |data| {
+    put_record(&mut out, &instance, (TXT, IN | CACHE_FLUSH), |data| {
         for text in [format!("key={}", node.key), format!("network={}", hex::encode(node.network))] {
             data.put_u8(text.len() as u8);
             data.put_slice(text.as_bytes());
@@ -102,7 +102,7 @@ pub fn answer(node: &Neighbour) -> Option<Bytes> {
     });
     for ip in ips {
         let kind = if ip.is_ipv4() { A } else { AAAA };
-        put_record(&mut out, &[&host, SERVICE[2]], (kind, IN | UNIQUE), |data| match ip {
+        put_record(&mut out, &[&host, SERVICE[2]], (kind, IN | CACHE_FLUSH), |data| match ip {
             IpAddr::V4(ip) => data.put_slice(&ip.octets()),
             IpAddr::V6(ip) => data.put_slice(&ip.octets()),
         });
@@ -135,38 +135,38 @@ fn put_record(out: &mut BytesMut, name: &[&str], (kind, class): (u16, u16), put:
     out.put_slice(&data);
 }
 
-/// Reads a packet; `None` when it says nothing about rhio.
+/// Decodes a packet. Returns `None` if it does not concern rhio.
 ///
 /// # Errors
-/// When it ends too early.
+/// If the packet is truncated or has a malformed name.
 pub fn read(packet: Bytes) -> Result<Option<Packet>, DecodeError> {
     let mut reader = Decoder::new(packet);
     reader.take(2, "id")?;
     let flags = reader.u16("flags")?;
     let questions = reader.u16("questions")?;
     let records = (0..3).try_fold(0, |sum, _| Ok::<_, DecodeError>(sum + u32::from(reader.u16("records")?)))?;
-    let mut asked = false;
+    let mut queries_rhio = false;
     for _ in 0..questions {
         let name = read_name(&mut reader)?;
         let kind = reader.u16("kind")?;
         reader.take(2, "class")?;
-        asked |= matches!(kind, PTR | ANY) && is_service(&name);
+        queries_rhio |= matches!(kind, PTR | ANY) && is_service(&name);
     }
-    if flags & IS_ANSWER == 0 {
-        return Ok(asked.then_some(Packet::Question));
+    if flags & IS_RESPONSE == 0 {
+        return Ok(queries_rhio.then_some(Packet::Question));
     }
-    let mut found = Found::default();
+    let mut response = Response::default();
     for _ in 0..records {
         read_name(&mut reader)?;
         let kind = reader.u16("kind")?;
         reader.take(2 + 4, "class and time")?;
         let len = usize::from(reader.u16("length")?);
-        found.note(kind, reader.take(len, "data")?);
+        response.add_record(kind, reader.take(len, "data")?);
     }
-    Ok(found.neighbour().map(Packet::Here))
+    Ok(response.neighbour().map(Packet::Here))
 }
 
-/// A name as it is written. One that goes on elsewhere in the packet is read up to there.
+/// Reads a name in wire format. A compression pointer ends the name and is not followed.
 fn read_name(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
     let whole = reader.peek();
     loop {
@@ -186,21 +186,21 @@ fn read_name(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
 fn is_service(name: &[u8]) -> bool {
     let mut service = BytesMut::new();
     put_name(&mut service, &SERVICE);
-    // Lengths are below 64, and no letters.
+    // Label lengths are below 64, so case folding does not affect them.
     service.eq_ignore_ascii_case(name)
 }
 
-/// What was found in an answer's records.
+/// The fields collected from a response's records.
 #[derive(Default)]
-struct Found {
+struct Response {
     key: Option<PublicKey>,
     network: Option<[u8; 8]>,
     port: Option<u16>,
     ips: Vec<IpAddr>,
 }
 
-impl Found {
-    fn note(&mut self, kind: u16, data: Bytes) {
+impl Response {
+    fn add_record(&mut self, kind: u16, data: Bytes) {
         match kind {
             A => self.ips.extend(<[u8; 4]>::try_from(data.as_ref()).ok().map(|ip| IpAddr::V4(Ipv4Addr::from(ip)))),
             AAAA => {
@@ -208,12 +208,12 @@ impl Found {
                 self.ips.extend(ip);
             }
             SRV => self.port = data.get(4..6).and_then(|port| Some(u16::from_be_bytes(port.try_into().ok()?))),
-            TXT => self.note_texts(data),
+            TXT => self.add_txt(data),
             _ => {}
         }
     }
 
-    fn note_texts(&mut self, data: Bytes) {
+    fn add_txt(&mut self, data: Bytes) {
         let mut reader = Decoder::new(data);
         while let Ok(len) = reader.u8("length")
             && let Ok(text) = reader.take(len.into(), "text")
@@ -222,8 +222,8 @@ impl Found {
             if let Some(key) = text.strip_prefix("key=") {
                 self.key = key.parse().ok();
             } else if let Some(network) = text.strip_prefix("network=") {
-                let mut mark = [0; 8];
-                self.network = hex::decode_to_slice(network, &mut mark).is_ok().then_some(mark);
+                let mut hash = [0; 8];
+                self.network = hex::decode_to_slice(network, &mut hash).is_ok().then_some(hash);
             }
         }
     }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_have_the_bytes_that_were_agreed_and_read_back() {
+    fn encoding_matches_the_vectors_and_round_trips() {
         let packets = [question(), answer(&node()).unwrap()];
         let lines: Vec<_> = packets.iter().map(hex::encode).collect();
         assert_eq!(lines.join("\n"), include_str!("../../tests/vectors/nearby.txt").trim());
@@ -262,26 +262,26 @@ mod tests {
     }
 
     #[test]
-    fn other_programs_packets_say_nothing() {
+    fn packets_of_other_services_are_ignored() {
         let mut printers = header(0, 1, 0, 0);
         put_name(&mut printers, &["_ipp", "_tcp", "local"]);
         printers.put_slice(&[0, 12, 0, 1]);
         assert_eq!(read(printers.freeze()), Ok(None));
-        // A name that begins elsewhere in the packet, as most programs write them.
-        let mut printer = header(ANSWER, 0, 1, 0);
+        // A name with a compression pointer, as most responders write it.
+        let mut printer = header(RESPONSE_FLAGS, 0, 1, 0);
         printer.put_slice(&[1, b'a', 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 10, 0, 0, 1]);
         assert_eq!(read(printer.freeze()), Ok(None));
     }
 
     #[test]
-    fn a_question_in_capitals_is_the_same_question() {
-        let asked = question().to_ascii_uppercase();
-        assert_eq!(read(asked.into()), Ok(Some(Packet::Question)));
+    fn queries_are_case_insensitive() {
+        let query = question().to_ascii_uppercase();
+        assert_eq!(read(query.into()), Ok(Some(Packet::Question)));
     }
 
     proptest! {
         #[test]
-        fn packets_that_are_cut_or_changed_never_panic(cut in 0usize..400, at in 0usize..400, byte: u8) {
+        fn truncated_or_corrupt_packets_never_panic(cut in 0usize..400, at in 0usize..400, byte: u8) {
             let mut bytes = answer(&node()).unwrap().to_vec();
             if let Some(changed) = bytes.get_mut(at) {
                 *changed = byte;

@@ -1,12 +1,12 @@
-//! Where a node can be reached, as it says itself, and who may be told.
+//! Peer records: a node's signed addresses, and the peers that may receive them.
 //!
-//! Others hand it on unchanged to the nodes that it names. It is a [`Statement`]: the newest one of a node counts,
-//! whoever brings it. Nothing else is believed because of it: who is dialled must have the key.
+//! Other nodes forward a record unchanged to the peers that it lists. It is a [`Statement`]: a node's newest record
+//! wins, regardless of its sender. The addresses are only hints, because the connection authenticates the peer's key.
 //!
 //! | field | bytes |
 //! | --- | --- |
 //! | version | u64 |
-//! | who may be told | as who may read in a [charter](crate::peers::grant) |
+//! | audience | as the access rule of a [grant](crate::peers::grant) |
 //! | address count | u8 |
 //! | per address: IPv6, or IPv4 mapped into it; port | 16, u16 |
 
@@ -20,39 +20,39 @@ use crate::peers::access::Readers;
 use crate::peers::grant::Admission;
 use crate::statement::{Signed, Statement};
 
-/// Most addresses that a node says of itself.
+/// Maximum addresses in a record.
 pub const MAX_ADDRESSES: usize = 16;
-/// Most nodes that it names to be told. Whoever comes behind them in the order of their marks hears it from itself only.
+/// Maximum peers that a record lists. The record is not forwarded to those beyond the limit, in hash order.
 pub const MAX_ACQUAINTANCES: usize = 1024;
-/// Bytes of an address.
+/// Length of an encoded address.
 pub(crate) const ADDRESS_LEN: usize = 16 + 2;
 
-/// Whereabouts with the node's signature.
+/// A peer record with the node's signature.
 pub type SignedPeerRecord = Signed<PeerRecord>;
 
 /// Where a node can be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerRecord {
-    /// Later ones have greater numbers: milliseconds since the Unix epoch, by the node's own clock.
+    /// Increases with each record: milliseconds since the Unix epoch, by the signer's clock.
     pub version: u64,
-    /// The nodes that it knows, who may be told.
+    /// The signer's known peers, which may receive the record.
     pub acquaintances: Admission,
-    /// Its addresses, the best ones first, at most [`MAX_ADDRESSES`].
+    /// The signer's addresses, best first; at most [`MAX_ADDRESSES`].
     pub addresses: Vec<SocketAddr>,
 }
 
-/// Whether another machine can make anything of an address.
+/// Whether a peer can dial `address`.
 pub fn is_usable(address: &SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
-    let leads_somewhere = match ip {
+    let is_routable = match ip {
         IpAddr::V4(ip) => !ip.is_broadcast(),
-        // Good only together with an interface.
+        // A link-local address needs an interface scope.
         IpAddr::V6(ip) => !ip.is_unicast_link_local(),
     };
-    address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast() && leads_somewhere
+    address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast() && is_routable
 }
 
-/// The first [`MAX_ADDRESSES`] of those that others can use, each once.
+/// The first [`MAX_ADDRESSES`] distinct usable addresses, in canonical form.
 pub(crate) fn usable(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let canonical = |address: &SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
     let mut unique: Vec<SocketAddr> = Vec::new();
@@ -65,7 +65,7 @@ pub(crate) fn usable(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
 }
 
 impl PeerRecord {
-    /// Keeps the bounds, and leaves out addresses that are of no use to others. `salt` should be another one each time.
+    /// Creates a record, truncated to the limits and without unusable addresses. Use a fresh `salt` each time.
     pub fn new(version: u64, known: &Readers, salt: [u8; 16], addresses: &[SocketAddr]) -> Self {
         let mut acquaintances = Admission::of(known, salt);
         if let Admission::Marked { marks, .. } = &mut acquaintances {
@@ -74,7 +74,7 @@ impl PeerRecord {
         Self { version, acquaintances, addresses: usable(addresses) }
     }
 
-    /// Whether this node may be told.
+    /// Whether `node` may receive the record.
     pub fn admits(&self, node: &PublicKey) -> bool {
         self.acquaintances.admits(node)
     }
@@ -105,7 +105,7 @@ pub(crate) fn put_addresses(out: &mut BytesMut, addresses: &[SocketAddr]) {
     addresses.for_each(|address| put_address(out, Some(*address)));
 }
 
-/// Reads them, each of which others can use.
+/// Reads a count and that many addresses, all of which must be usable.
 pub(crate) fn read_addresses(reader: &mut Decoder) -> Result<Vec<SocketAddr>, DecodeError> {
     let count = usize::from(reader.u8("address count")?);
     if count > MAX_ADDRESSES {
@@ -125,7 +125,7 @@ pub(crate) fn put_address(out: &mut BytesMut, address: Option<SocketAddr>) {
     out.put_u16(address.map_or(0, |address| address.port()));
 }
 
-/// Reads an address that others can use, or that there is none.
+/// Reads a usable address, or `None` for all zeros.
 pub(crate) fn read_address(reader: &mut Decoder) -> Result<Option<SocketAddr>, DecodeError> {
     let bytes = reader.take(16, "address")?;
     let octets: [u8; 16] = bytes.as_ref().try_into().map_err(|_| DecodeError::Invalid("address"))?;
@@ -157,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn whereabouts_have_the_bytes_that_were_agreed_and_read_back() {
+    fn encoding_matches_the_vectors_and_round_trips() {
         let both = addresses(&["192.0.2.7:9102", "[2001:db8::1]:9103"]);
         let all =
             [PeerRecord::new(5, &listed(&[2, 3]), [7; 16], &both), PeerRecord::new(6, &Readers::Anyone, [0; 16], &[])];
-        let signed = all.map(|said| SignedPeerRecord::sign(&key(1), said));
+        let signed = all.map(|record| SignedPeerRecord::sign(&key(1), record));
         let lines: Vec<_> = signed.iter().map(|signed| hex::encode(signed.raw())).collect();
         assert_eq!(lines.join("\n"), include_str!("../../tests/vectors/whereabouts.txt").trim());
         for signed in signed {
@@ -170,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn what_others_can_make_nothing_of_is_neither_said_nor_read() {
-        let useless = ["0.0.0.0:1", "[::]:1", "224.0.0.251:1", "255.255.255.255:1", "[fe80::1]:1", "10.0.0.1:0"];
+    fn unusable_addresses_are_dropped_and_rejected() {
+        let unusable = ["0.0.0.0:1", "[::]:1", "224.0.0.251:1", "255.255.255.255:1", "[fe80::1]:1", "10.0.0.1:0"];
         let good = ["10.0.0.1:1", "127.0.0.1:1", "[::ffff:10.0.0.1]:1", "[fd00::1]:1"];
-        let all = [&useless[..], &good[..]].concat();
-        let said = PeerRecord::new(1, &Readers::Anyone, [0; 16], &addresses(&all));
-        assert_eq!(said.addresses, addresses(&["10.0.0.1:1", "127.0.0.1:1", "[fd00::1]:1"]), "each once");
-        for address in addresses(&useless) {
+        let all = [&unusable[..], &good[..]].concat();
+        let record = PeerRecord::new(1, &Readers::Anyone, [0; 16], &addresses(&all));
+        assert_eq!(record.addresses, addresses(&["10.0.0.1:1", "127.0.0.1:1", "[fd00::1]:1"]), "deduplicated");
+        for address in addresses(&unusable) {
             let mut out = BytesMut::new();
             put_address(&mut out, Some(address));
             assert!(read_address(&mut Decoder::new(out.freeze())).is_err(), "{address}");
@@ -185,13 +185,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whereabouts_keep_their_bounds(known in 0usize..3, many: bool, count in 0u16..40) {
+        fn addresses_are_truncated_to_the_limit(known in 0usize..3, is_open: bool, count in 0u16..40) {
             let keys: Vec<u8> = (1..=known as u8).collect();
-            let known = if many { Readers::Anyone } else { listed(&keys) };
+            let known = if is_open { Readers::Anyone } else { listed(&keys) };
             let all: Vec<SocketAddr> = (1..=count).map(|port| ([10, 0, 0, 1], port).into()).collect();
             let signed = SignedPeerRecord::sign(&key(1), PeerRecord::new(1, &known, [0; 16], &all));
             let read = SignedPeerRecord::read(signed.raw().clone()).unwrap();
-            prop_assert_eq!(&read.said().addresses[..], &all[..all.len().min(MAX_ADDRESSES)]);
+            prop_assert_eq!(&read.statement().addresses[..], &all[..all.len().min(MAX_ADDRESSES)]);
         }
     }
 }
