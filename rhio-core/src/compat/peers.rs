@@ -1,5 +1,6 @@
 //! Released method names of statements, peer tables and source selection.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +10,8 @@ use crate::peers::address_book::{AddressBook, GossipState, RecordOutcome};
 use crate::peers::advertisement::{Advertisements, PeerVersions, SignedAdvertisement};
 use crate::peers::introduction::{Introduction, Introductions, SignedIntroduction};
 use crate::peers::record::SignedPeerRecord;
+use crate::sources::balancer::{Availability, Balancer, Request};
+use crate::sources::providers::Providers;
 use crate::statement::{Signed, Statement, StatementError};
 
 impl<S: Statement> Signed<S> {
@@ -77,5 +80,39 @@ impl Introductions {
     #[deprecated(note = "use `to_forward`")]
     pub fn to_hand_on(&self, holder: &PublicKey, is_listed: bool, now: u64) -> Option<Bytes> {
         self.to_forward(holder, is_listed, now)
+    }
+}
+
+impl Balancer {
+    #[deprecated(note = "use `received`")]
+    pub fn came(&mut self, request: &mut Request, bytes: u64, now: u64) {
+        self.received(request, bytes, now)
+    }
+
+    #[deprecated(note = "use `ban`")]
+    pub fn lied(&mut self, peer: PublicKey, now: u64) {
+        self.ban(peer, now)
+    }
+
+    #[deprecated(note = "use `is_banned`")]
+    pub fn has_lied(&self, peer: &PublicKey, now: u64) -> bool {
+        self.is_banned(peer, now)
+    }
+
+    #[deprecated(note = "use `prune`")]
+    pub fn tidy(&mut self, open: &BTreeMap<PublicKey, Availability>, now: u64) {
+        self.prune(open, now)
+    }
+}
+
+impl Providers {
+    #[deprecated(note = "use `author_backoff`")]
+    pub fn author_rests(&self, now: u64) -> u64 {
+        self.author_backoff(now)
+    }
+
+    #[deprecated(note = "use `ban`")]
+    pub fn lied(&mut self, peer: PublicKey, now: u64) {
+        self.ban(peer, now)
     }
 }

@@ -1,13 +1,12 @@
-//! Whom a subscriber asks for content, when several nodes have it: each request goes to whoever will have sent it first. So
-//! the fast ones get more, and none gets all.
+//! Balances a subscriber's content requests across the nodes that have the content. Each request goes to the peer that
+//! is expected to complete it first, so fast peers get more requests and none gets all.
 //!
-//! What that depends on is not the same for all content. A part of a large object takes as long as its bytes do, so what
-//! counts is how many a node was asked for already, and how fast they come ([`Flow`]). A small object takes as long as the
-//! way there and back, however many are on it at once. How fast its bytes come would only say how many were asked for: who
-//! was asked first would stay the fastest. So there it counts how soon a node answers, and how many answers it owes
-//! ([`Answers`]).
+//! The estimate depends on the size. A part of a large object is limited by bandwidth, so its cost follows from the
+//! peer's throughput and bytes in flight. A small object takes one round trip at any concurrency, so its cost follows
+//! from the peer's latency and requests in flight. Throughput would only reflect how many small requests a peer was
+//! given, and the first one chosen would stay the fastest.
 //!
-//! Times are in milliseconds of any clock that does not go back.
+//! Times are milliseconds of a monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,44 +16,45 @@ use crate::objects::subscriber::transfer_plan::SMALL;
 
 #[allow(deprecated)]
 pub use deferral::Deferral;
-use latency::Answers;
-use throughput::Flow;
+use latency::Latency;
+use throughput::Throughput;
 
 mod deferral;
 mod latency;
 mod throughput;
 
-/// Waits after a failure: the first, and the longest. Whoever rests is asked only when nobody else is there.
-const REST: (u64, u64) = (500, 60_000);
-/// How long somebody is not asked who has sent what nobody signed.
-const BAN: u64 = 600_000;
-/// After so long without a request it is tried again how fast somebody is. A holder that is asked for a large object for the
-/// first time has to read it before it can send anything.
-const STALE: u64 = 3_000;
-/// Content whose rest takes less than this is left where it is.
-const WORTH: u64 = 3_000;
-/// Somebody else must be so many times as fast to take over.
-const FASTER: u64 = 4;
+/// Backoff after a failure. A peer in backoff is chosen only as a last resort.
+const MIN_BACKOFF: u64 = 500;
+const MAX_BACKOFF: u64 = 60_000;
+/// How long a peer is banned after it sends invalid content.
+const BAN_DURATION: u64 = 600_000;
+/// An idle peer's estimates expire after this long, so that it is measured again. A first sample can mislead: a replica
+/// has to read a large object before it first serves it.
+const ESTIMATE_TTL: u64 = 3_000;
+/// A request moves to another peer only if its estimated remaining time exceeds this.
+const MIN_TAKEOVER_TIME: u64 = 3_000;
+/// How many times faster another peer must be to take over a request.
+const MIN_TAKEOVER_SPEEDUP: u64 = 4;
 
-/// An entry of a catalog that asks for content.
+/// A catalog entry whose content is to be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WantedContent {
     /// The catalog.
     pub log: LogId,
     /// The entry's number.
     pub entry: u64,
-    /// A holder lacked it, whatever it said: the author is asked next. So nothing goes a long way round.
+    /// A replica lacked the content despite advertising it. The author is tried next, instead of each other replica.
     pub is_rare: bool,
-    /// The author serves enough others: a holder that has it is asked first, however fast the author is.
+    /// The author is at capacity. A replica that has the content is preferred, however fast the author is.
     pub spares_author: bool,
 }
 
-/// What a node says to have.
+/// The content that a node advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Availability {
-    /// Everything: it is the author.
+    /// All content: the node is the author.
     All,
-    /// What these entries of this catalog ask for.
+    /// The content of these entries of this catalog.
     Of(LogId, Progress),
 }
 
@@ -67,15 +67,15 @@ impl Availability {
     }
 }
 
-/// Something that a node was asked for.
+/// A content request to one peer.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    /// Which node.
+    /// The peer that serves it.
     pub peer: PublicKey,
-    /// Bytes, and how many of them have not come.
+    /// Requested bytes.
     len: u64,
-    left: u64,
-    since: u64,
+    remaining: u64,
+    started_at: u64,
     is_open: bool,
 }
 
@@ -85,31 +85,31 @@ impl Request {
     }
 }
 
-/// What is remembered of one node.
+/// One peer's estimates and failure state.
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    /// Of small content.
-    answers: Answers,
-    /// Of all other.
-    flow: Flow,
-    /// When it was last asked, to take turns.
+    /// For small content.
+    latency: Latency,
+    /// For large content.
+    throughput: Throughput,
+    /// The turn in which the peer was last chosen. Breaks ties round-robin.
     turn: u64,
     failures: u32,
-    rests_until: u64,
+    retry_at: u64,
     banned_until: u64,
 }
 
-/// Who can be asked for content, and how that went.
+/// Chooses a peer for each content request, from the outcomes of earlier requests.
 #[derive(Clone, Debug, Default)]
 pub struct Balancer {
     peers: BTreeMap<PublicKey, Peer>,
     turns: u64,
 }
 
-/// What is taken of whom nothing is known: to be as fast as the fastest.
+/// The best estimates among all sources, which are assumed for unmeasured peers.
 #[derive(Clone, Copy)]
 struct Best {
-    answer: u64,
+    latency: u64,
     rate: u64,
 }
 
@@ -119,38 +119,46 @@ impl Balancer {
     }
 
     fn best<'a>(&self, peers: impl Iterator<Item = &'a PublicKey>, now: u64) -> Best {
-        let unknown = Best { answer: u64::MAX, rate: throughput::UNKNOWN };
+        let unknown = Best { latency: u64::MAX, rate: throughput::DEFAULT_RATE };
         let best = peers.map(|peer| self.peer(peer)).fold(unknown, |best, peer| Best {
-            answer: best.answer.min(peer.answers.known(now).unwrap_or(u64::MAX)),
-            rate: best.rate.max(peer.flow.rate(now).unwrap_or_default()),
+            latency: best.latency.min(peer.latency.estimate(now).unwrap_or(u64::MAX)),
+            rate: best.rate.max(peer.throughput.rate(now).unwrap_or_default()),
         });
-        if best.answer == u64::MAX { Best { answer: latency::UNKNOWN, ..best } } else { best }
+        if best.latency == u64::MAX { Best { latency: latency::DEFAULT_LATENCY, ..best } } else { best }
     }
 
-    /// Whom to ask for so many bytes: of those that can be asked, but for those that were `tried` in vain.
+    /// Chooses one of `sources` for a request of `len` bytes, excluding those already `tried`.
     pub fn choose(
         &mut self,
-        open: &BTreeMap<PublicKey, Availability>,
+        sources: &BTreeMap<PublicKey, Availability>,
         tried: &BTreeSet<PublicKey>,
         (wanted, len): (WantedContent, u64),
         now: u64,
     ) -> Option<PublicKey> {
-        let best = self.best(open.keys(), now);
-        let rank = |(key, stock): &(&PublicKey, &Availability)| {
+        let best = self.best(sources.keys(), now);
+        let rank = |(key, availability): &(&PublicKey, &Availability)| {
             let peer = self.peer(key);
-            let (is_full, cost, under_way) = match len <= SMALL {
-                true => (peer.answers.is_full(now), peer.answers.cost(best.answer, now), peer.answers.owed()),
-                false => (false, peer.flow.time(len, best.rate, now), peer.flow.under_way()),
+            let (is_full, cost, in_flight) = match len <= SMALL {
+                true => (peer.latency.is_full(now), peer.latency.cost(best.latency, now), peer.latency.in_flight()),
+                false => (false, peer.throughput.transfer_time(len, best.rate, now), peer.throughput.in_flight()),
             };
-            let is_spared = wanted.spares_author && **stock == Availability::All;
-            // Costs of one order count as the same, so that they take turns.
-            (!stock.has(wanted), peer.rests_until > now, is_spared, is_full, cost.max(1).ilog2(), under_way, peer.turn)
+            let is_spared = wanted.spares_author && **availability == Availability::All;
+            // Costs within the same power of two are equal, so that similar peers alternate.
+            (
+                !availability.has(wanted),
+                peer.retry_at > now,
+                is_spared,
+                is_full,
+                cost.max(1).ilog2(),
+                in_flight,
+                peer.turn,
+            )
         };
-        // An author is heard again whatever it sent: nobody else may have what it signs next.
-        let is_open = |(key, stock): &(&PublicKey, &Availability)| {
-            !tried.contains(*key) && (**stock == Availability::All || !self.has_lied(key, now))
+        // A ban never excludes the author, which may be the only source of its next object.
+        let is_eligible = |(key, availability): &(&PublicKey, &Availability)| {
+            !tried.contains(*key) && (**availability == Availability::All || !self.is_banned(key, now))
         };
-        let (chosen, _) = open.iter().filter(is_open).min_by_key(rank)?;
+        let (chosen, _) = sources.iter().filter(is_eligible).min_by_key(rank)?;
         let chosen = *chosen;
         self.turns += 1;
         let turn = self.turns;
@@ -158,96 +166,97 @@ impl Balancer {
         Some(chosen)
     }
 
-    /// Whether somebody else would have sent the rest of a request much earlier than the node that was asked for it.
+    /// Whether another source would complete `request` much sooner than its current peer.
     pub fn has_faster(
         &self,
-        open: &BTreeMap<PublicKey, Availability>,
+        sources: &BTreeMap<PublicKey, Availability>,
         tried: &BTreeSet<PublicKey>,
         (request, wanted): (&Request, WantedContent),
         now: u64,
     ) -> bool {
-        let best = self.best(open.keys(), now);
-        let own = match request.is_small() {
-            // It will take at least as long again as it has: nobody knows what holds it up.
-            true => now.saturating_sub(request.since),
-            // The rest is among what is under way.
-            false => self.peer(&request.peer).flow.time(0, best.rate, now),
+        let best = self.best(sources.keys(), now);
+        let current = match request.is_small() {
+            // The cause of the delay is unknown, so assume that it lasts as long again.
+            true => now.saturating_sub(request.started_at),
+            // The bytes in flight already include the rest of this request.
+            false => self.peer(&request.peer).throughput.transfer_time(0, best.rate, now),
         };
-        let is_better = |(key, stock): (&PublicKey, &Availability)| {
+        let is_better = |(key, availability): (&PublicKey, &Availability)| {
             let peer = self.peer(key);
             let time = match request.is_small() {
-                true => peer.answers.expected(best.answer, now) / latency::PRECISION,
-                false => peer.flow.time(request.left, best.rate, now),
+                true => peer.latency.expected(best.latency, now) / latency::MICROS_PER_MS,
+                false => peer.throughput.transfer_time(request.remaining, best.rate, now),
             };
             *key != request.peer
-                && stock.has(wanted)
+                && availability.has(wanted)
                 && !tried.contains(key)
-                && !self.has_lied(key, now)
-                && peer.rests_until <= now
-                && time.saturating_mul(FASTER) < own
+                && !self.is_banned(key, now)
+                && peer.retry_at <= now
+                && time.saturating_mul(MIN_TAKEOVER_SPEEDUP) < current
         };
-        own > WORTH && open.iter().any(is_better)
+        current > MIN_TAKEOVER_TIME && sources.iter().any(is_better)
     }
 
-    /// A node is asked for so many bytes.
+    /// Starts tracking a request to `peer` for `len` bytes.
     pub fn ask(&mut self, peer: PublicKey, len: u64, now: u64) -> Request {
-        let request = Request { peer, len, left: len, since: now, is_open: true };
+        let request = Request { peer, len, remaining: len, started_at: now, is_open: true };
         let peer = self.peers.entry(peer).or_default();
         match request.is_small() {
-            true => peer.answers.asked(now),
-            false => peer.flow.asked(len, now),
+            true => peer.latency.started(now),
+            false => peer.throughput.started(len, now),
         }
         request
     }
 
-    /// So many bytes have come.
-    pub fn came(&mut self, request: &mut Request, bytes: u64, now: u64) {
+    /// Records received bytes and resets the peer's backoff. Ends the request once it is complete.
+    pub fn received(&mut self, request: &mut Request, bytes: u64, now: u64) {
         let peer = self.peers.entry(request.peer).or_default();
-        request.left = request.left.saturating_sub(bytes);
-        (peer.failures, peer.rests_until) = (0, 0);
+        request.remaining = request.remaining.saturating_sub(bytes);
+        peer.failures = 0;
+        peer.retry_at = 0;
         match request.is_small() {
-            true => peer.answers.heard(now),
-            false => peer.flow.came(bytes, now),
+            true => peer.latency.received(now),
+            false => peer.throughput.received(bytes, now),
         }
-        if request.left == 0 {
+        if request.remaining == 0 {
             self.end(request, now);
         }
     }
 
-    /// A request is over, whether everything has come or not. It may be told more than once.
+    /// Ends a request, complete or not. Idempotent.
     pub fn end(&mut self, request: &mut Request, now: u64) {
         let Some(peer) = self.peers.get_mut(&request.peer).filter(|_| std::mem::take(&mut request.is_open)) else {
             return;
         };
-        let took = (request.left == 0).then(|| now.saturating_sub(request.since));
+        let elapsed = (request.remaining == 0).then(|| now.saturating_sub(request.started_at));
         match request.is_small() {
-            true => peer.answers.ended(took, now),
-            false => peer.flow.ended(request.left, now),
+            true => peer.latency.ended(elapsed, now),
+            false => peer.throughput.ended(request.remaining, now),
         }
     }
 
-    /// It did not give what it was asked for.
+    /// Records a failed request, and backs off from `peer` exponentially.
     pub fn failed(&mut self, peer: PublicKey, now: u64) {
         let peer = self.peers.entry(peer).or_default();
-        let rest = REST.0.saturating_mul(1 << peer.failures.min(16)).min(REST.1);
+        let backoff = MIN_BACKOFF.saturating_mul(1 << peer.failures.min(16)).min(MAX_BACKOFF);
         peer.failures = peer.failures.saturating_add(1);
-        peer.rests_until = now.saturating_add(rest);
+        peer.retry_at = now.saturating_add(backoff);
     }
 
-    /// It sent what nobody signed.
-    pub fn lied(&mut self, peer: PublicKey, now: u64) {
-        self.peers.entry(peer).or_default().banned_until = now.saturating_add(BAN);
+    /// Bans `peer` for sending content that failed verification.
+    pub fn ban(&mut self, peer: PublicKey, now: u64) {
+        self.peers.entry(peer).or_default().banned_until = now.saturating_add(BAN_DURATION);
     }
 
-    /// Whether it has done so lately.
-    pub fn has_lied(&self, peer: &PublicKey, now: u64) -> bool {
+    /// Whether `peer` is banned at `now`.
+    pub fn is_banned(&self, peer: &PublicKey, now: u64) -> bool {
         self.peer(peer).banned_until > now
     }
 
-    /// Forgets whom nothing more is to be remembered of, but for these.
-    pub fn tidy(&mut self, open: &BTreeMap<PublicKey, Availability>, now: u64) {
-        let is_idle = |peer: &Peer| peer.answers.owed() == 0 && peer.flow.is_idle();
-        self.peers.retain(|key, peer| open.contains_key(key) || !is_idle(peer) || peer.banned_until > now);
+    /// Drops the state of peers that are not in `sources`, unless they are banned or have requests in flight.
+    pub fn prune(&mut self, sources: &BTreeMap<PublicKey, Availability>, now: u64) {
+        let is_idle = |peer: &Peer| peer.latency.in_flight() == 0 && peer.throughput.is_idle();
+        self.peers.retain(|key, peer| sources.contains_key(key) || !is_idle(peer) || peer.banned_until > now);
     }
 }
 

@@ -1,239 +1,244 @@
-//! Whom a subscriber asks for an author's logs: the author, else who holds them.
+//! Chooses the provider of an author's logs: the author if possible, else a replica.
 //!
-//! What a holder lacks another one may have. So when one says that it does not have the next operation whole, the others
-//! are asked in turn. Only when all lack it, it counts what the author says that it has no longer (see
-//! [`crate::peers::grant::Trimmed`]), and only up to where the one begins that lacks the least. Who lacks what follows there as
-//! well lacks more than was thought, and the others are asked again. If the author has not said that it is gone, the
-//! subscriber waits, and asks everybody again after a while.
+//! When a replica reports a gap at the next operation, the subscriber tries the other replicas in turn. Only if all
+//! report it does the subscriber skip what the author has declared gone (see [`crate::peers::grant::Trimmed`]), and
+//! only to the end of the shortest gap. If that replica also lacks what follows, its gap is extended and the others are
+//! tried again. If the author has not declared the data gone, the subscriber waits and then retries all replicas.
 //!
-//! A holder may stand still itself, and readers that feed each other do so together. So one that had nothing new is not asked
-//! again before all others, and the author after them, even if it had enough readers when it was asked last.
+//! A replica can itself be stalled, as are subscribers that pull from each other. One that delivered nothing new is
+//! therefore retried only after the other replicas and then the author, even if the author was at capacity.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{LogId, OpSeq, PublicKey};
 
-/// Waits after a failure, in milliseconds: the first, and the longest.
-const REST: (u64, u64) = (500, 60_000);
-/// How long somebody is not asked who has sent what nobody signed, in milliseconds.
-const BAN: u64 = 600_000;
-/// How long an author is not asked that serves enough others, in milliseconds.
-const CROWDED: u64 = 3_600_000;
-/// So many holders are tried in vain before an author is asked again that serves enough others. It serves whoever is back soon.
-const IN_VAIN: usize = 3;
-/// How long nobody is asked again for what nobody has, in milliseconds.
-const LOOK_AGAIN: u64 = 5_000;
+/// Backoff after a failure, in milliseconds.
+const MIN_BACKOFF: u64 = 500;
+const MAX_BACKOFF: u64 = 60_000;
+/// How long a peer is banned after it sends invalid data, in milliseconds.
+const BAN_DURATION: u64 = 600_000;
+/// How long an author is avoided after it redirects the subscriber, in milliseconds.
+const REDIRECT_TTL: u64 = 3_600_000;
+/// Exhausted replicas after which a redirected subscriber falls back to the author, which serves it if it returns soon.
+const MAX_EXHAUSTED: usize = 3;
+/// Delay before a gap that no replica can fill is retried, in milliseconds.
+const GAP_RETRY_DELAY: u64 = 5_000;
 
-/// Operations of a log that a holder does not have whole: `from..until`.
+/// The operations `from..until` of a log, which a replica lacks entirely or in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The log.
     pub log: LogId,
-    /// The first of them: what comes next for the subscriber.
+    /// The first missing operation, which is the subscriber's next.
     pub from: OpSeq,
-    /// The first one behind them.
+    /// The first operation after the gap.
     pub until: OpSeq,
 }
 
-/// Who is asked now.
+/// The provider to pull from next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// Which node.
+    /// The chosen replica.
     pub peer: PublicKey,
-    /// What all lack who can be asked: there, what the author says to be gone is gone.
+    /// The gap that all available replicas share. Within it, the subscriber may skip what the author has declared gone.
     pub agreed: Option<Gap>,
 }
 
-/// What is remembered of one node.
+/// One provider's retry state.
 #[derive(Clone, Copy, Debug, Default)]
-struct Record {
-    /// It is not asked before.
-    rests_until: u64,
+struct PeerState {
+    /// The end of its backoff or ban.
+    retry_at: u64,
     failures: u32,
-    /// When it was last asked, to take turns.
-    asked: u64,
-    /// Where it goes on behind the gap that holds the subscriber up, as far as is known.
-    behind: Option<OpSeq>,
-    /// It brought nothing new, and not everybody was asked since.
+    /// When it was last chosen, for round-robin.
+    chosen_at: u64,
+    /// Where its data resumes after the blocking gap, if it has reported that gap.
+    gap_end: Option<OpSeq>,
+    /// It delivered nothing new in the current round.
     is_exhausted: bool,
 }
 
-/// The gap that holds the subscriber up.
+/// The gap that blocks the subscriber.
 #[derive(Clone, Copy, Debug)]
-struct Stuck {
+struct BlockingGap {
     log: LogId,
     from: OpSeq,
-    /// Everybody has been asked, and what is before this is missing everywhere.
+    /// Once all replicas have reported the gap, the end of the range that they all lack.
     agreed: Option<OpSeq>,
-    /// Nobody is asked before.
-    rests_until: u64,
+    /// No replica is chosen before this time.
+    retry_at: u64,
 }
 
-/// Who may be asked. Times are in milliseconds of any clock that does not go back.
+/// The provider selection state for one author. Times are milliseconds of a monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Providers {
     author: PublicKey,
     me: PublicKey,
-    records: BTreeMap<PublicKey, Record>,
-    stuck: Option<Stuck>,
-    /// Who was asked last.
+    peers: BTreeMap<PublicKey, PeerState>,
+    blocking: Option<BlockingGap>,
+    /// The most recently chosen replica.
     last: Option<PublicKey>,
-    /// Until when the author would rather have others asked.
-    crowded_until: u64,
+    /// When the author's redirect expires.
+    redirected_until: u64,
 }
 
 impl Providers {
-    /// Nobody has been asked yet by `me`.
+    /// Creates the initial state for the subscriber `me`.
     pub fn new(author: PublicKey, me: PublicKey) -> Self {
-        Self { author, me, records: BTreeMap::new(), stuck: None, last: None, crowded_until: 0 }
+        Self { author, me, peers: BTreeMap::new(), blocking: None, last: None, redirected_until: 0 }
     }
 
-    fn record(&self, peer: &PublicKey) -> Record {
-        self.records.get(peer).copied().unwrap_or_default()
+    fn state(&self, peer: &PublicKey) -> PeerState {
+        self.peers.get(peer).copied().unwrap_or_default()
     }
 
-    fn may_ask(&self, peer: &PublicKey, now: u64) -> bool {
-        self.record(peer).rests_until <= now
+    fn is_available(&self, peer: &PublicKey, now: u64) -> bool {
+        self.state(peer).retry_at <= now
     }
 
-    /// Whether the author itself should be asked when it can be reached.
+    /// Whether to pull from the author if it is reachable.
     pub fn prefers_author(&self, now: u64) -> bool {
-        self.may_ask(&self.author, now)
+        self.is_available(&self.author, now)
     }
 
-    /// How long the author is not to be asked, in milliseconds.
-    pub fn author_rests(&self, now: u64) -> u64 {
-        self.record(&self.author).rests_until.saturating_sub(now)
+    /// The time until the author may be tried again, in milliseconds.
+    pub fn author_backoff(&self, now: u64) -> u64 {
+        self.state(&self.author).retry_at.saturating_sub(now)
     }
 
-    /// Whether nobody has what comes next, as far as was found out lately.
+    /// Whether the subscriber is waiting to retry a gap that no replica could fill.
     pub fn is_stuck(&self, now: u64) -> bool {
-        self.stuck.is_some_and(|stuck| stuck.rests_until > now)
+        self.blocking.is_some_and(|blocking| blocking.retry_at > now)
     }
 
-    /// Which of these holders is asked next; the author is not among them. `None` when there is none that could help.
-    /// Those that say to hold something come first, but none of them twice in a row: anybody can say so. Of equal ones each
-    /// reader begins with another one.
+    /// Chooses the next of `replicas`, never the author. Returns `None` if none can help now.
+    ///
+    /// `advertisers` have priority, but none has it twice in a row, because an advertisement may be false. Each
+    /// subscriber breaks ties in a different order.
     pub fn choose(
         &mut self,
-        holders: &BTreeSet<PublicKey>,
-        claimants: &BTreeSet<PublicKey>,
+        replicas: &BTreeSet<PublicKey>,
+        advertisers: &BTreeSet<PublicKey>,
         now: u64,
     ) -> Option<Choice> {
-        // Whoever is no longer there is forgotten, unless it lied.
-        self.records.retain(|peer, record| *peer == self.author || holders.contains(peer) || record.rests_until > now);
+        // Drop the state of departed replicas, unless they are banned or in backoff.
+        self.peers.retain(|peer, state| *peer == self.author || replicas.contains(peer) || state.retry_at > now);
         if self.is_stuck(now) {
             return None;
         }
-        let rested: Vec<_> = holders.iter().filter(|peer| **peer != self.author && self.may_ask(peer, now)).collect();
-        let is_over = !rested.is_empty() && rested.iter().all(|peer| self.record(peer).is_exhausted);
-        let in_vain = self.records.values().filter(|record| record.is_exhausted).count();
-        if is_over || (self.is_crowded(now) && in_vain >= IN_VAIN) {
-            self.records.values_mut().for_each(|record| record.is_exhausted = false);
-            if self.returns_to_author(now) {
+        let available: Vec<_> =
+            replicas.iter().filter(|peer| **peer != self.author && self.is_available(peer, now)).collect();
+        let all_exhausted = !available.is_empty() && available.iter().all(|peer| self.state(peer).is_exhausted);
+        let exhausted_count = self.peers.values().filter(|state| state.is_exhausted).count();
+        if all_exhausted || (self.is_crowded(now) && exhausted_count >= MAX_EXHAUSTED) {
+            self.peers.values_mut().for_each(|state| state.is_exhausted = false);
+            if self.fall_back_to_author(now) {
                 return None;
             }
         }
-        let is_first = |peer: &PublicKey| claimants.contains(peer) && self.last != Some(*peer);
-        let in_turn = |peer: &&&PublicKey| {
-            let record = self.record(peer);
-            (record.is_exhausted, !is_first(peer), record.asked, distance(&self.me, peer))
+        let has_priority = |peer: &PublicKey| advertisers.contains(peer) && self.last != Some(*peer);
+        let rank = |peer: &&&PublicKey| {
+            let state = self.state(peer);
+            (state.is_exhausted, !has_priority(peer), state.chosen_at, distance(&self.me, peer))
         };
-        if let Some(peer) = rested.iter().filter(|peer| self.record(peer).behind.is_none()).min_by_key(in_turn) {
-            return Some(self.ask(**peer, None, now));
+        if let Some(peer) = available.iter().filter(|peer| self.state(peer).gap_end.is_none()).min_by_key(rank) {
+            return Some(self.select(**peer, None, now));
         }
-        let behind = |peer: &&PublicKey| self.record(peer).behind.map(|until| (until, **peer));
-        let (until, peer) = rested.iter().filter_map(behind).min()?;
-        // Not everybody was asked before the author was.
-        if self.returns_to_author(now) {
+        let gap_end = |peer: &&PublicKey| self.state(peer).gap_end.map(|until| (until, **peer));
+        let (until, peer) = available.iter().filter_map(gap_end).min()?;
+        // A gap is not agreed until a redirecting author has been tried too.
+        if self.fall_back_to_author(now) {
             return None;
         }
-        let stuck = self.stuck.as_mut()?;
-        stuck.agreed = Some(until);
-        let gap = Gap { log: stuck.log, from: stuck.from, until };
-        Some(self.ask(peer, Some(gap), now))
+        let blocking = self.blocking.as_mut()?;
+        blocking.agreed = Some(until);
+        let gap = Gap { log: blocking.log, from: blocking.from, until };
+        Some(self.select(peer, Some(gap), now))
     }
 
-    /// Has an author asked next that would rather have others asked. Returns whether it is one.
-    fn returns_to_author(&mut self, now: u64) -> bool {
-        let was_crowded = std::mem::take(&mut self.crowded_until) > now;
-        if was_crowded {
-            self.records.entry(self.author).or_default().rests_until = 0;
+    /// Cancels the author's redirect, so that the author is tried next. Returns whether there was one.
+    fn fall_back_to_author(&mut self, now: u64) -> bool {
+        let was_redirected = std::mem::take(&mut self.redirected_until) > now;
+        if was_redirected {
+            self.peers.entry(self.author).or_default().retry_at = 0;
         }
-        was_crowded
+        was_redirected
     }
 
-    fn ask(&mut self, peer: PublicKey, agreed: Option<Gap>, now: u64) -> Choice {
-        self.records.entry(peer).or_default().asked = now;
+    fn select(&mut self, peer: PublicKey, agreed: Option<Gap>, now: u64) -> Choice {
+        self.peers.entry(peer).or_default().chosen_at = now;
         self.last = Some(peer);
         Choice { peer, agreed }
     }
 
-    /// It has given something.
+    /// Records that `peer` delivered data, which resets its backoff.
     pub fn served(&mut self, peer: PublicKey) {
-        let record = self.records.entry(peer).or_default();
-        (record.failures, record.rests_until) = (0, 0);
+        let state = self.peers.entry(peer).or_default();
+        state.failures = 0;
+        state.retry_at = 0;
     }
 
-    /// It can't be reached, or does not give what it should: it rests, longer each time.
+    /// Records a failed connection or request, and backs off from `peer` exponentially.
     pub fn failed(&mut self, peer: PublicKey, now: u64) {
-        let record = self.records.entry(peer).or_default();
-        let rest = REST.0.saturating_mul(1 << record.failures.min(16)).min(REST.1);
-        record.failures = record.failures.saturating_add(1);
-        record.rests_until = now.saturating_add(rest);
+        let state = self.peers.entry(peer).or_default();
+        let backoff = MIN_BACKOFF.saturating_mul(1 << state.failures.min(16)).min(MAX_BACKOFF);
+        state.failures = state.failures.saturating_add(1);
+        state.retry_at = now.saturating_add(backoff);
     }
 
-    /// It brought nothing new for a while, and others may.
+    /// Records that `peer` delivered nothing new for a while, so that the others are tried first.
     pub fn exhausted(&mut self, peer: PublicKey, now: u64) {
         self.failed(peer, now);
-        self.records.entry(peer).or_default().is_exhausted = true;
+        self.peers.entry(peer).or_default().is_exhausted = true;
     }
 
-    /// The author serves enough others, and says who has what is wanted.
+    /// Records that the author is at capacity and has redirected this subscriber to replicas.
     pub fn crowded(&mut self, now: u64) {
-        self.records.values_mut().for_each(|record| record.is_exhausted = false);
-        self.crowded_until = now.saturating_add(CROWDED);
-        self.records.entry(self.author).or_default().rests_until = self.crowded_until;
+        self.peers.values_mut().for_each(|state| state.is_exhausted = false);
+        self.redirected_until = now.saturating_add(REDIRECT_TTL);
+        self.peers.entry(self.author).or_default().retry_at = self.redirected_until;
     }
 
-    /// Whether the author could be asked, and would rather have others asked.
+    /// Whether the author's redirect is in effect.
     pub fn is_crowded(&self, now: u64) -> bool {
-        now < self.crowded_until
+        now < self.redirected_until
     }
 
-    /// It sent what nobody signed.
-    pub fn lied(&mut self, peer: PublicKey, now: u64) {
-        self.records.entry(peer).or_default().rests_until = now.saturating_add(BAN);
+    /// Bans `peer` for sending data that failed verification.
+    pub fn ban(&mut self, peer: PublicKey, now: u64) {
+        self.peers.entry(peer).or_default().retry_at = now.saturating_add(BAN_DURATION);
     }
 
-    /// It does not have what comes next. Returns whether somebody else may have it; if not, nobody is asked for a while.
+    /// Records that `peer` lacks the next operations. Returns whether another replica may have them. If not, selection
+    /// pauses for a while.
     pub fn lacks(&mut self, peer: PublicKey, gap: Gap, now: u64) -> bool {
         let Gap { log, from, until } = gap;
-        // What counts as gone is no step forward until something behind it is here.
-        let goes_on = |stuck: &Stuck| stuck.from == from || stuck.agreed.is_some_and(|agreed| from <= agreed);
-        let stuck = match &mut self.stuck {
-            Some(stuck) if stuck.log == log && stuck.from <= from && goes_on(stuck) => stuck,
+        // Skipping an agreed gap is not progress until an operation after it arrives.
+        let continues =
+            |blocking: &BlockingGap| blocking.from == from || blocking.agreed.is_some_and(|agreed| from <= agreed);
+        let blocking = match &mut self.blocking {
+            Some(blocking) if blocking.log == log && blocking.from <= from && continues(blocking) => blocking,
             _ => {
-                self.forget_gaps();
-                self.stuck.insert(Stuck { log, from, agreed: None, rests_until: 0 })
+                self.clear_gaps();
+                self.blocking.insert(BlockingGap { log, from, agreed: None, retry_at: 0 })
             }
         };
-        if stuck.agreed.take().is_some_and(|agreed| from < agreed) {
-            // The author has not said that it is gone.
-            stuck.rests_until = now.saturating_add(LOOK_AGAIN);
-            self.forget_gaps();
+        if blocking.agreed.take().is_some_and(|agreed| from < agreed) {
+            // The author has not declared the range gone.
+            blocking.retry_at = now.saturating_add(GAP_RETRY_DELAY);
+            self.clear_gaps();
             return false;
         }
-        self.records.entry(peer).or_default().behind = Some(until);
+        self.peers.entry(peer).or_default().gap_end = Some(until);
         true
     }
 
-    fn forget_gaps(&mut self) {
-        self.records.values_mut().for_each(|record| record.behind = None);
+    fn clear_gaps(&mut self) {
+        self.peers.values_mut().for_each(|state| state.gap_end = None);
     }
 }
 
-/// An order of nodes that is another one for each of them.
+/// The XOR distance between two keys. Sorting by it gives each node a different order of peers.
 pub fn distance(one: &PublicKey, other: &PublicKey) -> [u8; 32] {
     let (mut distance, other) = (*one.as_bytes(), other.as_bytes());
     distance.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
@@ -246,7 +251,7 @@ mod tests {
 
     const LOG: LogId = LogId::from_bytes([5; 32]);
 
-    /// Nobody has said anything.
+    /// No advertisers.
     const NONE: BTreeSet<PublicKey> = BTreeSet::new();
 
     fn key(fill: u8) -> PublicKey {
@@ -266,155 +271,158 @@ mod tests {
     }
 
     #[test]
-    fn holders_take_turns_and_who_fails_rests() {
-        let (mut providers, holders) = (providers(), keys(&[1, 2, 3]));
-        let first = providers.choose(&holders, &NONE, 10).unwrap().peer;
-        let second = providers.choose(&holders, &NONE, 11).unwrap().peer;
-        assert_eq!(BTreeSet::from([first, second]), keys(&[2, 3]), "the author is no holder");
-        assert_eq!(providers.choose(&holders, &NONE, 12).unwrap().peer, first);
+    fn replicas_alternate_and_back_off_after_failures() {
+        let (mut providers, replicas) = (providers(), keys(&[1, 2, 3]));
+        let first = providers.choose(&replicas, &NONE, 10).unwrap().peer;
+        let second = providers.choose(&replicas, &NONE, 11).unwrap().peer;
+        assert_eq!(BTreeSet::from([first, second]), keys(&[2, 3]), "the author is not a replica");
+        assert_eq!(providers.choose(&replicas, &NONE, 12).unwrap().peer, first);
         providers.failed(first, 13);
-        assert_eq!([14, 15, 400].map(|now| providers.choose(&holders, &NONE, now).unwrap().peer), [second; 3]);
+        assert_eq!([14, 15, 400].map(|now| providers.choose(&replicas, &NONE, now).unwrap().peer), [second; 3]);
         providers.failed(second, 500);
-        assert_eq!(providers.choose(&holders, &NONE, 505), None);
-        assert_eq!(providers.choose(&holders, &NONE, 513).unwrap().peer, first, "half a second later");
+        assert_eq!(providers.choose(&replicas, &NONE, 505), None);
+        assert_eq!(providers.choose(&replicas, &NONE, 513).unwrap().peer, first, "half a second later");
         providers.failed(first, 513);
         providers.failed(second, 1_000);
-        assert_eq!(providers.choose(&holders, &NONE, 1_500), None, "longer each time");
+        assert_eq!(providers.choose(&replicas, &NONE, 1_500), None, "the backoff grows");
     }
 
     #[test]
-    fn who_says_to_hold_something_is_asked_first_but_not_always() {
-        let (mut providers, holders, claimants) = (providers(), keys(&[2, 3, 4, 5]), keys(&[4]));
-        let asked: Vec<_> = (1..=6).map(|now| providers.choose(&holders, &claimants, now).unwrap().peer).collect();
-        assert_eq!([asked[0], asked[2], asked[4]], [key(4); 3]);
-        let others: BTreeSet<_> = [asked[1], asked[3], asked[5]].into();
-        assert_eq!(others, keys(&[2, 3, 5]), "whoever claims what it does not have keeps nobody from the others");
+    fn advertisers_have_priority_without_starving_other_replicas() {
+        let (mut providers, replicas, advertisers) = (providers(), keys(&[2, 3, 4, 5]), keys(&[4]));
+        let chosen: Vec<_> = (1..=6).map(|now| providers.choose(&replicas, &advertisers, now).unwrap().peer).collect();
+        assert_eq!([chosen[0], chosen[2], chosen[4]], [key(4); 3]);
+        let others: BTreeSet<_> = [chosen[1], chosen[3], chosen[5]].into();
+        assert_eq!(others, keys(&[2, 3, 5]), "a false advertisement starves no replica");
     }
 
     #[test]
-    fn who_had_nothing_new_is_asked_again_after_all_others_and_the_author() {
-        let (mut providers, holders, claimants) = (providers(), keys(&[2, 3, 4]), keys(&[2, 3]));
+    fn an_exhausted_replica_is_retried_after_the_others_and_the_author() {
+        let (mut providers, replicas, advertisers) = (providers(), keys(&[2, 3, 4]), keys(&[2, 3]));
         providers.crowded(0);
-        // Two that feed each other, and one that says nothing.
-        let mut asked = Vec::new();
+        // Two replicas pull from each other, and the third advertises nothing.
+        let mut chosen = Vec::new();
         for now in [10_000, 20_000, 30_000] {
-            let peer = providers.choose(&holders, &claimants, now).unwrap().peer;
+            let peer = providers.choose(&replicas, &advertisers, now).unwrap().peer;
             providers.served(peer);
             providers.exhausted(peer, now);
-            asked.push(peer);
+            chosen.push(peer);
         }
-        assert_eq!((asked[2], asked.iter().copied().collect()), (key(4), holders.clone()));
+        assert_eq!((chosen[2], chosen.iter().copied().collect()), (key(4), replicas.clone()));
         assert!(!providers.prefers_author(39_999));
-        assert_eq!(providers.choose(&holders, &claimants, 40_000), None);
+        assert_eq!(providers.choose(&replicas, &advertisers, 40_000), None);
         assert!(providers.prefers_author(40_000) && !providers.is_crowded(40_000));
-        assert!(providers.choose(&holders, &claimants, 40_001).is_some(), "if that does not help");
+        assert!(providers.choose(&replicas, &advertisers, 40_001).is_some(), "replicas are retried after the author");
     }
 
     #[test]
-    fn an_author_is_asked_again_before_all_of_many_have_failed() {
-        let (mut providers, holders) = (providers(), keys(&[2, 3, 4, 5, 6, 7, 8]));
-        for begun in [0, 1_000_000] {
-            providers.crowded(begun);
-            // Each says to have more, and brings nothing until that is noticed.
-            let asked = (1..).map_while(|n| {
-                let now = begun + n * 20_000;
-                let peer = providers.choose(&holders, &holders, now)?.peer;
+    fn falls_back_to_the_author_after_a_few_exhausted_replicas() {
+        let (mut providers, replicas) = (providers(), keys(&[2, 3, 4, 5, 6, 7, 8]));
+        for start in [0, 1_000_000] {
+            providers.crowded(start);
+            // Each replica advertises more data, and delivers none until it times out.
+            let chosen = (1..).map_while(|n| {
+                let now = start + n * 20_000;
+                let peer = providers.choose(&replicas, &replicas, now)?.peer;
                 providers.served(peer);
                 providers.exhausted(peer, now);
                 Some(peer)
             });
-            assert_eq!(asked.collect::<BTreeSet<_>>().len(), IN_VAIN);
-            assert!(providers.prefers_author(begun + 80_000));
+            assert_eq!(chosen.collect::<BTreeSet<_>>().len(), MAX_EXHAUSTED);
+            assert!(providers.prefers_author(start + 80_000));
         }
     }
 
     #[test]
-    fn not_everybody_asks_the_same_one_first() {
-        let holders = keys(&[2, 3, 4, 5, 6, 7, 8]);
-        let first = |me| Providers::new(key(1), key(me)).choose(&holders, &NONE, 1).unwrap().peer;
-        let asked: BTreeSet<_> = (10..50).map(first).collect();
-        assert!(asked.len() > 3, "{} of 7 holders serve 40 readers", asked.len());
+    fn subscribers_start_with_different_replicas() {
+        let replicas = keys(&[2, 3, 4, 5, 6, 7, 8]);
+        let first = |me| Providers::new(key(1), key(me)).choose(&replicas, &NONE, 1).unwrap().peer;
+        let chosen: BTreeSet<_> = (10..50).map(first).collect();
+        assert!(chosen.len() > 3, "{} of 7 replicas serve 40 subscribers", chosen.len());
     }
 
     #[test]
-    fn who_lies_is_not_asked_for_long_even_when_it_was_away() {
+    fn a_ban_survives_a_disconnect() {
         let mut providers = providers();
-        providers.lied(key(2), 0);
+        providers.ban(key(2), 0);
         assert_eq!(providers.choose(&keys(&[]), &NONE, 1), None);
-        assert_eq!(providers.choose(&keys(&[2]), &NONE, BAN - 1), None);
-        assert!(providers.choose(&keys(&[2]), &NONE, BAN).is_some());
+        assert_eq!(providers.choose(&keys(&[2]), &NONE, BAN_DURATION - 1), None);
+        assert!(providers.choose(&keys(&[2]), &NONE, BAN_DURATION).is_some());
     }
 
     #[test]
-    fn what_one_lacks_the_others_are_asked_for_before_anything_counts_as_gone() {
-        let (mut providers, holders) = (providers(), keys(&[2, 3, 4]));
+    fn a_gap_is_agreed_only_after_all_replicas_report_it() {
+        let (mut providers, replicas) = (providers(), keys(&[2, 3, 4]));
         for until in [90, 50, 70] {
-            let choice = providers.choose(&holders, &NONE, 1).unwrap();
+            let choice = providers.choose(&replicas, &NONE, 1).unwrap();
             assert_eq!(choice.agreed, None);
             assert!(providers.lacks(choice.peer, gap(10, until), 1));
         }
-        let last = providers.choose(&holders, &NONE, 2).unwrap();
-        assert_eq!(last.agreed, Some(gap(10, 50)), "from the one that lacks the least, and no further");
-        assert!(!providers.lacks(last.peer, gap(10, 50), 2), "the author has not said it");
-        assert_eq!((providers.choose(&holders, &NONE, LOOK_AGAIN), providers.is_stuck(LOOK_AGAIN)), (None, true));
+        let last = providers.choose(&replicas, &NONE, 2).unwrap();
+        assert_eq!(last.agreed, Some(gap(10, 50)), "only the shortest gap");
+        assert!(!providers.lacks(last.peer, gap(10, 50), 2), "the author has not declared it gone");
         assert_eq!(
-            providers.choose(&holders, &NONE, 2 + LOOK_AGAIN).unwrap().agreed,
+            (providers.choose(&replicas, &NONE, GAP_RETRY_DELAY), providers.is_stuck(GAP_RETRY_DELAY)),
+            (None, true)
+        );
+        assert_eq!(
+            providers.choose(&replicas, &NONE, 2 + GAP_RETRY_DELAY).unwrap().agreed,
             None,
-            "then everybody is asked again"
+            "all replicas are retried"
         );
     }
 
     #[test]
-    fn the_next_gap_is_another_one() {
-        let (mut providers, holders) = (providers(), keys(&[2]));
-        let ask = |providers: &mut Providers| providers.choose(&holders, &NONE, 1).unwrap().agreed;
-        assert_eq!(ask(&mut providers), None);
+    fn adjacent_gaps_merge_and_separate_gaps_do_not() {
+        let (mut providers, replicas) = (providers(), keys(&[2]));
+        let select = |providers: &mut Providers| providers.choose(&replicas, &NONE, 1).unwrap().agreed;
+        assert_eq!(select(&mut providers), None);
         assert!(providers.lacks(key(2), gap(0, 10), 1));
-        assert_eq!(ask(&mut providers), Some(gap(0, 10)));
-        assert!(providers.lacks(key(2), gap(10, 11), 1), "what follows is lacking as well");
-        assert_eq!(ask(&mut providers), Some(gap(0, 11)));
-        assert!(providers.lacks(key(2), gap(12, 13), 1), "it gave one");
-        assert_eq!(ask(&mut providers), Some(gap(12, 13)));
+        assert_eq!(select(&mut providers), Some(gap(0, 10)));
+        assert!(providers.lacks(key(2), gap(10, 11), 1), "an adjacent gap");
+        assert_eq!(select(&mut providers), Some(gap(0, 11)));
+        assert!(providers.lacks(key(2), gap(12, 13), 1), "operation 11 was delivered");
+        assert_eq!(select(&mut providers), Some(gap(12, 13)));
         assert!(!providers.lacks(key(2), gap(12, 13), 1));
     }
 
     #[test]
-    fn several_who_lack_one_thing_after_the_other_agree_in_the_end() {
-        let (mut providers, holders) = (providers(), keys(&[2, 3]));
-        // Both lack operation 0, and records of 1 and 2: each tells of the next when the one before counts as gone.
-        let mut conceded = 0;
+    fn replicas_with_consecutive_gaps_eventually_agree() {
+        let (mut providers, replicas) = (providers(), keys(&[2, 3]));
+        // Both lack operation 0 and records of 1 and 2. Each reports the next gap once the previous one is skipped.
+        let mut skipped = 0;
         for _ in 0..12 {
-            let Choice { peer, agreed } = providers.choose(&holders, &NONE, 1).unwrap();
-            conceded = agreed.map_or(0, |gap| gap.until.0);
-            if conceded == 3 {
+            let Choice { peer, agreed } = providers.choose(&replicas, &NONE, 1).unwrap();
+            skipped = agreed.map_or(0, |gap| gap.until.0);
+            if skipped == 3 {
                 break;
             }
-            assert!(providers.lacks(peer, gap(conceded, conceded + 1), 1));
+            assert!(providers.lacks(peer, gap(skipped, skipped + 1), 1));
         }
-        assert_eq!(conceded, 3);
+        assert_eq!(skipped, 3);
     }
 
     #[test]
-    fn an_author_that_serves_enough_others_is_left_alone_until_it_served() {
+    fn the_author_is_avoided_until_its_redirect_expires() {
         let mut providers = providers();
         providers.crowded(10);
         assert!(!providers.prefers_author(11) && providers.is_crowded(11));
-        assert_eq!(providers.author_rests(10), CROWDED);
-        assert!(providers.prefers_author(10 + CROWDED) && !providers.is_crowded(10 + CROWDED));
+        assert_eq!(providers.author_backoff(10), REDIRECT_TTL);
+        assert!(providers.prefers_author(10 + REDIRECT_TTL) && !providers.is_crowded(10 + REDIRECT_TTL));
     }
 
     #[test]
-    fn nothing_is_missing_everywhere_before_an_author_was_asked_that_serves_enough_others() {
+    fn a_redirecting_author_is_tried_before_a_gap_is_agreed() {
         let mut providers = providers();
         providers.crowded(0);
         assert!(providers.lacks(key(2), gap(3, 5), 1));
         assert_eq!((providers.choose(&keys(&[2]), &NONE, 2), providers.prefers_author(2)), (None, true));
         let agreed = providers.choose(&keys(&[2]), &NONE, 3).and_then(|choice| choice.agreed);
-        assert_eq!(agreed, Some(gap(3, 5)), "it did not answer");
+        assert_eq!(agreed, Some(gap(3, 5)), "the author did not respond");
     }
 
     #[test]
-    fn an_author_that_fails_leaves_others_a_chance() {
+    fn the_author_is_not_preferred_during_backoff() {
         let mut providers = providers();
         assert!(providers.prefers_author(0));
         providers.failed(key(1), 0);

@@ -89,7 +89,7 @@ pub fn spread_object(sites: usize, uplink_mbits: u64, seed: u64) -> ObjectOutcom
 }
 
 fn request(reader: PublicKey) -> Request<'static> {
-    Request { reader, scope: "", is_granted: true, max_direct: DEFAULT_MAX_DIRECT }
+    Request { subscriber: reader, scope: "", is_granted: true, max_direct: DEFAULT_MAX_DIRECT }
 }
 
 impl Spreading {

@@ -74,7 +74,7 @@ impl Fleet {
         let is_back = site.redirects.is_direct(key, SCOPE, now);
         self.subscription(reader, author).check_at = (!is_back).then_some(now + REDIRECT_INTERVAL);
         let site = &mut self.sites[author];
-        let request = Request { reader: key, scope: SCOPE, is_granted: true, max_direct: DEFAULT_MAX_DIRECT };
+        let request = Request { subscriber: key, scope: SCOPE, is_granted: true, max_direct: DEFAULT_MAX_DIRECT };
         let replicas = site.redirects.replicas(request, candidates, now);
         if replicas.is_empty() {
             return Some(author);

@@ -1,80 +1,80 @@
-//! How soon a node sends small content. Times are in milliseconds, but for those that say otherwise.
+//! Estimates a peer's latency for small content. Latencies are in microseconds, and other times in milliseconds.
 
-use super::STALE;
+use super::ESTIMATE_TTL;
 
-/// Answers on a fast way take less than a millisecond, so their usual time is kept in parts of one.
-pub const PRECISION: u64 = 1_000;
-/// How soon an answer comes when nobody has given any, in parts of a millisecond.
-pub const UNKNOWN: u64 = 10 * PRECISION;
-/// Requests that somebody gets before it has answered one. It may be far away or busy, and objects wait for it.
-const TRIALS: u32 = 4;
-/// What one more answer counts for the usual time: one in so many.
-const WEIGHT: u64 = 8;
+/// Latencies need a finer unit than the clock, because a fast path averages less than a millisecond.
+pub const MICROS_PER_MS: u64 = 1_000;
+/// The latency assumed while no peer has been measured.
+pub const DEFAULT_LATENCY: u64 = 10 * MICROS_PER_MS;
+/// Maximum requests in flight to an unmeasured peer, which may be distant or busy and would delay their objects.
+const MAX_PROBES: u32 = 4;
+/// Inverse weight of a new sample in the moving average.
+const SMOOTHING: u64 = 8;
 
-/// What a node was asked for, and how long its answers took.
+/// One peer's small requests and their latency.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Answers {
-    /// Those that have not come.
-    owed: u32,
-    /// How long one takes, in parts of a millisecond.
-    usual: Option<u64>,
-    /// When something last came, or was asked for when nothing was owed.
-    heard: u64,
+pub struct Latency {
+    /// Requests in flight.
+    in_flight: u32,
+    /// Exponentially weighted moving average.
+    average: Option<u64>,
+    /// When data last arrived, or a request ended an idle period.
+    last_activity: u64,
 }
 
-impl Answers {
-    /// How long an answer takes, in parts of a millisecond, as far as that is known. Who owes some and sends nothing gets
-    /// slower all the while.
-    pub fn known(&self, now: u64) -> Option<u64> {
-        let silence = now.saturating_sub(self.heard);
-        match self.usual {
-            usual if self.owed == 0 => usual.filter(|_| silence < STALE),
-            None if silence < STALE => None,
-            usual => Some(usual.unwrap_or_default().max(silence.saturating_mul(PRECISION))),
+impl Latency {
+    /// The current latency, if known. It grows while the peer has requests in flight and sends nothing.
+    pub fn estimate(&self, now: u64) -> Option<u64> {
+        let silence = now.saturating_sub(self.last_activity);
+        match self.average {
+            average if self.in_flight == 0 => average.filter(|_| silence < ESTIMATE_TTL),
+            None if silence < ESTIMATE_TTL => None,
+            average => Some(average.unwrap_or_default().max(silence.saturating_mul(MICROS_PER_MS))),
         }
     }
 
-    /// How long an answer will take. If that is not known, it is as soon as the `best` one's.
+    /// The expected latency of a request; `best` for an unmeasured peer.
     pub fn expected(&self, best: u64, now: u64) -> u64 {
-        self.known(now).unwrap_or(best).max(1)
+        self.estimate(now).unwrap_or(best).max(1)
     }
 
-    /// What one more request costs, beside others. It grows with what a node owes, so that all have their part; and with the
-    /// square of the time that it takes, because only so many are under way at once, and the slower ones hold up the others'.
+    /// The relative cost of one more request. It is linear in the requests in flight, so that every peer gets a share,
+    /// and quadratic in the latency, because concurrency is limited and slow requests occupy slots that faster peers
+    /// could use.
     pub fn cost(&self, best: u64, now: u64) -> u64 {
         let expected = self.expected(best, now);
-        (expected.saturating_mul(expected) / best.max(1)).saturating_mul(u64::from(self.owed) + 1)
+        (expected.saturating_mul(expected) / best.max(1)).saturating_mul(u64::from(self.in_flight) + 1)
     }
 
-    /// Whether it is to answer before it is asked for more.
+    /// Whether the peer is unmeasured and has reached its limit of probe requests.
     pub fn is_full(&self, now: u64) -> bool {
-        self.owed >= TRIALS && self.known(now).is_none()
+        self.in_flight >= MAX_PROBES && self.estimate(now).is_none()
     }
 
-    pub fn owed(&self) -> u64 {
-        self.owed.into()
+    pub fn in_flight(&self) -> u64 {
+        self.in_flight.into()
     }
 
-    pub fn asked(&mut self, now: u64) {
-        if self.owed == 0 {
-            // What was long ago says nothing.
-            self.usual = self.known(now);
-            self.heard = now;
+    pub fn started(&mut self, now: u64) {
+        if self.in_flight == 0 {
+            // Discards an expired estimate.
+            self.average = self.estimate(now);
+            self.last_activity = now;
         }
-        self.owed += 1;
+        self.in_flight += 1;
     }
 
-    pub fn heard(&mut self, now: u64) {
-        self.heard = now;
+    pub fn received(&mut self, now: u64) {
+        self.last_activity = now;
     }
 
-    /// A request has ended: after so long with all that was wanted, or without.
-    pub fn ended(&mut self, took: Option<u64>, now: u64) {
-        self.owed = self.owed.saturating_sub(1);
-        if let Some(took) = took.map(|took| took.saturating_mul(PRECISION)) {
-            self.heard = now;
-            let before = self.usual.unwrap_or(took);
-            self.usual = Some(before - before / WEIGHT + took / WEIGHT);
+    /// Ends a request. `elapsed` is its duration in milliseconds, or `None` if it did not complete.
+    pub fn ended(&mut self, elapsed: Option<u64>, now: u64) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        if let Some(elapsed) = elapsed.map(|elapsed| elapsed.saturating_mul(MICROS_PER_MS)) {
+            self.last_activity = now;
+            let before = self.average.unwrap_or(elapsed);
+            self.average = Some(before - before / SMOOTHING + elapsed / SMOOTHING);
         }
     }
 }

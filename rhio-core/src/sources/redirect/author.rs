@@ -1,4 +1,4 @@
-//! The author's side: which readers it serves, and which replicas it names to the others.
+//! The author's side: which subscribers it serves, and which replicas it names to the others.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,23 @@ use crate::log::total::Total;
 use crate::sources::fan_out::LARGE_CONTENT;
 use crate::sources::providers::distance;
 
-/// How long the author serves a reader that has found no replica.
+/// How long the author serves a subscriber that has found no replica.
 pub(super) const FALLBACK_TTL: u64 = 120_000;
-/// The same for a reader whose replicas were too slow, because finding that out took a whole timeout.
+/// The same for a subscriber whose replicas were too slow, because finding that out took a whole timeout.
 pub(super) const SLOW_REPLICA_TTL: u64 = 600_000;
-/// A bucket replica that is behind and requests nothing for this long is paused or stuck. It has to exceed the 6 s by which
-/// advertisements lag.
+/// A bucket replica that is behind and requests nothing for this long is paused or stuck. It has to exceed the 6 s by
+/// which advertisements lag.
 pub(super) const IDLE_TIMEOUT: u64 = 10_000;
-/// A reader waits for a large object this long, plus the time that the object takes at the minimum rate.
+/// A subscriber waits for a large object this long, plus the time that the object takes at the minimum rate.
 const BASE_CONTENT_TIMEOUT: u64 = 20_000;
 const MIN_BYTES_PER_MS: u64 = 4_000;
 pub(super) const MAX_CONTENT_TIMEOUT: u64 = 300_000;
 /// A replica can serve a stream if it lacks at most this many messages, or a tenth of them.
 const MAX_STREAM_LAG: u64 = 10_000;
-/// Bounds each table. While one is full, the author serves every reader that it cannot track.
+/// Bounds each table. While one is full, the author serves every subscriber that it cannot track.
 pub(super) const MAX_ENTRIES: usize = 4096;
 
-/// How much of what a reader wants another reader has.
+/// How much of what a subscriber wants another subscriber has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
     /// Enough to serve it.
@@ -65,16 +65,16 @@ pub struct Candidate {
     pub coverage: Coverage,
 }
 
-/// A reader that asks the author for data.
+/// A subscriber that asks the author for data.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// Its key.
-    pub reader: PublicKey,
+    pub subscriber: PublicKey,
     /// Its subject filter; empty for a bucket.
     pub scope: &'a str,
     /// The forwarding grant lets replicas serve it.
     pub is_granted: bool,
-    /// How many readers the author serves regardless of replicas.
+    /// How many subscribers the author serves regardless of replicas.
     pub max_direct: u32,
 }
 
@@ -85,7 +85,7 @@ pub enum Content {
     Serve,
     /// Send it, because the replicas have not delivered it in time.
     TimedOut,
-    /// Refuse it, so that the reader fetches it from a replica.
+    /// Refuse it, so that the subscriber fetches it from a replica.
     Redirect,
 }
 
@@ -103,7 +103,7 @@ impl Activity {
     }
 }
 
-/// A large object that a reader was redirected for.
+/// A large object that a subscriber was redirected for.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     /// `None` once the author serves it: a transfer that has fallen back is not interrupted again.
@@ -111,35 +111,37 @@ struct Wait {
     last_request: u64,
 }
 
-/// What the author of one publication remembers of its readers.
+/// What the author of one publication remembers of its subscribers.
 #[derive(Clone, Debug, Default)]
 pub struct Redirects {
-    /// Until when a reader is served, by scope.
+    /// Until when a subscriber is served, by scope.
     direct: BTreeMap<(PublicKey, String), u64>,
     activity: BTreeMap<PublicKey, Activity>,
     waits: BTreeMap<(PublicKey, BlobHash), Wait>,
 }
 
 impl Redirects {
-    /// The replicas that the reader is to use, best first. If there is none, the author serves it.
+    /// The replicas that the subscriber is to use, best first. If there is none, the author serves it.
     ///
-    /// `readers` are in order of arrival. Only earlier ones are named, so no two readers wait for each other. A reader that
-    /// is not listed comes last.
+    /// `subscribers` are in order of arrival. Only earlier ones are named, so no two subscribers wait for each other. A
+    /// subscriber that is not listed comes last.
     pub fn replicas(
         &mut self,
         request: Request<'_>,
-        readers: impl IntoIterator<Item = Candidate>,
+        subscribers: impl IntoIterator<Item = Candidate>,
         now: u64,
     ) -> Vec<PublicKey> {
         self.direct.retain(|_, until| now < *until);
         self.activity.retain(|_, activity| activity.is_recent(now));
-        if !request.is_granted || self.is_direct(request.reader, request.scope, now) || self.direct.len() >= MAX_ENTRIES
+        if !request.is_granted
+            || self.is_direct(request.subscriber, request.scope, now)
+            || self.direct.len() >= MAX_ENTRIES
         {
             return Vec::new();
         }
         let max_direct = request.max_direct as usize;
         let (mut earlier, mut replicas) = (0, Vec::new());
-        for candidate in readers.into_iter().take_while(|candidate| candidate.peer != request.reader) {
+        for candidate in subscribers.into_iter().take_while(|candidate| candidate.peer != request.subscriber) {
             earlier += 1;
             if self.is_usable(candidate, now) {
                 replicas.push(candidate.peer);
@@ -151,8 +153,8 @@ impl Redirects {
         if earlier < max_direct {
             return Vec::new();
         }
-        // Each reader has its own order, which spreads the load.
-        replicas.sort_by_key(|peer| distance(&request.reader, peer));
+        // Each subscriber has its own order, which spreads the load.
+        replicas.sort_by_key(|peer| distance(&request.subscriber, peer));
         replicas
     }
 
@@ -169,10 +171,10 @@ impl Redirects {
         }
     }
 
-    /// Serves this reader's next requests. A bucket reader asks for that when it finds no replica. A stream reader only
-    /// subscribes again, so the author calls this as it redirects one.
-    pub fn fall_back(&mut self, reader: PublicKey, scope: &str, now: u64) {
-        self.serve_until((reader, scope.to_owned()), now.saturating_add(FALLBACK_TTL));
+    /// Serves this subscriber's next requests. A bucket subscriber asks for that when it finds no replica. A stream
+    /// subscriber only subscribes again, so the author calls this as it redirects one.
+    pub fn fall_back(&mut self, subscriber: PublicKey, scope: &str, now: u64) {
+        self.serve_until((subscriber, scope.to_owned()), now.saturating_add(FALLBACK_TTL));
     }
 
     fn serve_until(&mut self, key: (PublicKey, String), until: u64) {
@@ -182,26 +184,26 @@ impl Redirects {
         }
     }
 
-    /// Whether the reader has [fallen back](Self::fall_back) lately.
-    pub fn is_direct(&self, reader: PublicKey, scope: &str, now: u64) -> bool {
-        self.direct.get(&(reader, scope.to_owned())).is_some_and(|until| now < *until)
+    /// Whether the subscriber has [fallen back](Self::fall_back) lately.
+    pub fn is_direct(&self, subscriber: PublicKey, scope: &str, now: u64) -> bool {
+        self.direct.get(&(subscriber, scope.to_owned())).is_some_and(|until| now < *until)
     }
 
     /// Answers a request for content of `size` bytes. Small objects are never refused: a retry would cost more than the
-    /// transfer, so the reader [defers](super::Referral) them itself.
+    /// transfer, so the subscriber [defers](super::Referral) them itself.
     pub fn content(
         &mut self,
         request: Request<'_>,
         (hash, size): (BlobHash, u64),
-        readers: impl IntoIterator<Item = Candidate>,
+        subscribers: impl IntoIterator<Item = Candidate>,
         now: u64,
     ) -> Content {
         if size < LARGE_CONTENT {
             return Content::Serve;
         }
         self.waits.retain(|_, wait| now < wait.last_request.saturating_add(FALLBACK_TTL));
-        let key = (request.reader, hash);
-        let has_replicas = !self.replicas(request, readers, now).is_empty();
+        let key = (request.subscriber, hash);
+        let has_replicas = !self.replicas(request, subscribers, now).is_empty();
         if !self.waits.contains_key(&key) && (!has_replicas || self.waits.len() >= MAX_ENTRIES) {
             return Content::Serve;
         }
@@ -215,19 +217,19 @@ impl Redirects {
         if wait.deadline.take().is_none() || !has_replicas {
             return Content::Serve;
         }
-        self.serve_until((request.reader, request.scope.to_owned()), now.saturating_add(SLOW_REPLICA_TTL));
+        self.serve_until((request.subscriber, request.scope.to_owned()), now.saturating_add(SLOW_REPLICA_TTL));
         Content::TimedOut
     }
 
-    /// A reader requests content, which shows that it is not paused.
-    pub fn transfer_started(&mut self, reader: PublicKey, now: u64) {
+    /// A subscriber requests content, which shows that it is not paused.
+    pub fn transfer_started(&mut self, subscriber: PublicKey, now: u64) {
         self.activity.retain(|_, activity| activity.is_recent(now));
-        self.activity.entry(reader).or_default().in_flight += 1;
+        self.activity.entry(subscriber).or_default().in_flight += 1;
     }
 
     /// That request has ended, in any way.
-    pub fn transfer_ended(&mut self, reader: PublicKey, now: u64) {
-        if let Some(activity) = self.activity.get_mut(&reader) {
+    pub fn transfer_ended(&mut self, subscriber: PublicKey, now: u64) {
+        if let Some(activity) = self.activity.get_mut(&subscriber) {
             *activity = Activity { in_flight: activity.in_flight.saturating_sub(1), last: now };
         }
     }

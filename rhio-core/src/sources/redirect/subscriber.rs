@@ -1,29 +1,31 @@
-//! The reader's side: which replicas it tries, and how long it waits for those that the author of a bucket has named.
+//! The subscriber's side: which replicas it tries, and how long it waits for those that the author of a bucket has
+//! named.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::PublicKey;
 use crate::sources::balancer::{Availability, WantedContent};
 
-/// How long a redirected reader, of a stream or a bucket, tries to reach a replica before it falls back to the author.
+/// How long a redirected subscriber, of a stream or a bucket, tries to reach a replica before it falls back to the
+/// author.
 pub const DIAL_TIMEOUT: u64 = 3_000;
-/// How long replicas may make no progress, plus the time that the object takes at the minimum rate. An idle replica takes a
-/// second to report a new object.
+/// How long replicas may make no progress, plus the time that the object takes at the minimum rate. An idle replica
+/// takes a second to report a new object.
 pub(super) const STALL_TIMEOUT: u64 = 3_000;
 const MIN_BYTES_PER_MS: u64 = 1_000;
 /// How long a backlog is left to replicas, which may be slower than the author writes.
 pub(super) const BACKLOG_TIMEOUT: u64 = 60_000;
 
-/// The replicas that a redirected stream reader tries, of the reachable peers that advertise the author's logs.
+/// The replicas that a redirected stream subscriber tries, of the reachable peers that advertise the author's logs.
 ///
-/// The author feeds those that it has `introduced`. Any other may be redirected too and choose this reader in turn, so the
-/// others count only if the author could introduce none.
+/// The author feeds those that it has `introduced`. Any other may be redirected too and choose this subscriber in turn,
+/// so the others count only if the author could introduce none.
 pub fn redirect_targets(advertisers: BTreeSet<PublicKey>, introduced: &BTreeSet<PublicKey>) -> BTreeSet<PublicKey> {
     if advertisers.is_disjoint(introduced) { advertisers } else { &advertisers & introduced }
 }
 
-/// The replicas that the author has named in one session. Only the author has a new object, so the reader lets them fetch
-/// it first.
+/// The replicas that the author has named in one session. Only the author has a new object, so the subscriber lets them
+/// fetch it first.
 #[derive(Clone, Debug, Default)]
 pub struct Referral {
     replicas: Vec<PublicKey>,
@@ -57,7 +59,8 @@ impl Referral {
         self.is_undelivered = true;
     }
 
-    /// Whether to ask the author to serve this reader; true at most once per referral. `sources` are the connected peers.
+    /// Whether to ask the author to serve this subscriber; true at most once per referral. `sources` are the connected
+    /// peers.
     pub fn falls_back(
         &mut self,
         sources: &BTreeMap<PublicKey, Availability>,
@@ -72,8 +75,8 @@ impl Referral {
         is_due
     }
 
-    /// Until when `entry`, of `received` entries, is left to replicas. Entries that were missing together share a deadline,
-    /// so that their waits do not add up.
+    /// Until when `entry`, of `received` entries, is left to replicas. Entries that were missing together share a
+    /// deadline, so that their waits do not add up.
     pub fn deadline(&mut self, entry: u64, received: u64, now: u64) -> Option<u64> {
         if self.replicas.is_empty() {
             return None;
@@ -84,7 +87,8 @@ impl Referral {
         Some(self.backlog.1.min(now).saturating_add(BACKLOG_TIMEOUT)).filter(|deadline| now < *deadline)
     }
 
-    /// Whether to keep waiting for `len` bytes: no replica has them yet, and a named one is connected and making progress.
+    /// Whether to keep waiting for `len` bytes: no replica has them yet, and a named one is connected and making
+    /// progress.
     pub fn defers(
         &mut self,
         sources: &BTreeMap<PublicKey, Availability>,
@@ -107,7 +111,9 @@ impl Referral {
 
     /// Whether a connected replica advertises this content.
     pub fn is_advertised(sources: &BTreeMap<PublicKey, Availability>, wanted: WantedContent) -> bool {
-        let has = |stock: &Availability| matches!(stock, Availability::Of(log, has) if *log == wanted.log && has.contains(wanted.entry));
-        sources.values().any(has)
+        sources.values().any(|source| match source {
+            Availability::Of(log, entries) => *log == wanted.log && entries.contains(wanted.entry),
+            Availability::All => false,
+        })
     }
 }

@@ -17,16 +17,16 @@ fn keys(count: usize) -> Vec<PublicKey> {
     (1..=255).filter_map(|fill| PublicKey::from_bytes([fill; 32]).ok()).take(count).collect()
 }
 
-fn request(reader: PublicKey, max_direct: u32) -> Request<'static> {
-    Request { reader, scope: "", is_granted: true, max_direct }
+fn request(subscriber: PublicKey, max_direct: u32) -> Request<'static> {
+    Request { subscriber, scope: "", is_granted: true, max_direct }
 }
 
 fn replica(peer: PublicKey, coverage: Coverage) -> Candidate {
     Candidate { peer, forwards: true, coverage }
 }
 
-/// Runs `check` on random readers, of which none, some or all are usable, and a random `max_direct`.
-fn for_random_readers(check: impl Fn(u64, &[Candidate], u32)) {
+/// Runs `check` on random subscribers, of which none, some or all are usable, and a random `max_direct`.
+fn for_random_subscribers(check: impl Fn(u64, &[Candidate], u32)) {
     let keys = keys(30);
     for seed in 0..500 {
         let mut random = fastrand::Rng::with_seed(seed);
@@ -39,56 +39,58 @@ fn for_random_readers(check: impl Fn(u64, &[Candidate], u32)) {
             forwards: random.u8(0..4) < forwarding,
             coverage: if random.u8(0..4) < current { Coverage::Enough } else { unusable[random.usize(0..2)] },
         };
-        let readers: Vec<_> = peers.into_iter().map(candidate).collect();
-        check(seed, &readers, random.u32(1..=10));
+        let subscribers: Vec<_> = peers.into_iter().map(candidate).collect();
+        check(seed, &subscribers, random.u32(1..=10));
     }
 }
 
 #[test]
-fn a_reader_is_redirected_exactly_when_it_is_beyond_the_limit_and_an_earlier_reader_is_usable() {
-    for_random_readers(|seed, readers, max| {
+fn a_subscriber_is_redirected_exactly_when_it_is_beyond_the_limit_and_an_earlier_subscriber_is_usable() {
+    for_random_subscribers(|seed, subscribers, max| {
         let mut redirects = Redirects::default();
-        for (place, reader) in readers.iter().enumerate() {
-            let usable = readers[..place].iter().filter(|other| other.forwards && other.coverage == Coverage::Enough);
+        for (place, subscriber) in subscribers.iter().enumerate() {
+            let usable =
+                subscribers[..place].iter().filter(|other| other.forwards && other.coverage == Coverage::Enough);
             let usable: BTreeSet<_> = usable.map(|other| other.peer).collect();
-            let request = request(reader.peer, max);
-            let named = redirects.replicas(request, readers.iter().copied(), 0);
+            let request = request(subscriber.peer, max);
+            let named = redirects.replicas(request, subscribers.iter().copied(), 0);
             let expected = if place < max as usize { 0 } else { usable.len().min(max as usize) };
             assert_eq!(named.len(), expected, "seed {seed}");
             assert!(named.iter().all(|peer| usable.contains(peer)), "seed {seed}");
-            let answer = redirects.content(request, LARGE, readers.iter().copied(), 0);
+            let answer = redirects.content(request, LARGE, subscribers.iter().copied(), 0);
             assert_eq!(answer == Content::Redirect, expected > 0, "large objects follow the same rule; seed {seed}");
             let denied = Request { is_granted: false, ..request };
-            assert!(redirects.replicas(denied, readers.iter().copied(), 0).is_empty(), "seed {seed}");
+            assert!(redirects.replicas(denied, subscribers.iter().copied(), 0).is_empty(), "seed {seed}");
         }
     });
 }
 
 #[test]
-fn a_reader_that_falls_back_is_served_immediately_and_any_other_within_the_timeout() {
-    for_random_readers(|seed, readers, max| {
+fn a_subscriber_that_falls_back_is_served_immediately_and_any_other_within_the_timeout() {
+    for_random_subscribers(|seed, subscribers, max| {
         let (mut redirects, mut random) = (Redirects::default(), fastrand::Rng::with_seed(seed));
-        let request = request(readers[readers.len() - 1].peer, max);
+        let request = request(subscribers[subscribers.len() - 1].peer, max);
         let object = (LARGE.0, random.u64(LARGE_CONTENT..1 << 32));
         let falls_back_at = random.u64(0..2 * MAX_CONTENT_TIMEOUT);
         let mut now = 0;
-        while redirects.content(request, object, readers.iter().copied(), now) == Content::Redirect {
+        while redirects.content(request, object, subscribers.iter().copied(), now) == Content::Redirect {
             assert!(now < MAX_CONTENT_TIMEOUT && (now == 0 || now < falls_back_at), "seed {seed}");
             now += random.u64(2_000..20_000);
             if now >= falls_back_at {
-                redirects.fall_back(request.reader, "", now);
+                redirects.fall_back(request.subscriber, "", now);
             }
         }
-        assert_eq!(redirects.content(request, object, readers.iter().copied(), now), Content::Serve, "seed {seed}");
+        assert_eq!(redirects.content(request, object, subscribers.iter().copied(), now), Content::Serve, "seed {seed}");
     });
 }
 
 #[test]
-fn readers_are_spread_over_the_replicas() {
-    let mut readers: Vec<_> = keys(60).into_iter().map(|peer| replica(peer, Coverage::Enough)).collect();
-    fastrand::Rng::with_seed(1).shuffle(&mut readers);
-    let first = |reader: &Candidate| Redirects::default().replicas(request(reader.peer, 8), readers.clone(), 0)[0];
-    assert!(readers[8..].iter().map(first).collect::<BTreeSet<_>>().len() > 4);
+fn subscribers_are_spread_over_the_replicas() {
+    let mut subscribers: Vec<_> = keys(60).into_iter().map(|peer| replica(peer, Coverage::Enough)).collect();
+    fastrand::Rng::with_seed(1).shuffle(&mut subscribers);
+    let first =
+        |subscriber: &Candidate| Redirects::default().replicas(request(subscriber.peer, 8), subscribers.clone(), 0)[0];
+    assert!(subscribers[8..].iter().map(first).collect::<BTreeSet<_>>().len() > 4);
 }
 
 #[test]
@@ -112,28 +114,28 @@ fn a_replica_that_is_behind_is_named_only_while_it_fetches() {
 #[test]
 fn a_transfer_falls_back_when_its_replica_leaves_and_is_not_redirected_again() {
     let [first, second] = keys(2)[..] else { panic!("two keys") };
-    let (mut redirects, request, readers) =
+    let (mut redirects, request, subscribers) =
         (Redirects::default(), request(second, 1), [replica(first, Coverage::Enough)]);
-    assert_eq!(redirects.content(request, (LARGE.0, LARGE.1 - 1), readers, 0), Content::Serve);
-    assert_eq!(redirects.content(request, LARGE, readers, 0), Content::Redirect);
+    assert_eq!(redirects.content(request, (LARGE.0, LARGE.1 - 1), subscribers, 0), Content::Serve);
+    assert_eq!(redirects.content(request, LARGE, subscribers, 0), Content::Redirect);
     assert_eq!(redirects.content(request, LARGE, [], 1), Content::Serve);
-    assert_eq!(redirects.content(request, LARGE, readers, 2), Content::Serve);
-    assert_eq!(redirects.content(request, (BlobHash::from_bytes([2; 32]), LARGE.1), readers, 2), Content::Redirect);
+    assert_eq!(redirects.content(request, LARGE, subscribers, 2), Content::Serve);
+    assert_eq!(redirects.content(request, (BlobHash::from_bytes([2; 32]), LARGE.1), subscribers, 2), Content::Redirect);
 }
 
 #[test]
 fn a_fallback_covers_one_scope_and_expires() {
     let [first, second] = keys(2)[..] else { panic!("two keys") };
-    let (mut redirects, request, readers) =
+    let (mut redirects, request, subscribers) =
         (Redirects::default(), request(second, 1), [replica(first, Coverage::Enough)]);
     redirects.fall_back(second, "", 0);
-    assert_eq!(redirects.replicas(Request { scope: "a.b", ..request }, readers, 0), [first]);
-    assert!(redirects.replicas(request, readers, FALLBACK_TTL - 1).is_empty());
-    assert_eq!(redirects.content(request, LARGE, readers, FALLBACK_TTL), Content::Redirect);
+    assert_eq!(redirects.replicas(Request { scope: "a.b", ..request }, subscribers, 0), [first]);
+    assert!(redirects.replicas(request, subscribers, FALLBACK_TTL - 1).is_empty());
+    assert_eq!(redirects.content(request, LARGE, subscribers, FALLBACK_TTL), Content::Redirect);
     let late = FALLBACK_TTL + 30_000;
-    assert_eq!(redirects.content(request, LARGE, readers, late), Content::TimedOut);
-    assert!(redirects.replicas(request, readers, late + SLOW_REPLICA_TTL - 1).is_empty());
-    assert_eq!(redirects.replicas(request, readers, late + SLOW_REPLICA_TTL), [first]);
+    assert_eq!(redirects.content(request, LARGE, subscribers, late), Content::TimedOut);
+    assert!(redirects.replicas(request, subscribers, late + SLOW_REPLICA_TTL - 1).is_empty());
+    assert_eq!(redirects.replicas(request, subscribers, late + SLOW_REPLICA_TTL), [first]);
 }
 
 #[test]
@@ -172,7 +174,7 @@ fn referral(replicas: &[PublicKey]) -> Referral {
 }
 
 #[test]
-fn a_reader_falls_back_once_when_no_named_replica_can_serve_it() {
+fn a_subscriber_falls_back_once_when_no_named_replica_can_serve_it() {
     let [first, second, other] = keys(3)[..] else { panic!("three keys") };
     let (unnamed, none, both) = (connected(other, 1), BTreeSet::new(), BTreeSet::from([first, second]));
     assert!(!Referral::default().falls_back(&unnamed, &none, DIAL_TIMEOUT));
@@ -192,7 +194,7 @@ fn a_reader_falls_back_once_when_no_named_replica_can_serve_it() {
 }
 
 #[test]
-fn a_reader_defers_only_to_a_named_replica_that_is_connected_and_makes_progress() {
+fn a_subscriber_defers_only_to_a_named_replica_that_is_connected_and_makes_progress() {
     let [first, other] = keys(2)[..] else { panic!("two keys") };
     assert!(!referral(&[first]).defers(&connected(other, 5), wanted(5), 1, 0));
     assert!(!referral(&[first]).defers(&connected(first, 6), wanted(5), 1, 0), "it has the object");

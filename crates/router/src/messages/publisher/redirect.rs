@@ -97,7 +97,8 @@ fn replicas(
         if covers { Coverage::of_stream(advertised, whole) } else { Coverage::Lacking }
     });
     let is_granted = publication.charter().is_some_and(|grant| grant.said().admits(&reader, now_millis()));
-    let request = Request { reader, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
+    let request =
+        Request { subscriber: reader, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
     let replicas = publication.redirects.with(|policy, now| policy.replicas(request, readers, now));
     (!replicas.is_empty()).then_some((live.log, replicas))
 }

@@ -25,7 +25,7 @@ fn facts(
     });
     let is_partial = |peer| peer != reader && cx.registry.partial_readers.contains(peer, publication.bucket.name());
     let readers = readers.filter(|other| !is_partial(other.peer)).collect::<Vec<_>>().into_iter();
-    Some((Request { reader, scope: "", is_granted, max_direct: publication.max_direct() }, readers))
+    Some((Request { subscriber: reader, scope: "", is_granted, max_direct: publication.max_direct() }, readers))
 }
 
 /// The replicas that this reader is to fetch objects from, best first.
