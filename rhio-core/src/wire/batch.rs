@@ -1,4 +1,4 @@
-//! An operation on its way, with what it covers.
+//! The payload of a batch frame: an operation and its records.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -11,23 +11,24 @@ use crate::statement;
 
 /// A batch holds records of at most this many canonical bytes, or a single larger one.
 pub const TARGET_BATCH_LEN: usize = 512 * 1024;
-/// Bytes that a slot takes besides the record, or the subject, in it: its kind, the subject's length, a proof.
+/// Maximum overhead of a slot beyond its record or subject: kind, subject length and proof.
 const MAX_SLOT_LEN: usize = 1 + 2 + 32;
 const MAX_OMISSION_LEN: usize = statement::max_len::<Omission>();
 /// Longest payload of a batch frame.
 pub const MAX_BATCH_LEN: usize =
     4 + MAX_OPERATION_LEN + MAX_RECORDS * MAX_SLOT_LEN + TARGET_BATCH_LEN + MAX_RECORD_LEN + 1 + 2 + MAX_OMISSION_LEN;
 
-/// What a batch has for one record of its manifest.
+/// A batch's entry for one record of the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Slot {
-    /// The provider's stream no longer holds it. Only of the author's does that mean that it is gone.
+    /// The provider's stream no longer has the record. That is final only if the provider is the author.
     Gone,
-    /// Here it is.
+    /// The record and its decoded parts.
     Present(CanonicalRecord, RecordParts),
-    /// The subscriber did not ask for it, or has it. Only the author's word for it counts: see [`Batch::omission`].
+    /// The subscriber did not request the record, or already has it. Only the author can assert this: see
+    /// [`Batch::omission`].
     LeftOut,
-    /// The subscriber did not ask for this subject, whoever says so.
+    /// The record's subject, which the subscriber did not request, with a proof that is valid from any provider.
     Proven(Bytes, SubjectProof),
 }
 
@@ -36,9 +37,9 @@ pub enum Slot {
 pub struct Batch {
     /// The operation's bytes, not verified yet.
     pub operation: Bytes,
-    /// One slot per record of the manifest, in its order; none for a bucket, and none to settle.
+    /// One slot per record, in manifest order. Empty for a bucket and for log recovery.
     pub slots: Vec<Slot>,
-    /// What the author has signed to have left out, not verified yet.
+    /// The author's signed statement of the omitted records, not verified yet.
     pub omission: Option<Bytes>,
 }
 
@@ -53,10 +54,10 @@ pub enum Absent<'a> {
     Proven(&'a [u8], SubjectProof),
 }
 
-/// What a slot of a batch has: a record, or why there is none.
+/// A borrowed slot: a record, or the reason for its absence.
 pub type SlotRef<'a> = Result<&'a CanonicalRecord, Absent<'a>>;
 
-/// Bytes that a batch takes without an omission.
+/// The encoded length of a batch without an omission.
 pub(super) fn batch_len<'a>(operation: &Bytes, slots: impl Iterator<Item = SlotRef<'a>>) -> usize {
     let slot_len = |slot: SlotRef<'_>| match slot {
         Ok(record) => 1 + record.as_bytes().len(),
@@ -88,7 +89,7 @@ pub(super) fn put_batch<'a>(out: &mut BytesMut, operation: &Bytes, slots: impl I
     }
 }
 
-/// Appends what was left out, behind the slots of a batch.
+/// Appends a signed omission after a batch's slots.
 pub(super) fn put_omission(out: &mut BytesMut, omission: &Bytes) {
     out.put_u8(4);
     out.put_u16(omission.len() as u16);
@@ -96,7 +97,7 @@ pub(super) fn put_omission(out: &mut BytesMut, omission: &Bytes) {
 }
 
 impl Slot {
-    /// As it is encoded.
+    /// Borrows the slot for encoding.
     pub(super) fn as_ref(&self) -> SlotRef<'_> {
         match self {
             Self::Gone => Err(Absent::Gone),
@@ -108,7 +109,7 @@ impl Slot {
 }
 
 impl Batch {
-    /// Only an operation: of a bucket, or to settle.
+    /// A batch without records, for a bucket or for log recovery.
     pub fn bare(operation: Bytes) -> Self {
         Self { operation, slots: Vec::new(), omission: None }
     }
@@ -144,7 +145,7 @@ impl Batch {
     }
 }
 
-/// Nothing comes behind it.
+/// Reads the omission, which must be the last field of the batch.
 fn read_omission(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
     let len = usize::from(reader.u16("omission length")?);
     if len > MAX_OMISSION_LEN {

@@ -1,29 +1,29 @@
-//! Why a stream or a connection was closed, as the number that QUIC carries.
+//! QUIC application error codes for closing streams and connections.
 
-/// The codes. Their numbers are part of the protocol and never change.
+/// Why a stream or connection was closed. The numeric codes are part of the protocol and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseCode {
-    /// Done, nothing wrong.
+    /// Normal completion.
     Done,
-    /// The other side sent what the protocol does not allow.
+    /// The peer violated the protocol.
     Protocol,
-    /// The peer may not read this, or is not known here.
+    /// The peer is unknown or lacks read access.
     Refused,
-    /// What was sent failed verification.
+    /// Received data failed verification.
     Unverified,
     /// This node is shutting down.
     Shutdown,
-    /// This node can't serve it now; try again later.
+    /// This node cannot serve the request now; retry later.
     Unavailable,
     /// No progress for too long.
     Stalled,
-    /// A newer connection between the two took over.
+    /// A newer connection between the same nodes replaced this one.
     Superseded,
-    /// The author's log and the subscriber's copy are not one chain.
+    /// The subscriber's copy has diverged from the author's log.
     Diverged,
-    /// The author serves enough others, and knows who holds what is asked for.
+    /// The author is at capacity and knows replicas that have the data.
     Crowded,
-    /// This node has the object, and its bucket does not give it now.
+    /// This node has the object, but cannot read it from its bucket now.
     Unread,
 }
 
@@ -42,17 +42,17 @@ impl CloseCode {
         (Self::Unread, 10),
     ];
 
-    /// The number that travels.
+    /// The numeric code on the wire.
     pub fn code(self) -> u32 {
         Self::ALL.iter().find(|(close, _)| *close == self).map_or(1, |(_, code)| *code)
     }
 
-    /// Reads a number; what a newer program may send counts as [`CloseCode::Unavailable`].
+    /// Decodes a numeric code. Unknown codes, which a newer release may send, map to [`CloseCode::Unavailable`].
     pub fn from_code(code: u64) -> Self {
         Self::ALL.iter().find(|(_, known)| u64::from(*known) == code).map_or(Self::Unavailable, |(close, _)| *close)
     }
 
-    /// The same in words, for logs.
+    /// A description for logs.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_read_back_and_unknown_ones_are_harmless() {
+    fn codes_round_trip_and_unknown_codes_mean_unavailable() {
         for (close, code) in CloseCode::ALL {
             assert_eq!(close.code(), code);
             assert_eq!(CloseCode::from_code(u64::from(code)), close);

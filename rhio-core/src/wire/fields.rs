@@ -1,4 +1,4 @@
-//! Fields that several frames have, and what their headers have in common.
+//! Constants and field encodings that several frames share.
 
 use bytes::{BufMut, BytesMut};
 
@@ -8,11 +8,11 @@ use crate::log::operation::Head;
 use crate::log::record::Position;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
-/// Bytes of a frame's header.
+/// Length of a frame header.
 pub const HEADER_LEN: usize = 6;
-/// The byte that stands for batches.
+/// The kind byte of a batch frame.
 pub(super) const BATCH: u8 = 4;
-/// Bytes of a head.
+/// Length of an encoded [`Head`].
 pub(super) const HEAD_LEN: usize = 8 + 32;
 
 pub(super) fn put_head(out: &mut BytesMut, head: Head) {

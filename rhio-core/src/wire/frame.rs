@@ -5,22 +5,22 @@
 //! | kind | frame | payload |
 //! | --- | --- | --- |
 //! | 1 | Watch | kind of log u8; 1: filter string16; 2: bucket string16 |
-//! | 2 | Logs | count u16, then per log: descriptor, flags u8 (1 = closed, 2 = has head, 4 = pending known, 8 = consumed, 16 = settled known), head seq u64 and hash 32 if flagged, for messages through seq u64 and time u64, items u64, bytes u64, pending u64 if flagged, what is settled if flagged: [progress](crate::log::catalog::progress) without its version |
-//! | 3 | Pull | log 32, next u64, has-held u8, held 32 if so, kind u8 (0 settle, 1 messages, 2 bucket); 1: filter string16, floor count u8, per floor: seq u64, time u64, filter string16 |
-//! | 4 | Batch | operation length u32, operation, then per record of its manifest: u8 (0 gone, 1 present, 2 left out, 3 proven), if present its canonical bytes, if proven its subject and a proof; then, if its author signed what was left out, u8 4, length u16, an [omission](crate::log::omission) |
-//! | 5 | Pruned | first operation that is left u64 |
+//! | 2 | Logs | count u16, then per log: descriptor, flags u8 (1 = closed, 2 = has head, 4 = pending known, 8 = consumed, 16 = has progress), head seq u64 and hash 32 if flagged, for messages through seq u64 and time u64, items u64, bytes u64, pending u64 if flagged, the stored entries if flagged: [progress](crate::log::catalog::progress) without its version |
+//! | 3 | Pull | log 32, next u64, has-held u8, held 32 if so, kind u8 (0 recovery, 1 messages, 2 bucket); 1: filter string16, watermark count u8, per watermark: seq u64, time u64, filter string16 |
+//! | 4 | Batch | operation length u32, operation, then per record of its manifest: u8 (0 gone, 1 present, 2 left out, 3 proven), if present its canonical bytes, if proven its subject and a proof; then, if the author signed the omitted records, u8 4, length u16, an [omission](crate::log::omission) |
+//! | 5 | Pruned | first retained operation u64 |
 //! | 6 | Applied | op seq u64, hash 32 |
 //! | 7 | End | nothing |
 //! | 8 | Refused | close code u32, reason string16 |
 //! | 9 | Blob | nothing; from here on the stream speaks the iroh-blobs protocol |
 //! | 10 | Seek | author 32, then as Watch |
-//! | 11 | Charter | a signed charter, see [`crate::peers::grant`] |
-//! | 12 | Hello | address at which the other node is seen: IPv6, or IPv4 mapped into it, 16, port u16; all 0 when it is not known |
-//! | 13 | Whereabouts | signed whereabouts, see [`crate::peers::record`] |
-//! | 14 | Claim | a signed claim, see [`crate::peers::advertisement`] |
-//! | 15 | Invitation | a signed invitation, see [`crate::peers::introduction`] |
-//! | 16 | Referral | count u8, then per reader its key 32 |
-//! | 132 | Batch | the same as 4, [packed](super::packed) |
+//! | 11 | Charter | a signed forwarding grant, see [`crate::peers::grant`] |
+//! | 12 | Hello | the recipient's observed address: IPv6, or IPv4 mapped into it, 16, port u16; all 0 when it is not known |
+//! | 13 | Whereabouts | a signed peer record, see [`crate::peers::record`] |
+//! | 14 | Claim | a signed advertisement, see [`crate::peers::advertisement`] |
+//! | 15 | Invitation | a signed introduction, see [`crate::peers::introduction`] |
+//! | 16 | Referral | count u8, then per replica its key 32 |
+//! | 132 | Batch | the same as 4, [compressed](super::packed) |
 
 #![expect(clippy::indexing_slicing, reason = "a frame begins with its header")]
 
@@ -31,7 +31,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::batch::{Batch, MAX_BATCH_LEN, SlotRef, batch_len, put_batch, put_omission};
 use super::close::CloseCode;
 use super::fields::{BATCH, HEAD_LEN, HEADER_LEN, put_head, read_head};
-use super::packed::{PACKED, unpack};
+use super::packed::{COMPRESSED, decompress};
 use super::pull::{Interest, MAX_INTEREST_LEN, MAX_PULL_LEN, Pull};
 use super::state::{LogState, MAX_LOG_STATE_LEN};
 use crate::codec::{DecodeError, Decoder, put_string16};
@@ -45,9 +45,9 @@ use crate::statement;
 
 /// Format version in every frame.
 pub const VERSION: u8 = 3;
-/// Most logs that one answer lists: publications that match one subscription, with their older epochs.
+/// Maximum logs in a [`Frame::Logs`]: the publications that match one subscription, with their earlier epochs.
 pub const MAX_LOGS: usize = 256;
-/// Most readers that another one is referred to.
+/// Maximum replicas in a [`Frame::Referral`].
 pub const MAX_REFERRED: usize = 4;
 
 const MAX_REASON_LEN: usize = 1024;
@@ -74,7 +74,7 @@ enum FrameKind {
 }
 
 impl FrameKind {
-    /// Each with the byte that stands for it and the bound of its payload.
+    /// Each kind with its wire byte and maximum payload length.
     const ALL: [(Self, u8, usize); 16] = [
         (Self::Watch, 1, MAX_INTEREST_LEN),
         (Self::Logs, 2, 2 + MAX_LOGS * MAX_LOG_STATE_LEN),
@@ -99,66 +99,65 @@ impl FrameKind {
     }
 }
 
-/// Everything that nodes say.
+/// A message of the peer protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// A subscriber wants to be told of logs.
+    /// Subscribes to the state of matching logs.
     Watch(Interest),
-    /// The logs that there are, now; sent again when something changes.
+    /// The current state of the matching logs; sent again on change.
     Logs(Vec<LogState>),
-    /// A subscriber wants a log.
+    /// Requests a log's operations.
     Pull(Pull),
-    /// An operation, with what it covers.
+    /// An operation with its records.
     Batch(Batch),
-    /// The log begins later than what was asked for.
+    /// The requested operation has been pruned.
     Pruned {
-        /// Its first operation.
+        /// The first retained operation.
         first: OpSeq,
     },
-    /// A subscriber has everything up to here durably.
+    /// The subscriber has durably applied the log through this operation.
     Applied(Head),
-    /// Everything that is held has been sent.
+    /// The sender has no further operations.
     End,
-    /// What was asked for is not for this peer, or not to be had.
+    /// The request is denied or cannot be served.
     Refused {
-        /// Why, for the program.
+        /// The machine-readable cause.
         code: CloseCode,
-        /// Why, for people.
+        /// The human-readable cause.
         reason: String,
     },
-    /// The stream is about content.
+    /// Switches the stream to blob transfer.
     Blob,
-    /// A subscriber wants to be told what this node holds of another author's logs.
+    /// Like [`Frame::Watch`], for a replica's copies of another author's logs.
     Seek {
         /// The author.
         author: PublicKey,
         /// Which logs.
         interest: Interest,
     },
-    /// What an author says about a publication, not verified yet. It comes before the logs that it is about.
+    /// A signed forwarding grant, not verified yet. It precedes the logs that it covers.
     Charter(Bytes),
-    /// Two nodes begin to tell each other of nodes.
+    /// Opens a gossip stream.
     Hello {
-        /// Where whoever says it sees the other one; `None` when a relay is between them.
+        /// The recipient's address as the sender observes it; `None` on a relayed path.
         seen_at: Option<SocketAddr>,
     },
-    /// Where a node says that it can be reached, not verified yet.
+    /// A signed peer record, not verified yet.
     Whereabouts(Bytes),
-    /// What a node says that it holds of a log, not verified yet.
+    /// A signed availability advertisement, not verified yet.
     Claim(Bytes),
-    /// Where an author's readers find a node that serves what it holds of that author's, not verified yet.
+    /// A signed introduction of a replica, not verified yet.
     Invitation(Bytes),
-    /// The readers of a bucket from whom its author would have this one take small objects; nobody: from the author again. It
-    /// counts from the next [`Frame::Logs`] on.
+    /// The replicas from which a bucket's subscriber should fetch small objects; empty to return to the author. Takes
+    /// effect with the next [`Frame::Logs`].
     Referral(Vec<PublicKey>),
 }
 
-/// A frame's header, checked.
+/// A validated frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     kind: FrameKind,
-    /// Whether the payload is packed.
-    packed: bool,
+    is_compressed: bool,
     /// Payload bytes that follow.
     pub len: usize,
 }
@@ -174,19 +173,19 @@ impl FrameHeader {
             return Err(DecodeError::Version { what: "frame", got: version, known: VERSION });
         }
         let len = u32::from_be_bytes(len) as usize;
-        let packed = kind == BATCH | PACKED;
-        let kind = if packed { BATCH } else { kind };
+        let is_compressed = kind == BATCH | COMPRESSED;
+        let kind = if is_compressed { BATCH } else { kind };
         let found = FrameKind::ALL.iter().find(|(_, byte, _)| *byte == kind);
         let (kind, _, max) = *found.ok_or(DecodeError::Invalid("frame kind"))?;
         if len > max {
             return Err(DecodeError::TooLarge { what: "frame length", got: len as u64, max: max as u64 });
         }
-        Ok(Self { kind, packed, len })
+        Ok(Self { kind, is_compressed, len })
     }
 
-    /// Whether the payload is packed: encoded again, it may be other bytes.
+    /// Whether the payload is compressed. If so, encoding the frame again may give different bytes.
     pub fn is_packed(&self) -> bool {
-        self.packed
+        self.is_compressed
     }
 }
 
@@ -195,7 +194,7 @@ pub fn encode_batch<'a>(operation: &Bytes, slots: impl Iterator<Item = SlotRef<'
     encode_batch_with(operation, slots, None)
 }
 
-/// The same with what the operation's author has signed to have left out.
+/// Like [`encode_batch`], with the author's signed omission.
 pub fn encode_batch_with<'a>(
     operation: &Bytes,
     slots: impl Iterator<Item = SlotRef<'a>> + Clone,
@@ -230,7 +229,7 @@ fn finish(mut out: BytesMut) -> Bytes {
 }
 
 impl Frame {
-    /// Header and payload. Lists above their bounds are cut off; senders keep them.
+    /// Encodes header and payload. The caller must respect the list limits: longer lists are truncated.
     pub fn encode(&self) -> Bytes {
         let mut out;
         match self {
@@ -293,22 +292,22 @@ impl Frame {
                 out = start(FrameKind::Invitation);
                 out.put_slice(signed);
             }
-            Self::Referral(readers) => {
+            Self::Referral(replicas) => {
                 out = start(FrameKind::Referral);
-                let readers = readers.iter().take(MAX_REFERRED);
-                out.put_u8(readers.len() as u8);
-                readers.for_each(|reader| out.put_slice(reader.as_bytes()));
+                let replicas = replicas.iter().take(MAX_REFERRED);
+                out.put_u8(replicas.len() as u8);
+                replicas.for_each(|replica| out.put_slice(replica.as_bytes()));
             }
         }
         finish(out)
     }
 
-    /// Reads the payload that belongs to `header`.
+    /// Decodes the payload that follows `header`.
     ///
     /// # Errors
-    /// When it does not follow its layout or breaks a bound.
+    /// If it is malformed or exceeds a limit.
     pub fn decode(header: FrameHeader, payload: Bytes) -> Result<Self, DecodeError> {
-        let payload = if header.packed { unpack(payload, MAX_BATCH_LEN)? } else { payload };
+        let payload = if header.is_compressed { decompress(payload, MAX_BATCH_LEN)? } else { payload };
         let mut reader = Decoder::new(payload);
         let frame = match header.kind {
             FrameKind::Watch => Self::Watch(Interest::read(&mut reader)?),
@@ -341,7 +340,7 @@ impl Frame {
             FrameKind::Invitation => Self::Invitation(reader.take(header.len, "invitation")?),
             FrameKind::Referral => {
                 let mut keys = Vec::new();
-                // The frame's length bounds them.
+                // The frame's length limit bounds the count.
                 for _ in 0..reader.u8("reader count")? {
                     let key = PublicKey::from_bytes(reader.array32("reader")?);
                     keys.push(key.map_err(|_| DecodeError::Invalid("reader"))?);

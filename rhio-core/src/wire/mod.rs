@@ -1,9 +1,9 @@
-//! What nodes say to each other. One home for the frames, their bounds and the codes that close a conversation.
+//! The peer protocol: frames, their size limits, and close codes.
 //!
-//! A subscriber opens one stream to watch what an author publishes ([`Frame::Watch`], answered with [`Frame::Logs`] now
-//! and whenever something changes), and one stream per log to pull it ([`Frame::Pull`], answered with batches, and
-//! answered back with [`Frame::Applied`]). An author that may have lost the end of its own log pulls it from a
-//! subscriber, to settle ([`pull::Want::Settle`]).
+//! A subscriber opens one stream to watch an author's publications: it sends [`Frame::Watch`], and receives
+//! [`Frame::Logs`] immediately and on every change. It opens another stream per log: it sends [`Frame::Pull`], receives
+//! batches, and acknowledges them with [`Frame::Applied`]. An author that may have lost the tail of its own log
+//! recovers it from a subscriber with [`Want::Settle`].
 
 pub mod batch;
 pub mod close;
@@ -21,5 +21,5 @@ pub use frame::{Frame, FrameHeader, MAX_LOGS, VERSION, encode_batch, encode_batc
 pub use pull::{Floor, Interest, MAX_FLOORS, Pull, Want};
 pub use state::LogState;
 
-/// Protocol name for QUIC's ALPN. A change that old nodes can't read gets a new one.
+/// The ALPN protocol name. An incompatible change requires a new one.
 pub const PROTOCOL: &[u8] = b"rhio/1";

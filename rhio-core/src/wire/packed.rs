@@ -1,10 +1,10 @@
-//! Batches that travel compressed: where a link is slow, fewer bytes are worth the work.
+//! Compression of batch frames, for slow links. No other frame is large enough to benefit.
 //!
-//! The highest bit of the header's kind is set, and the payload is the length that it has unpacked, u32, and the payload
-//! itself as one zstd frame. Only batches travel so: nothing else is large.
+//! A compressed frame has the high bit of its kind set. Its payload is the uncompressed length as a u32, followed by
+//! one zstd frame.
 //!
-//! What arrives is not trusted. The length is checked before anything is unpacked, against the kind's bound and against
-//! what has come: a few bytes can't claim much memory. What unpacks to more, or to less, is refused.
+//! The declared length is untrusted. Before decompression it is checked against the kind's limit and the compressed
+//! size, so that a small frame cannot force a large allocation. The output must have exactly that length.
 
 #![expect(clippy::indexing_slicing, reason = "a frame begins with its header")]
 
@@ -15,22 +15,22 @@ use crate::codec::DecodeError;
 
 use super::fields::{BATCH, HEADER_LEN};
 
-/// The bit in the byte of the kind that says so.
-pub(super) const PACKED: u8 = 0x80;
-/// Payloads that are shorter are not worth it.
-const LEAST: usize = 512;
-/// Unpacked bytes that any packed payload may claim; an ordinary batch fits.
-const FREE: usize = 1024 * 1024;
-/// Beyond that, unpacked bytes for each byte that has come. Text reaches 20; what shrinks more is sent as it is.
+/// The flag in the kind byte that marks a compressed payload.
+pub(super) const COMPRESSED: u8 = 0x80;
+/// Shorter payloads are not worth compressing.
+const MIN_PAYLOAD_LEN: usize = 512;
+/// The uncompressed length that is allowed at any ratio. An ordinary batch fits.
+const RATIO_EXEMPT_LEN: usize = 1024 * 1024;
+/// Maximum compression ratio above that length. Text reaches 20. A payload that exceeds it is sent uncompressed.
 const MAX_RATIO: usize = 100;
-const LENGTH: usize = 4;
+const PREFIX_LEN: usize = 4;
 
-/// How much work is put into it.
+/// The compression level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// Hundreds of megabytes a second.
+    /// Compresses hundreds of megabytes per second.
     Little,
-    /// Some tens of megabytes a second, for a path that takes far less.
+    /// Compresses tens of megabytes per second, for paths that are much slower than that.
     Much,
 }
 
@@ -43,51 +43,52 @@ impl Effort {
     }
 }
 
-fn is_allowed(unpacked: usize, packed: usize) -> bool {
-    unpacked <= FREE.max(packed.saturating_mul(MAX_RATIO))
+fn is_allowed(uncompressed: usize, compressed: usize) -> bool {
+    uncompressed <= RATIO_EXEMPT_LEN.max(compressed.saturating_mul(MAX_RATIO))
 }
 
-/// Whether a frame is of the kind and size that may get shorter.
+/// Whether an encoded frame is a batch that is large enough to compress.
 pub fn is_worth_a_try(frame: &[u8]) -> bool {
-    frame.len() >= HEADER_LEN + LEAST && frame[1] == BATCH
+    frame.len() >= HEADER_LEN + MIN_PAYLOAD_LEN && frame[1] == BATCH
 }
 
-/// A whole batch frame, packed. `None` when it would not be at least an eighth shorter, or is no batch.
+/// Compresses an encoded batch frame. Returns `None` for other frames, and if that saves less than an eighth or exceeds
+/// the ratio limit.
 pub fn pack(frame: &Bytes, effort: Effort) -> Option<Bytes> {
     let (header, payload) = frame.split_first_chunk::<HEADER_LEN>().filter(|_| is_worth_a_try(frame))?;
-    // With less room than the payload takes, packing fails as soon as it does not pay.
-    let mut out = BytesMut::zeroed(HEADER_LEN + LENGTH + payload.len() / 8 * 7);
+    // The undersized buffer makes compression fail as soon as it saves too little.
+    let mut out = BytesMut::zeroed(HEADER_LEN + PREFIX_LEN + payload.len() / 8 * 7);
     let mut compressor = Compressor::new(effort.level()).ok()?;
-    let packed = compressor.compress_to_buffer(payload, &mut out[HEADER_LEN + LENGTH..]).ok()?;
-    if !is_allowed(payload.len(), packed) {
+    let compressed = compressor.compress_to_buffer(payload, &mut out[HEADER_LEN + PREFIX_LEN..]).ok()?;
+    if !is_allowed(payload.len(), compressed) {
         return None;
     }
-    out.truncate(HEADER_LEN + LENGTH + packed);
+    out.truncate(HEADER_LEN + PREFIX_LEN + compressed);
     let mut head = &mut out[..];
     head.put_u8(header[0]);
-    head.put_u8(header[1] | PACKED);
-    head.put_u32((LENGTH + packed) as u32);
+    head.put_u8(header[1] | COMPRESSED);
+    head.put_u32((PREFIX_LEN + compressed) as u32);
     head.put_u32(payload.len() as u32);
     Some(out.freeze())
 }
 
-/// The payload that is in a packed one, of at most `max` bytes.
+/// Decompresses a payload to at most `max` bytes.
 ///
 /// # Errors
-/// When it claims more than is allowed, which is found out before anything is unpacked, or is not what it says.
-pub(super) fn unpack(mut payload: Bytes, max: usize) -> Result<Bytes, DecodeError> {
-    if payload.len() < LENGTH {
+/// If the declared length exceeds a limit, which is checked first, or the data is corrupt or has another length.
+pub(super) fn decompress(mut payload: Bytes, max: usize) -> Result<Bytes, DecodeError> {
+    if payload.len() < PREFIX_LEN {
         return Err(DecodeError::Truncated("uncompressed length"));
     }
     let len = payload.get_u32() as usize;
     if len > max || !is_allowed(len, payload.len()) {
-        let max = max.min(FREE.max(payload.len().saturating_mul(MAX_RATIO)));
+        let max = max.min(RATIO_EXEMPT_LEN.max(payload.len().saturating_mul(MAX_RATIO)));
         return Err(DecodeError::TooLarge { what: "compressed payload", got: len as u64, max: max as u64 });
     }
     let bad = |_| DecodeError::Invalid("compressed payload");
     let mut out = BytesMut::zeroed(len);
-    let unpacked = Decompressor::new().and_then(|mut zstd| zstd.decompress_to_buffer(&payload, &mut out[..]));
-    if unpacked.map_err(bad)? != len {
+    let uncompressed = Decompressor::new().and_then(|mut zstd| zstd.decompress_to_buffer(&payload, &mut out[..]));
+    if uncompressed.map_err(bad)? != len {
         return Err(DecodeError::Invalid("uncompressed length"));
     }
     Ok(out.freeze())
@@ -108,7 +109,7 @@ mod tests {
         Frame::Batch(Batch::bare(operation.into()))
     }
 
-    /// Bytes that nothing makes shorter.
+    /// Incompressible bytes.
     fn random(len: usize) -> Vec<u8> {
         let mut out = vec![0; len];
         blake3::Hasher::new().finalize_xof().fill(&mut out);
@@ -116,48 +117,48 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_comes_out_as_it_went_in() {
+    fn compressed_batches_round_trip() {
         let text = b"{\"temperature\": 21.5, \"state\": \"running\"}".repeat(100);
         for effort in [Effort::Little, Effort::Much] {
             let plain = batch(text.clone()).encode();
-            let packed = pack(&plain, effort).unwrap();
-            assert!(packed.len() < plain.len() / 4);
-            assert_eq!(decode(&packed).unwrap(), batch(text.clone()));
+            let compressed = pack(&plain, effort).unwrap();
+            assert!(compressed.len() < plain.len() / 4);
+            assert_eq!(decode(&compressed).unwrap(), batch(text.clone()));
         }
     }
 
     #[test]
-    fn what_does_not_shrink_and_what_is_small_stays_as_it_is() {
+    fn only_large_compressible_batches_are_compressed() {
         assert_eq!(pack(&batch(random(100_000)).encode(), Effort::Little), None);
         assert_eq!(pack(&batch(vec![0; 100]).encode(), Effort::Little), None);
         let refused = Frame::Refused { code: crate::wire::CloseCode::Refused, reason: "no ".repeat(300) };
         assert_eq!(pack(&refused.encode(), Effort::Little), None);
     }
 
-    fn packed(claimed: usize, content: &[u8]) -> Bytes {
-        let mut out = BytesMut::from(&[super::super::VERSION, BATCH | PACKED][..]);
-        out.put_u32((LENGTH + content.len()) as u32);
-        out.put_u32(claimed as u32);
+    fn compressed(declared: usize, content: &[u8]) -> Bytes {
+        let mut out = BytesMut::from(&[super::super::VERSION, BATCH | COMPRESSED][..]);
+        out.put_u32((PREFIX_LEN + content.len()) as u32);
+        out.put_u32(declared as u32);
         out.put_slice(content);
         out.freeze()
     }
 
     #[test]
-    fn a_bomb_is_refused_before_it_is_unpacked() {
+    fn a_decompression_bomb_is_rejected() {
         let zeros = zstd::bulk::compress(&vec![0; 60 << 20], 1).unwrap();
         assert!(zeros.len() < 10_000);
-        for (claimed, len) in [(60 << 20, zeros.len()), (MAX_BATCH_LEN + 1, 1 << 20), (2 << 20, 10)] {
+        for (declared, len) in [(60 << 20, zeros.len()), (MAX_BATCH_LEN + 1, 1 << 20), (2 << 20, 10)] {
             let mut content = zeros.clone();
             content.resize(len, 0);
-            let refused = decode(&packed(claimed, &content)).unwrap_err();
+            let refused = decode(&compressed(declared, &content)).unwrap_err();
             assert!(matches!(refused, DecodeError::TooLarge { .. }), "{refused}");
         }
-        // It claims little and holds much.
-        assert_eq!(decode(&packed(1000, &zeros)), Err(DecodeError::Invalid("compressed payload")));
+        // The declared length is far below the actual one.
+        assert_eq!(decode(&compressed(1000, &zeros)), Err(DecodeError::Invalid("compressed payload")));
     }
 
     #[test]
-    fn what_is_not_what_it_says_is_refused() {
+    fn malformed_compressed_frames_are_rejected() {
         let plain = batch(b"some text ".repeat(100)).encode();
         let good = pack(&plain, Effort::Little).unwrap();
         for len in HEADER_LEN..good.len() {
@@ -166,10 +167,10 @@ mod tests {
             cut[2..HEADER_LEN].copy_from_slice(&rest.to_be_bytes());
             assert!(decode(&cut.into()).is_err(), "cut to {len} bytes");
         }
-        let content = good.slice(HEADER_LEN + LENGTH..);
-        assert_eq!(decode(&packed(plain.len(), &content)), Err(DecodeError::Invalid("uncompressed length")));
+        let content = good.slice(HEADER_LEN + PREFIX_LEN..);
+        assert_eq!(decode(&compressed(plain.len(), &content)), Err(DecodeError::Invalid("uncompressed length")));
         let mut other = good.to_vec();
-        other[1] = 2 | PACKED;
-        assert!(decode(&other.into()).is_err(), "only batches are packed");
+        other[1] = 2 | COMPRESSED;
+        assert!(decode(&other.into()).is_err(), "only batches may be compressed");
     }
 }

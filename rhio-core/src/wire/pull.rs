@@ -1,4 +1,4 @@
-//! What a subscriber asks for: to be told of logs, and for the operations of one.
+//! A subscriber's requests: watching logs and pulling operations.
 
 use bytes::{BufMut, BytesMut};
 
@@ -10,7 +10,7 @@ use crate::log::record::Position;
 use crate::object::MAX_BUCKET_LEN;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
-/// Most earlier logs whose records a subscriber asks to leave out.
+/// Maximum watermarks in a pull.
 pub const MAX_FLOORS: usize = 32;
 /// Longest payload of a Watch frame.
 pub(super) const MAX_INTEREST_LEN: usize =
@@ -19,62 +19,63 @@ pub(super) const MAX_INTEREST_LEN: usize =
 pub(super) const MAX_PULL_LEN: usize =
     32 + 8 + 33 + 1 + 2 + MAX_SUBJECT_LEN + 1 + MAX_FLOORS * (16 + 2 + MAX_SUBJECT_LEN);
 
-/// Byte that asks to settle, beside the bytes of kinds.
-const SETTLE: u8 = 0;
+/// The kind byte of [`Want::Settle`]. The other values are those of [`Kind`].
+const RECOVERY: u8 = 0;
 
-/// Which logs a subscriber wants to be told of.
+/// Selects the logs that a subscriber watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Interest {
-    /// Those with messages under this filter.
+    /// Logs whose subjects overlap this filter.
     Messages(Filter),
-    /// The one of this bucket.
+    /// The catalog of this bucket.
     Bucket(String),
 }
 
-/// Records up to `through` under `filter` that the subscriber has already, from an earlier log of the same stream.
+/// A watermark: the subscriber already has the records under `filter` up to `through`, from an earlier log of the same
+/// stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Floor {
     /// The earlier log's filter.
     pub filter: Filter,
-    /// The last record that came from there.
+    /// The last record received from that log.
     pub through: Position,
 }
 
 impl Floor {
-    /// Whether the subscriber has this record. The sequence number alone would not do: after a power cut the author's
-    /// stream gives the same numbers to new messages, at later times.
+    /// Whether the watermark covers this record. It compares the time too, because after a power cut the source stream
+    /// reuses sequence numbers for later messages.
     pub fn holds(&self, position: Position, subject: &[u8]) -> bool {
         position.seq <= self.through.seq && position.time <= self.through.time && self.filter.matches(subject)
     }
 }
 
-/// What a subscriber wants of a log.
+/// The data that a pull requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Want {
     /// Messages.
     Messages {
-        /// The subjects that it wants.
+        /// The requested subjects.
         filter: Filter,
-        /// What it has from earlier logs.
+        /// Watermarks of earlier logs, whose records are to be omitted.
         floors: Vec<Floor>,
     },
     /// The entries of a bucket.
     Bucket,
-    /// It is the author, who may have lost the end of the log: everything that is held of it, without payloads, once
-    /// nothing more of it is being applied. The answer ends with [`End`](super::Frame::End).
+    /// Log recovery by an author that may have lost its tail. Once the subscriber has stopped applying the log, it
+    /// sends the operations that it has, without payloads, and then [`End`](super::Frame::End).
     Settle,
 }
 
 /// A request for a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pull {
-    /// Which one.
+    /// The requested log.
     pub log: LogId,
-    /// The first operation that is lacking.
+    /// The first operation to send.
     pub next: OpSeq,
-    /// The hash of the operation before that, when there is one.
+    /// The hash of the operation before `next`, if there is one.
     pub held: Option<OpHash>,
-    /// What is wanted of it.
+    /// The requested data.
     pub want: Want,
 }
 
@@ -101,7 +102,7 @@ impl Interest {
 }
 
 impl Pull {
-    /// Floors above their bound are left out; senders keep it.
+    /// Encodes at most [`MAX_FLOORS`] watermarks. The caller must respect that limit.
     pub(super) fn put(&self, out: &mut BytesMut) {
         out.put_slice(self.log.as_bytes());
         out.put_u64(self.next.0);
@@ -112,13 +113,13 @@ impl Pull {
                 put_string16(out, filter.as_str());
                 let floors = floors.iter().take(MAX_FLOORS);
                 out.put_u8(floors.len() as u8);
-                for floor in floors {
-                    put_position(out, floor.through);
-                    put_string16(out, floor.filter.as_str());
+                for watermark in floors {
+                    put_position(out, watermark.through);
+                    put_string16(out, watermark.filter.as_str());
                 }
             }
             Want::Bucket => out.put_u8(Kind::Bucket.byte()),
-            Want::Settle => out.put_u8(SETTLE),
+            Want::Settle => out.put_u8(RECOVERY),
         }
     }
 
@@ -130,7 +131,7 @@ impl Pull {
         let want = match Kind::ALL.into_iter().find(|kind| kind.byte() == want) {
             Some(Kind::Messages) => read_messages(reader)?,
             Some(Kind::Bucket) => Want::Bucket,
-            None if want == SETTLE => Want::Settle,
+            None if want == RECOVERY => Want::Settle,
             None => return Err(DecodeError::Invalid("kind of pull")),
         };
         Ok(Self { log, next, held, want })
@@ -143,8 +144,8 @@ fn read_messages(reader: &mut Decoder) -> Result<Want, DecodeError> {
     if count > MAX_FLOORS {
         return Err(DecodeError::TooLarge { what: "floor count", got: count as u64, max: MAX_FLOORS as u64 });
     }
-    let floor = |reader: &mut Decoder| Ok(Floor { through: read_position(reader)?, filter: read_filter(reader)? });
-    let floors = (0..count).map(|_| floor(reader)).collect::<Result<_, DecodeError>>()?;
+    let watermark = |reader: &mut Decoder| Ok(Floor { through: read_position(reader)?, filter: read_filter(reader)? });
+    let floors = (0..count).map(|_| watermark(reader)).collect::<Result<_, DecodeError>>()?;
     Ok(Want::Messages { filter, floors })
 }
 
@@ -154,13 +155,13 @@ mod tests {
     use crate::id::SourceSeq;
 
     #[test]
-    fn a_floor_holds_only_what_is_not_newer_in_either_sense() {
+    fn a_watermark_compares_sequence_time_and_subject() {
         let at = |seq, time| Position { seq: SourceSeq(seq), time };
-        let floor = Floor { filter: Filter::parse("a.>").unwrap(), through: at(10, 100) };
-        assert!(floor.holds(at(10, 100), b"a.b"));
-        assert!(floor.holds(at(3, 30), b"a.b"));
-        assert!(!floor.holds(at(3, 30), b"b.a"));
-        assert!(!floor.holds(at(11, 90), b"a.b"));
-        assert!(!floor.holds(at(9, 101), b"a.b"), "a number given again after a power cut");
+        let watermark = Floor { filter: Filter::parse("a.>").unwrap(), through: at(10, 100) };
+        assert!(watermark.holds(at(10, 100), b"a.b"));
+        assert!(watermark.holds(at(3, 30), b"a.b"));
+        assert!(!watermark.holds(at(3, 30), b"b.a"));
+        assert!(!watermark.holds(at(11, 90), b"a.b"));
+        assert!(!watermark.holds(at(9, 101), b"a.b"), "a sequence number reused after a power cut");
     }
 }

@@ -1,9 +1,9 @@
-//! What nodes and a relay say to each other. The protocol is that of iroh's relays, because the nodes' side of it is
-//! iroh's. Each of these is one binary message of a WebSocket; its first byte says what it is.
+//! The server side of iroh's relay protocol; nodes use iroh's client. Each frame is one binary WebSocket message whose
+//! first byte is its kind.
 //!
-//! A node proves its key by signing what the relay has made up. From then on it sends packets that name whom they are for,
-//! and gets packets that name who sent them. The two differ in the first byte and the key, so a relay hands a packet on by
-//! writing over these. The rest is sealed between the nodes.
+//! A client authenticates by signing the relay's challenge. It then sends packets with the recipient's key, and
+//! receives packets with the sender's key. The two differ only in kind and key, which the relay overwrites in place.
+//! The payload is encrypted end to end.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use p2panda_core::Signature;
@@ -11,65 +11,65 @@ use thiserror::Error;
 
 use crate::id::PublicKey;
 
-/// Bytes of the longest message. Nodes take no longer one.
+/// Maximum message length, in bytes. Clients reject longer messages.
 pub const MAX_MESSAGE: usize = 64 * 1024;
-/// Bytes of what a node has to sign.
+/// Length of the login challenge, in bytes.
 pub const CHALLENGE_LEN: usize = 16;
 
 const CHALLENGE: u8 = 0;
 const PROOF: u8 = 1;
 const ADMITTED: u8 = 2;
 const REFUSED: u8 = 3;
-/// A packet on its way to the relay, and several in one.
+/// The kinds of a single packet and of a packet batch, from client to relay.
 const TO_RELAY: [u8; 2] = [4, 5];
-/// What the first byte grows by when the relay hands it on.
-const HANDED_ON: u8 = 2;
+/// Added to a packet's kind when the relay forwards it.
+const FORWARDED_OFFSET: u8 = 2;
 const GONE: u8 = 8;
 const PING: u8 = 9;
 const PONG: u8 = 10;
 
-/// What signatures are about, so that none is good for anything else.
-const PURPOSE: &str = "iroh-relay handshake v1 challenge signature";
-/// The signature's length stands before it.
+/// Keeps a challenge signature from being valid for any other purpose.
+const SIGNATURE_CONTEXT: &str = "iroh-relay handshake v1 challenge signature";
+/// Also encoded as the signature's length prefix.
 const SIGNATURE_LEN: u8 = 64;
 const KEY_LEN: usize = 32;
 
-/// A message that no node sends.
+/// An invalid message from a client.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum DecodeError {
-    /// Not of this protocol, or not now.
+    /// The message is malformed or unexpected.
     #[error("invalid relay protocol message")]
     Message,
-    /// The signature is not the key's.
+    /// The signature does not match the key.
     #[error("relay handshake signature does not match the public key")]
     Signature,
 }
 
-/// What a node says that was admitted.
+/// A frame from an authenticated client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RelayFrame {
-    /// A packet for another node, by its key. `message` is what that node gets.
+    /// A packet to forward.
     Packet {
-        /// Whom it is for.
+        /// The recipient's key.
         to: [u8; KEY_LEN],
-        /// The packet with the sender's key.
+        /// The message for the recipient, rewritten with the sender's key.
         message: Bytes,
     },
-    /// Asks whether the relay is there; this is the answer.
+    /// A ping. Contains the encoded pong to send back.
     Ping(Bytes),
-    /// The answer to the same question.
+    /// The response to the relay's ping.
     Pong,
 }
 
-/// Asks a node to prove its key. The bytes must be random.
+/// Encodes a login challenge. The bytes must be random.
 pub fn challenge(random: &[u8; CHALLENGE_LEN]) -> Bytes {
     with_kind(CHALLENGE, random)
 }
 
-/// Whose key it is that has signed the challenge.
+/// Verifies the response to `challenge`, and returns the client's key.
 ///
 /// # Errors
-/// When nobody's has.
+/// If the response is malformed or its signature is invalid.
 pub fn proven(message: &[u8], challenge: &[u8; CHALLENGE_LEN]) -> Result<PublicKey, DecodeError> {
     let (kind, rest) = message.split_first().ok_or(DecodeError::Message)?;
     let (key, rest) = rest.split_first_chunk::<KEY_LEN>().ok_or(DecodeError::Message)?;
@@ -79,7 +79,7 @@ pub fn proven(message: &[u8], challenge: &[u8; CHALLENGE_LEN]) -> Result<PublicK
         return Err(DecodeError::Message);
     }
     let signer = p2panda_core::VerifyingKey::from_bytes(key).map_err(|_| DecodeError::Message)?;
-    let signed = blake3::derive_key(PURPOSE, challenge);
+    let signed = blake3::derive_key(SIGNATURE_CONTEXT, challenge);
     if signer.verify(&signed, &Signature::from_bytes(signature)) {
         Ok(signer.into())
     } else {
@@ -87,12 +87,12 @@ pub fn proven(message: &[u8], challenge: &[u8; CHALLENGE_LEN]) -> Result<PublicK
     }
 }
 
-/// The node may use the relay.
+/// Encodes the acceptance of a login.
 pub fn admitted() -> Bytes {
     Bytes::from_static(&[ADMITTED])
 }
 
-/// The node may not, for a reason of up to 127 bytes.
+/// Encodes the refusal of a login. `reason` is truncated to 127 bytes.
 pub fn refused(reason: &str) -> Bytes {
     let mut message = BytesMut::from(&[REFUSED][..]);
     let length = reason.len().min(127);
@@ -101,12 +101,12 @@ pub fn refused(reason: &str) -> Bytes {
     message.freeze()
 }
 
-/// Asks whether a node is there.
+/// Encodes a keep-alive ping.
 pub fn ping() -> Bytes {
     with_kind(PING, &[0; 8])
 }
 
-/// A node that has sent something to the one that gets this is not at the relay any more.
+/// Encodes the notice that `node`, which has sent packets to the recipient, has disconnected.
 pub fn gone(node: &[u8; KEY_LEN]) -> Bytes {
     with_kind(GONE, node)
 }
@@ -118,10 +118,10 @@ fn with_kind(kind: u8, rest: &[u8]) -> Bytes {
     message.freeze()
 }
 
-/// Reads what a node says that was admitted with the key `from`. Nothing is copied.
+/// Decodes a frame from the authenticated client `from`, without copying.
 ///
 /// # Errors
-/// When it is nothing that a node says.
+/// If it is malformed, too long, or of a kind that clients do not send.
 pub fn read(mut message: BytesMut, from: &[u8; KEY_LEN]) -> Result<RelayFrame, DecodeError> {
     let length = message.len();
     let (kind, rest) = message.split_first_mut().ok_or(DecodeError::Message)?;
@@ -134,7 +134,7 @@ pub fn read(mut message: BytesMut, from: &[u8; KEY_LEN]) -> Result<RelayFrame, D
         sent if TO_RELAY.contains(&sent) && length <= MAX_MESSAGE => {
             let key = rest.first_chunk_mut::<KEY_LEN>().ok_or(DecodeError::Message)?;
             let to = std::mem::replace(key, *from);
-            *kind += HANDED_ON;
+            *kind += FORWARDED_OFFSET;
             Ok(RelayFrame::Packet { to, message: message.freeze() })
         }
         _ => Err(DecodeError::Message),
@@ -148,13 +148,13 @@ mod tests {
     use super::*;
 
     fn proof(key: &SigningKey, challenge: &[u8; CHALLENGE_LEN]) -> Vec<u8> {
-        let signature = key.sign(&blake3::derive_key(PURPOSE, challenge));
+        let signature = key.sign(&blake3::derive_key(SIGNATURE_CONTEXT, challenge));
         let key = key.verifying_key();
         [&[PROOF][..], key.as_bytes(), &[SIGNATURE_LEN], &signature.to_bytes()].concat()
     }
 
     #[test]
-    fn a_key_is_proven_by_its_signature_of_this_challenge_alone() {
+    fn a_login_is_valid_only_for_its_challenge() {
         let (key, challenge) = (SigningKey::from_bytes(&[7; 32]), [3; CHALLENGE_LEN]);
         let good = proof(&key, &challenge);
         assert_eq!(proven(&good, &challenge), Ok(key.verifying_key().into()));
@@ -166,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_is_handed_on_with_the_senders_key_in_the_place_of_the_receivers() {
-        for (kind, handed_on) in [(4, 6), (5, 7)] {
+    fn forwarding_replaces_the_recipient_key_with_the_sender_key() {
+        for (kind, forwarded) in [(4, 6), (5, 7)] {
             let sent = [&[kind][..], &[9; 32], b"\x00sealed"].concat();
-            let got = [&[handed_on][..], &[1; 32], b"\x00sealed"].concat();
-            let said = read(BytesMut::from(&sent[..]), &[1; 32]);
-            assert_eq!(said, Ok(RelayFrame::Packet { to: [9; 32], message: got.into() }));
+            let got = [&[forwarded][..], &[1; 32], b"\x00sealed"].concat();
+            let frame = read(BytesMut::from(&sent[..]), &[1; 32]);
+            assert_eq!(frame, Ok(RelayFrame::Packet { to: [9; 32], message: got.into() }));
         }
         assert_eq!(
             read(BytesMut::from(&b"\x0912345678"[..]), &[1; 32]),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_says_is_refused() {
+    fn invalid_frames_are_rejected() {
         let long = [&[4][..], &[0; MAX_MESSAGE]].concat();
         for wrong in [&b""[..], b"\x04short", b"\x09123", b"\x06", b"\xff", &long] {
             assert_eq!(read(BytesMut::from(wrong), &[1; 32]), Err(DecodeError::Message));

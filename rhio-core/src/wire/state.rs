@@ -1,4 +1,4 @@
-//! What a provider says of a log.
+//! The encoding of [`LogState`].
 
 use bytes::{BufMut, BytesMut};
 
@@ -10,34 +10,34 @@ use crate::log::operation::Head;
 use crate::log::record::Position;
 use crate::log::total::Total;
 
-/// Longest state.
+/// Maximum encoded length of a [`LogState`].
 pub(super) const MAX_LOG_STATE_LEN: usize = MAX_DESCRIPTOR_LEN + 1 + HEAD_LEN + 16 + 16 + 8 + MAX_TOLD_LEN;
 
 const CLOSED: u8 = 1;
 const HAS_HEAD: u8 = 2;
 const PENDING_KNOWN: u8 = 4;
 const CONSUMED: u8 = 8;
-const SETTLED_KNOWN: u8 = 16;
-const ALL: u8 = CLOSED | HAS_HEAD | PENDING_KNOWN | CONSUMED | SETTLED_KNOWN;
+const HAS_PROGRESS: u8 = 16;
+const ALL_FLAGS: u8 = CLOSED | HAS_HEAD | PENDING_KNOWN | CONSUMED | HAS_PROGRESS;
 
-/// A log as the provider has it now.
+/// A provider's current state of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogState {
-    /// What it is about.
+    /// Identifies the log.
     pub descriptor: LogDescriptor,
-    /// Nothing will be added any more: a later epoch or a later life of the stream took over.
+    /// The log is final: a later epoch or stream incarnation has replaced it.
     pub closed: bool,
     /// Its last operation; `None` while it is empty.
     pub head: Option<Head>,
     /// Position of the last record that it covers; zero for a bucket.
     pub through: Position,
-    /// How much it holds.
+    /// The log's items and bytes.
     pub total: Total,
-    /// Messages that wait to be sealed, or changes of a bucket that are not said yet; `None` while unknown.
+    /// Messages or bucket changes that are not signed yet; `None` while unknown.
     pub pending: Option<u64>,
-    /// The author's stream drops a message when its readers have it, so none of them may leave one out.
+    /// The source stream deletes a message once its subscribers have it, so no subscriber may skip one.
     pub consumed: bool,
-    /// Of a holder of a bucket: the entries whose objects it has, at most [`MAX_TOLD`] ranges of them.
+    /// For a bucket replica, the entries whose objects it stores. A frame carries a bounded number of their ranges.
     pub settled: Option<Progress>,
 }
 
@@ -50,7 +50,7 @@ impl LogState {
                 | flag(self.head.is_some(), HAS_HEAD)
                 | flag(self.pending.is_some(), PENDING_KNOWN)
                 | flag(self.consumed, CONSUMED)
-                | flag(self.settled.is_some(), SETTLED_KNOWN),
+                | flag(self.settled.is_some(), HAS_PROGRESS),
         );
         if let Some(head) = self.head {
             put_head(out, head);
@@ -71,14 +71,14 @@ impl LogState {
     pub(super) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let descriptor = LogDescriptor::read(reader)?;
         let flags = reader.u8("log flags")?;
-        if flags > ALL {
+        if flags > ALL_FLAGS {
             return Err(DecodeError::Invalid("log flags"));
         }
         let head = if flags & HAS_HEAD != 0 { Some(read_head(reader)?) } else { None };
         let through = if descriptor.source().is_some() { read_position(reader)? } else { Position::default() };
         let total = Total { items: reader.u64("items")?, bytes: reader.u64("bytes")? };
         let pending = if flags & PENDING_KNOWN != 0 { Some(reader.u64("pending")?) } else { None };
-        let settled = if flags & SETTLED_KNOWN != 0 { Some(Progress::read(reader, MAX_TOLD)?) } else { None };
+        let settled = if flags & HAS_PROGRESS != 0 { Some(Progress::read(reader, MAX_TOLD)?) } else { None };
         let (closed, consumed) = (flags & CLOSED != 0, flags & CONSUMED != 0);
         Ok(Self { descriptor, closed, head, through, total, pending, consumed, settled })
     }

@@ -93,23 +93,23 @@ fn decode(bytes: &Bytes) -> Result<Frame, DecodeError> {
 }
 
 #[test]
-fn the_frames_are_the_ones_that_were_agreed() {
+fn encoding_matches_the_vectors() {
     let vectors = include_str!("../../../tests/vectors/frames.txt");
     let lines: Vec<String> =
         samples().iter().map(|(name, frame)| format!("{name} {}", hex::encode(frame.encode()))).collect();
     assert_eq!(lines.join("\n"), vectors.trim());
 }
 
-/// What a newer library packs may be other bytes; these must be read for ever.
+/// A newer zstd may compress to different bytes, but this vector must always decode.
 #[test]
-fn a_packed_batch_is_read_as_it_was_agreed() {
+fn the_compressed_batch_vector_decodes() {
     let vector = include_str!("../../../tests/vectors/packed-batch.hex");
     let bytes = Bytes::from(hex::decode(vector.trim()).unwrap());
     assert_eq!(decode(&bytes).unwrap(), Frame::Batch(Batch::bare(b"operation".repeat(100).into())));
 }
 
 #[test]
-fn every_frame_reads_back_and_no_part_of_one_does() {
+fn frames_round_trip_and_reject_truncation_and_trailing_bytes() {
     for (name, frame) in samples() {
         let bytes = frame.encode();
         assert_eq!(decode(&bytes).unwrap(), frame, "{name}");
@@ -125,7 +125,7 @@ fn every_frame_reads_back_and_no_part_of_one_does() {
 }
 
 #[test]
-fn lengths_are_refused_before_anything_is_read() {
+fn oversized_frames_are_rejected_by_their_header() {
     for kind in 0..=255u8 {
         let result = FrameHeader::decode([VERSION, kind, 0xff, 0xff, 0xff, 0xff]);
         assert!(result.is_err(), "kind {kind} with 4 GiB");
@@ -137,10 +137,10 @@ proptest! {
     #[test]
     fn garbage_never_panics(
         kind in 0..FrameKind::ALL.len(),
-        packed: bool,
+        is_compressed: bool,
         bytes in prop::collection::vec(any::<u8>(), 0..300),
     ) {
-        let header = FrameHeader { kind: FrameKind::ALL[kind].0, packed, len: bytes.len() };
+        let header = FrameHeader { kind: FrameKind::ALL[kind].0, is_compressed, len: bytes.len() };
         let _ = Frame::decode(header, bytes.into());
     }
 }
