@@ -18,4 +18,5 @@ pub mod record;
 pub mod session;
 pub mod start;
 pub mod total;
+pub(crate) mod watch;
 pub mod writer;

@@ -1,6 +1,6 @@
 //! Orders successive logs: assigns epochs, and selects the logs that a subscriber may start.
 
-use crate::wire::state::LogState;
+use crate::log::watch::LogState;
 
 /// The epoch of a log that starts at `now`, in milliseconds since the Unix epoch. It exceeds `last`, the latest known
 /// epoch; using the clock also puts it after epochs that the author has lost.

@@ -30,11 +30,10 @@ use crate::codec::{DecodeError, Decoder, put_string16};
 use crate::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use crate::log::descriptor::{About, Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
 use crate::log::operation::Head;
+use crate::log::watch::{Interest, LogState};
 use crate::peers::access::Readers;
 use crate::statement::{Signed, Statement};
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
-use crate::wire::pull::Interest;
-use crate::wire::state::LogState;
 
 /// Maximum subscribers that a grant lists, which exceeds any expected deployment. Replicas do not serve those beyond
 /// the limit, in hash order.

@@ -7,6 +7,7 @@ use crate::codec::{DecodeError, Decoder, put_string16};
 use crate::id::{LogId, OpHash, OpSeq};
 use crate::log::descriptor::{Kind, read_bucket};
 use crate::log::record::Position;
+pub use crate::log::watch::Interest;
 use crate::object::MAX_BUCKET_LEN;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
@@ -21,15 +22,6 @@ pub(super) const MAX_PULL_LEN: usize =
 
 /// The kind byte of [`Want::Settle`]. The other values are those of [`Kind`].
 const RECOVERY: u8 = 0;
-
-/// Selects the logs that a subscriber watches.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Interest {
-    /// Logs whose subjects overlap this filter.
-    Messages(Filter),
-    /// The catalog of this bucket.
-    Bucket(String),
-}
 
 /// A watermark: the subscriber already has the records under `filter` up to `through`, from an earlier log of the same
 /// stream.

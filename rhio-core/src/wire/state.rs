@@ -6,9 +6,9 @@ use super::fields::{HEAD_LEN, put_head, put_position, read_head, read_position};
 use crate::codec::{DecodeError, Decoder};
 use crate::log::catalog::progress::{MAX_TOLD, MAX_TOLD_LEN, Progress};
 use crate::log::descriptor::{LogDescriptor, MAX_DESCRIPTOR_LEN};
-use crate::log::operation::Head;
 use crate::log::record::Position;
 use crate::log::total::Total;
+pub use crate::log::watch::LogState;
 
 /// Maximum encoded length of a [`LogState`].
 pub(super) const MAX_LOG_STATE_LEN: usize = MAX_DESCRIPTOR_LEN + 1 + HEAD_LEN + 16 + 16 + 8 + MAX_TOLD_LEN;
@@ -19,27 +19,6 @@ const PENDING_KNOWN: u8 = 4;
 const CONSUMED: u8 = 8;
 const HAS_PROGRESS: u8 = 16;
 const ALL_FLAGS: u8 = CLOSED | HAS_HEAD | PENDING_KNOWN | CONSUMED | HAS_PROGRESS;
-
-/// A provider's current state of a log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogState {
-    /// Identifies the log.
-    pub descriptor: LogDescriptor,
-    /// The log is final: a later epoch or stream incarnation has replaced it.
-    pub closed: bool,
-    /// Its last operation; `None` while it is empty.
-    pub head: Option<Head>,
-    /// Position of the last record that it covers; zero for a bucket.
-    pub through: Position,
-    /// The log's items and bytes.
-    pub total: Total,
-    /// Messages or bucket changes that are not signed yet; `None` while unknown.
-    pub pending: Option<u64>,
-    /// The source stream deletes a message once its subscribers have it, so no subscriber may skip one.
-    pub consumed: bool,
-    /// For a bucket replica, the entries whose objects it stores. A frame carries a bounded number of their ranges.
-    pub settled: Option<Progress>,
-}
 
 impl LogState {
     pub(super) fn put(&self, out: &mut BytesMut) {

@@ -24,9 +24,6 @@ const CRATES: &[&str] = &[
     "dev/benches",
 ];
 
-/// Crates in which only files are checked. The module paths of rhio-core are released API.
-const FILES_ONLY: [&str; 1] = ["rhio-core"];
-
 /// A module's path in its crate; the crate's own is empty.
 type Module = Vec<String>;
 
@@ -180,8 +177,8 @@ fn files_and_folders_import_each_other_in_one_direction() {
     let mut cycles = BTreeSet::new();
     for &name in CRATES {
         let files = imports(name);
-        let folders = (!FILES_ONLY.contains(&name)).then(|| between_folders(&files));
-        for edges in folders.into_iter().chain([files]) {
+        let folders = between_folders(&files);
+        for edges in [folders, files] {
             for module in edges.keys().filter(|module| !module.is_empty()) {
                 cycles.extend(circle(module, &edges).map(|cycle| format!("{name}: {}", cycle.join(" <- "))));
             }
