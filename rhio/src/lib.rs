@@ -16,7 +16,6 @@ pub mod node_key;
 pub mod otlp;
 pub mod proof;
 pub mod relay;
-pub mod relaying;
 pub mod shutdown;
 pub mod terminal;
 pub mod validation;

@@ -12,7 +12,7 @@ use rhio::control::request::{Request, Verb};
 use rhio::control::{operate, receipts, show};
 use rhio::logging::{self, LogFilter};
 use rhio::node_key::{self, KeyError, NodeKey};
-use rhio::{app, check, datasets, init, kubernetes, proof, relaying, terminal};
+use rhio::{app, check, datasets, init, kubernetes, proof, relay, terminal};
 use rhio_key::IdentityError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -164,7 +164,7 @@ fn run_relay(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCo
     }
     loaded.warnings.iter().for_each(|warning| tracing::warn!(code = "config_warning", "{warning}"));
     tracing::info!(code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
-    block_on(relaying::run(loaded, overrides), json)
+    block_on(relay::run(loaded, overrides), json)
 }
 
 fn run(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {

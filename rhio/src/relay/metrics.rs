@@ -1,41 +1,41 @@
-//! What a relay counts. `docs/reference/metrics.md` says what each one means.
+//! The relay's metrics, documented in `docs/reference/metrics.md`.
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 
 /// Counters and gauges of one relay.
 #[derive(Clone, Debug)]
-pub(super) struct Counts {
+pub(super) struct Metrics {
     registry: Registry,
-    /// Nodes that are there.
+    /// Connected nodes.
     pub(super) nodes: IntGauge,
     /// Node connections accepted.
     pub(super) admitted: IntCounter,
-    /// Connections that were not, by reason.
+    /// Refused connections, by reason.
     refused: IntCounterVec,
-    /// Bytes of packets that were put where their receiver gets them.
-    pub(super) handed_on: IntCounter,
-    /// Bytes for nodes that are not there.
-    pub(super) absent: IntCounter,
-    /// Bytes for nodes that read more slowly than others write.
-    pub(super) full: IntCounter,
-    /// Bytes beyond the rate that a node may send.
-    pub(super) over: IntCounter,
+    /// Packet bytes queued for their recipient.
+    pub(super) forwarded: IntCounter,
+    /// Bytes dropped because the recipient is not connected.
+    pub(super) dropped_absent: IntCounter,
+    /// Bytes dropped because the recipient's queue is full.
+    pub(super) dropped_full: IntCounter,
+    /// Bytes dropped because the sender exceeded its rate limit.
+    pub(super) dropped_rate: IntCounter,
 }
 
-/// Why a connection came to nothing.
+/// Why a connection was refused.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Refusal {
     /// The node is not listed.
     Unlisted,
     /// Its login is not bound to this relay.
     Unbound,
-    /// There are too many.
+    /// The relay is at its connection limit.
     Full,
-    /// It did not say what a node says, or not in time.
-    Nonsense,
+    /// The handshake was invalid or timed out.
+    Protocol,
 }
 
-impl Counts {
+impl Metrics {
     pub(super) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
         let dropped = Opts::new("rhio_relay_dropped_bytes_total", "Packet bytes dropped, by reason");
@@ -44,44 +44,44 @@ impl Counts {
         let refused = IntCounterVec::new(refused, &["reason"])?;
         let nodes = IntGauge::new("rhio_relay_nodes", "Nodes connected to the relay")?;
         let admitted = IntCounter::new("rhio_relay_connections_total", "Node connections accepted")?;
-        let handed_on = IntCounter::new("rhio_relay_bytes_total", "Packet bytes forwarded")?;
+        let forwarded = IntCounter::new("rhio_relay_bytes_total", "Packet bytes forwarded")?;
         registry.register(Box::new(dropped.clone()))?;
         registry.register(Box::new(refused.clone()))?;
         registry.register(Box::new(nodes.clone()))?;
         registry.register(Box::new(admitted.clone()))?;
-        registry.register(Box::new(handed_on.clone()))?;
-        let counts = Self {
+        registry.register(Box::new(forwarded.clone()))?;
+        let metrics = Self {
             registry,
             nodes,
             admitted,
             refused,
-            handed_on,
-            absent: dropped.with_label_values(&["absent"]),
-            full: dropped.with_label_values(&["full"]),
-            over: dropped.with_label_values(&["rate"]),
+            forwarded,
+            dropped_absent: dropped.with_label_values(&["absent"]),
+            dropped_full: dropped.with_label_values(&["full"]),
+            dropped_rate: dropped.with_label_values(&["rate"]),
         };
-        // So that each begins at 0.
-        for reason in [Refusal::Unlisted, Refusal::Unbound, Refusal::Full, Refusal::Nonsense] {
-            counts.of(reason).reset();
+        // Export every reason from the start, at 0.
+        for reason in [Refusal::Unlisted, Refusal::Unbound, Refusal::Full, Refusal::Protocol] {
+            metrics.refusals(reason).reset();
         }
-        Ok(counts)
+        Ok(metrics)
     }
 
-    fn of(&self, reason: Refusal) -> IntCounter {
+    fn refusals(&self, reason: Refusal) -> IntCounter {
         let label = match reason {
             Refusal::Unlisted => "unlisted",
             Refusal::Unbound => "unbound",
             Refusal::Full => "full",
-            Refusal::Nonsense => "protocol",
+            Refusal::Protocol => "protocol",
         };
         self.refused.with_label_values(&[label])
     }
 
     pub(super) fn refuse(&self, reason: Refusal) {
-        self.of(reason).inc();
+        self.refusals(reason).inc();
     }
 
-    /// All of them in Prometheus's text format.
+    /// Renders all metrics in the Prometheus text format.
     pub(super) fn render(&self) -> prometheus::Result<String> {
         TextEncoder::new().encode_to_string(&self.registry.gather())
     }

@@ -9,7 +9,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio_util::either::Either;
 use tokio_websockets::Message;
 
-use super::greeting::{Opened, Stream};
+use super::handshake::{Stream, Upgraded};
 
 /// What a client's signature covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +34,8 @@ impl Binding {
 }
 
 /// The client's key, or `None` if its signature covers none of `urls`. The client still waits for the decision.
-pub(super) async fn authenticate(opened: &mut Opened, urls: &[String]) -> Result<Option<(PublicKey, Binding)>> {
-    let Opened { socket, version, auth_header } = opened;
+pub(super) async fn authenticate(upgraded: &mut Upgraded, urls: &[String]) -> Result<Option<(PublicKey, Binding)>> {
+    let Upgraded { socket, version, auth_header } = upgraded;
     let session = |label: &[u8], context: &[u8]| export(socket.get_ref(), label, context);
     if let Some(node) = auth_header.as_ref().and_then(|header| verify_session(header.as_bytes(), session)) {
         return Ok(Some((node, Binding::Tls)));

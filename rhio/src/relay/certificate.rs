@@ -1,4 +1,4 @@
-//! The relay's certificate, which changes while it runs.
+//! The relay's TLS certificate, reloaded when its files change.
 
 use std::fmt;
 use std::path::Path;
@@ -17,25 +17,25 @@ use tracing::{info, warn};
 use crate::config::RelayTls;
 use crate::config_file::FileWatcher;
 
-/// How often the files are looked at. Whoever renews certificates does so days before the old one ends.
-const LOOK: Duration = Duration::from_secs(5);
+/// How often the files are polled. Certificates are renewed days before they expire.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is shown to whoever connects.
+/// The certificate that the relay presents to clients.
 pub(super) struct Certificate {
     files: RelayTls,
-    now: RwLock<Arc<CertifiedKey>>,
+    current: RwLock<Arc<CertifiedKey>>,
 }
 
 impl Certificate {
-    /// Reads both files.
+    /// Reads the certificate chain and the private key.
     pub(super) fn load(files: &RelayTls) -> Result<Self> {
-        Ok(Self { files: files.clone(), now: RwLock::new(Arc::new(read(&files.cert, &files.key)?)) })
+        Ok(Self { files: files.clone(), current: RwLock::new(Arc::new(read(&files.cert, &files.key)?)) })
     }
 
-    /// Reads them again when one of them changes, until stopped. What can't be used changes nothing.
-    pub(super) async fn keep(&self, stop: CancellationToken) {
-        let mut cert = FileWatcher::new(Some(self.files.cert.clone()), LOOK);
-        let mut key = FileWatcher::new(Some(self.files.key.clone()), LOOK);
+    /// Reloads both files when either changes, until stopped. A failed reload keeps the previous certificate.
+    pub(super) async fn watch(&self, stop: CancellationToken) {
+        let mut cert = FileWatcher::new(Some(self.files.cert.clone()), POLL_INTERVAL);
+        let mut key = FileWatcher::new(Some(self.files.key.clone()), POLL_INTERVAL);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -44,7 +44,7 @@ impl Certificate {
             }
             match read(&self.files.cert, &self.files.key) {
                 Ok(new) => {
-                    *self.now.write() = Arc::new(new);
+                    *self.current.write() = Arc::new(new);
                     info!(
                         code = "relay_certificate_reloaded",
                         certificate = %self.files.cert.display(),
@@ -68,13 +68,13 @@ fn read(cert: &Path, key: &Path) -> Result<CertifiedKey> {
     anyhow::ensure!(!chain.is_empty(), "relay.tls.cert {} contains no PEM certificate", cert.display());
     let private =
         PrivateKeyDer::from_pem_file(key).with_context(|| format!("failed to read relay.tls.key {}", key.display()))?;
-    let made = CertifiedKey::from_der(chain, private, &rustls::crypto::ring::default_provider());
-    made.with_context(|| format!("certificate {} does not match private key {}", cert.display(), key.display()))
+    let certified = CertifiedKey::from_der(chain, private, &rustls::crypto::ring::default_provider());
+    certified.with_context(|| format!("certificate {} does not match private key {}", cert.display(), key.display()))
 }
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.now.read()))
+        Some(Arc::clone(&self.current.read()))
     }
 }
 

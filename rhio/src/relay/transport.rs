@@ -1,4 +1,4 @@
-//! What a node needs to use a relay.
+//! A node's transport settings, including those for connecting to relays.
 
 use anyhow::Result;
 use rhio_net::relay;
@@ -6,10 +6,10 @@ use rhio_net::settings::Transport;
 
 use crate::config::Config;
 
-/// The network's settings, with what is in the files that they name.
+/// Builds the transport settings, and loads the certificates in `network.relay_ca`.
 ///
 /// # Errors
-/// When a file can't be read.
+/// If that file cannot be read.
 pub fn transport(config: &Config) -> Result<Transport> {
     let network = &config.network;
     let relay_roots = network.relay_ca.as_deref().map(relay::certificates).transpose()?.unwrap_or_default();

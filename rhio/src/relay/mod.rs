@@ -1,14 +1,17 @@
-//! `rhio relay`: nodes that can't reach each other meet here. It hands on packets that it can't read.
+//! `rhio relay`: forwards end-to-end encrypted packets between nodes that have no direct path.
+//!
+//! [`run`] is the server, and [`transport()`] configures a node to use relays.
 
-mod allowance;
-mod caller;
+mod acceptor;
 mod certificate;
-mod counts;
-mod door;
-mod exchange;
-mod greeting;
-mod house;
+mod clients;
+mod connection;
+mod handshake;
 mod login;
+mod metrics;
+mod rate_limiter;
+mod state;
+mod transport;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -31,42 +34,43 @@ use crate::config::{self, Config, Loaded, Overrides};
 use crate::config_file::FileWatcher;
 use crate::control::http;
 use crate::shutdown::{ControlEvent, Signals};
+use acceptor::{Acceptor, Throttle};
 use certificate::Certificate;
-use counts::Counts;
-use door::{Door, Throttle};
-use house::House;
+use metrics::Metrics;
+use state::RelayState;
+pub use transport::transport;
 
-/// How often the configuration file is looked at.
-const WATCH_FILE: Duration = Duration::from_secs(2);
-/// How long everything may take to end.
-const GRACE: Duration = Duration::from_secs(5);
+/// How often the configuration file is polled.
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long tasks may take to stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs a relay until it is told to stop.
+/// Runs a relay until it receives a stop signal.
 ///
 /// # Errors
-/// When it can't be started; once it runs, it goes on.
+/// If it cannot start. Later errors do not end it.
 pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
     let mut signals = Signals::new().context("failed to install signal handlers")?;
     let Loaded { mut config, file, digest, .. } = loaded;
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-    let house = start(&config, &stop, &tasks).await?;
+    let state = start(&config, &stop, &tasks).await?;
     if config.nodes.is_empty() {
         warn!(code = "relay_no_nodes", "no node is allowed to use this relay; add public keys to 'nodes'");
     }
     info!(code = "relay_running", nodes = config.nodes.len(), "the relay is running");
-    let mut file = FileWatcher::since(file, digest, WATCH_FILE);
+    let mut file = FileWatcher::since(file, digest, CONFIG_POLL_INTERVAL);
     loop {
         match signals.next_or_changed(&mut file).await {
             ControlEvent::Stop(name) => {
                 info!(code = "stopping", signal = name, "shutting down");
                 break;
             }
-            ControlEvent::Reload(_) => reload(&mut config, &overrides, &house),
+            ControlEvent::Reload(_) => reload(&mut config, &overrides, &state),
         }
     }
     stop.cancel();
     tasks.close();
-    if tokio::time::timeout(GRACE, tasks.wait()).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await.is_err() {
         warn!(
             code = "shutdown_timeout",
             "tasks did not stop within the shutdown timeout; exiting anyway, no data is lost"
@@ -76,9 +80,9 @@ pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
     Ok(())
 }
 
-async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Result<Arc<House>> {
-    let counts = Counts::new()?;
-    let house = Arc::new(House::new(config, counts.clone()));
+async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Result<Arc<RelayState>> {
+    let metrics = Metrics::new()?;
+    let state = Arc::new(RelayState::new(config, metrics.clone()));
     let relay = &config.relay;
     let listener = http::bind(config.bind_address, relay.bind_port).await;
     let listener = listener.map_err(|error| {
@@ -101,7 +105,7 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
             tasks.spawn(observer.run(stop.clone()));
         }
         let stop = stop.clone();
-        tasks.spawn(async move { certificate.keep(stop).await });
+        tasks.spawn(async move { certificate.watch(stop).await });
     }
     info!(
         code = "relay_listening",
@@ -111,18 +115,18 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
         require_bound_login = relay.require_bound_login,
         "listening for nodes on TCP"
     );
-    let places = Arc::new(Semaphore::new(relay.max_connections));
+    let permits = Arc::new(Semaphore::new(relay.max_connections));
     let urls = relay.urls.iter().map(|url| signed_url(url).with_context(|| format!("invalid URL {url} in relay.urls")));
-    let door = Door {
-        house: Arc::clone(&house),
+    let acceptor = Acceptor {
+        state: Arc::clone(&state),
         tls,
-        places,
+        permits,
         urls: urls.collect::<Result<_>>()?,
         require_bound_login: relay.require_bound_login,
         unlisted_log: Throttle::default(),
         unbound_log: Throttle::default(),
     };
-    tasks.spawn(door.run(listener, stop.clone()));
+    tasks.spawn(acceptor.run(listener, stop.clone()));
     if config.http_bind_port != 0 {
         let listener = http::bind(config.http_bind_address, config.http_bind_port).await?;
         info!(
@@ -130,9 +134,9 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
             address = %listener.local_addr()?,
             "serving HTTP: /livez, /readyz, /metrics"
         );
-        tasks.spawn(http::serve(listener, router(counts), stop.clone()));
+        tasks.spawn(http::serve(listener, router(metrics), stop.clone()));
     }
-    Ok(house)
+    Ok(state)
 }
 
 /// Listens on `address`, or on IPv6 and IPv4 where the system has both.
@@ -145,24 +149,24 @@ fn observe(address: Option<IpAddr>, port: u16, certificate: &Arc<Certificate>) -
     opened.context("failed to listen on relay.address_port")
 }
 
-fn router(counts: Counts) -> Router {
-    let metrics = move || async move { page(&counts) };
-    // It is ready as soon as it answers: it depends on nobody.
+fn router(metrics: Metrics) -> Router {
+    let scrape = move || async move { metrics_response(&metrics) };
+    // The relay has no dependencies, so it is ready as soon as it responds.
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(|| async { "ok\n" }))
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(scrape))
 }
 
-fn page(counts: &Counts) -> Response {
-    match counts.render() {
+fn metrics_response(metrics: &Metrics) -> Response {
+    match metrics.render() {
         Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 
 /// Applies `nodes`, `relay.max_rate` and `log_level`. Everything else waits for a restart.
-fn reload(config: &mut Config, overrides: &Overrides, house: &House) {
+fn reload(config: &mut Config, overrides: &Overrides, state: &RelayState) {
     let new = match config::load(overrides, &config::environment()) {
         Ok(loaded) => loaded.config,
         Err(failure) => {
@@ -181,7 +185,7 @@ fn reload(config: &mut Config, overrides: &Overrides, house: &House) {
         );
     }
     crate::logging::set_level(&new.log_level);
-    house.change(&new);
+    state.reload(&new);
     (config.nodes, config.relay.max_rate) = (new.nodes, new.relay.max_rate);
     info!(code = "config_reloaded", nodes = config.nodes.len(), "configuration reloaded");
 }

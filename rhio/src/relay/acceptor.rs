@@ -1,4 +1,4 @@
-//! Takes connections, finds out whose they are, and lets in who is listed.
+//! Accepts connections, authenticates them, and admits listed nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,27 +15,27 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use super::caller;
-use super::counts::Refusal;
-use super::greeting::{Socket, answer, decide};
-use super::house::House;
+use super::connection;
+use super::handshake::{Socket, accept_websocket, send_login_result};
 use super::login::{Binding, authenticate};
+use super::metrics::Refusal;
+use super::state::RelayState;
 
-/// Connections that have not proven a key yet. More wait in the system's queue.
-const MAX_GREETINGS: usize = 128;
-/// How long that may take, TLS included.
-const GREETING: Duration = Duration::from_secs(10);
-/// How often each kind of refusal that anybody can cause is logged.
-const REPEAT: Duration = Duration::from_secs(60);
-/// How long connections may take to end when the relay stops.
-const GRACE: Duration = Duration::from_secs(2);
+/// Maximum concurrent handshakes. Further connections wait in the listen backlog.
+const MAX_HANDSHAKES: usize = 128;
+/// Covers TLS, the WebSocket upgrade and the login.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Minimum interval between warnings for each kind of refusal that any client can trigger.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How long connections may take to close at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What new connections meet.
-pub(super) struct Door {
-    pub(super) house: Arc<House>,
+/// The accept loop and its admission settings.
+pub(super) struct Acceptor {
+    pub(super) state: Arc<RelayState>,
     pub(super) tls: Option<TlsAcceptor>,
-    /// For nodes that were admitted.
-    pub(super) places: Arc<Semaphore>,
+    /// One permit per admitted connection.
+    pub(super) permits: Arc<Semaphore>,
     /// This relay's URLs as nodes sign them.
     pub(super) urls: Vec<String>,
     pub(super) require_bound_login: bool,
@@ -43,14 +43,14 @@ pub(super) struct Door {
     pub(super) unbound_log: Throttle,
 }
 
-/// Limits a log message to one in [`REPEAT`].
+/// Limits a log message to one per [`LOG_INTERVAL`].
 #[derive(Default)]
 pub(super) struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
     fn allows(&self) -> bool {
         let mut last = self.0.lock();
-        let is_due = last.is_none_or(|at| at.elapsed() > REPEAT);
+        let is_due = last.is_none_or(|at| at.elapsed() > LOG_INTERVAL);
         if is_due {
             *last = Some(Instant::now());
         }
@@ -58,81 +58,82 @@ impl Throttle {
     }
 }
 
-/// A client that waits for the decision. `login` is `None` when it signed the URL of another relay.
+/// A client that awaits its login result. `login` is `None` if it signed the URL of another relay.
 struct Client {
     socket: Socket,
     login: Option<(PublicKey, Binding)>,
 }
 
-impl Door {
-    /// Takes connections until stopped, and then ends them.
+impl Acceptor {
+    /// Accepts connections until stopped, and then closes them.
     pub(super) async fn run(self, listener: TcpListener, stop: CancellationToken) {
-        let (greetings, connections) = (Arc::new(Semaphore::new(MAX_GREETINGS)), TaskTracker::new());
-        let door = Arc::new(self);
+        let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+        let connections = TaskTracker::new();
+        let acceptor = Arc::new(self);
         loop {
-            let Ok(permit) = Arc::clone(&greetings).acquire_owned().await else { break };
+            let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { break };
             let accepted = tokio::select! {
                 () = stop.cancelled() => break,
                 accepted = listener.accept() => accepted,
             };
             match accepted {
                 Ok((stream, _)) => {
-                    let door = Arc::clone(&door);
+                    let acceptor = Arc::clone(&acceptor);
                     connections.spawn(async move {
-                        let greeted = timeout(GREETING, door.greet(stream)).await;
+                        let outcome = timeout(HANDSHAKE_TIMEOUT, acceptor.handshake(stream)).await;
                         drop(permit);
-                        door.admit(greeted.context("handshake timeout").flatten()).await;
+                        acceptor.admit(outcome.context("handshake timeout").flatten()).await;
                     });
                 }
                 Err(error) => {
-                    // Out of file descriptors, most likely: some connection must end first.
+                    // Probably out of file descriptors, so wait for a connection to close.
                     debug!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
         }
         connections.close();
-        door.house.exchange.keep(|_| false);
-        let _ = timeout(GRACE, connections.wait()).await;
+        acceptor.state.clients.retain(|_| false);
+        let _ = timeout(DRAIN_TIMEOUT, connections.wait()).await;
     }
 
-    async fn greet(&self, stream: TcpStream) -> Result<Option<Client>> {
-        // Packets are small, and somebody waits for each.
+    async fn handshake(&self, stream: TcpStream) -> Result<Option<Client>> {
+        // Packets are small and latency-sensitive.
         stream.set_nodelay(true)?;
         let stream = match &self.tls {
             Some(tls) => Either::Right(Box::new(tls.accept(stream).await?)),
             None => Either::Left(stream),
         };
-        let Some(mut opened) = answer(stream, !self.urls.is_empty()).await? else { return Ok(None) };
-        let login = authenticate(&mut opened, &self.urls).await?;
-        Ok(Some(Client { socket: opened.socket, login }))
+        let Some(mut upgraded) = accept_websocket(stream, !self.urls.is_empty()).await? else { return Ok(None) };
+        let login = authenticate(&mut upgraded, &self.urls).await?;
+        Ok(Some(Client { socket: upgraded.socket, login }))
     }
 
-    /// Decides about a connection after its login, and serves it.
-    async fn admit(&self, greeted: Result<Option<Client>>) {
-        let counts = &self.house.exchange.counts;
-        let Client { mut socket, login } = match greeted {
+    /// Admits or refuses a client after its handshake, and serves it if admitted.
+    async fn admit(&self, outcome: Result<Option<Client>>) {
+        let metrics = &self.state.clients.metrics;
+        let Client { mut socket, login } = match outcome {
             Ok(Some(client)) => client,
-            // It asked how far away this is.
+            // A plain HTTP request, such as a latency probe.
             Ok(None) => return,
             Err(error) => {
-                counts.refuse(Refusal::Nonsense);
+                metrics.refuse(Refusal::Protocol);
                 return debug!("relay handshake failed: {error:#}");
             }
         };
-        let (node, binding, _place) = match self.check(login) {
+        let (node, binding, _permit) = match self.check(login) {
             Ok(admitted) => admitted,
             Err((refusal, reason)) => {
-                let _ = timeout(GREETING, decide(&mut socket, Some(reason))).await;
-                return counts.refuse(refusal);
+                let _ = timeout(HANDSHAKE_TIMEOUT, send_login_result(&mut socket, Some(reason))).await;
+                return metrics.refuse(refusal);
             }
         };
-        if !matches!(timeout(GREETING, decide(&mut socket, None)).await, Ok(Ok(()))) {
+        if !matches!(timeout(HANDSHAKE_TIMEOUT, send_login_result(&mut socket, None)).await, Ok(Ok(()))) {
             return;
         }
-        counts.admitted.inc();
+        metrics.admitted.inc();
         info!(code = "relay_node_connected", %node, login = binding.name(), "node connected to the relay");
-        match caller::serve(socket, *node.as_bytes(), binding, &self.house).await {
+        match connection::serve(socket, *node.as_bytes(), binding, &self.state).await {
             Ok(()) => info!(code = "relay_node_disconnected", %node, "node disconnected from the relay"),
             Err(error) => {
                 info!(code = "relay_node_lost", %node, error = format!("{error:#}"), "lost the connection to a node")
@@ -140,7 +141,7 @@ impl Door {
         }
     }
 
-    /// Reserves a place for a login, or logs and returns why it is refused.
+    /// Reserves a connection permit for a login, or logs and returns why it is refused.
     fn check(
         &self,
         login: Option<(PublicKey, Binding)>,
@@ -154,7 +155,7 @@ impl Door {
             }
             return Err((Refusal::Unbound, "the login was not signed for a URL in the relay's 'urls'"));
         };
-        if !self.house.admits(&node) {
+        if !self.state.admits(&node) {
             if self.unlisted_log.allows() {
                 warn!(
                     code = "relay_node_unlisted",
@@ -175,10 +176,10 @@ impl Door {
             }
             return Err((Refusal::Unbound, "the relay requires a login that is bound to its TLS session or URL"));
         }
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             warn!(code = "relay_full", %node, "refused a node: connection limit reached; raise relay.max_connections");
             return Err((Refusal::Full, "the relay is at its connection limit"));
         };
-        Ok((node, binding, place))
+        Ok((node, binding, permit))
     }
 }

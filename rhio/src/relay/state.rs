@@ -1,15 +1,15 @@
-//! What all connections of a relay share: who may come, how much each may send, and who is there.
+//! The state that all connections of a relay share.
 
 use std::collections::BTreeSet;
 
 use parking_lot::RwLock;
 use rhio_core::id::PublicKey;
 
-use super::counts::Counts;
-use super::exchange::Exchange;
+use super::clients::Clients;
+use super::metrics::Metrics;
 use crate::config::Config;
 
-/// The rules that a reload changes.
+/// The reloadable settings.
 #[derive(Debug)]
 struct Rules {
     nodes: BTreeSet<PublicKey>,
@@ -23,23 +23,23 @@ impl Rules {
     }
 }
 
-/// One for a relay.
-pub(super) struct House {
+/// The allow list, the rate limit and the connected clients.
+pub(super) struct RelayState {
     rules: RwLock<Rules>,
-    pub(super) exchange: Exchange,
+    pub(super) clients: Clients,
 }
 
-impl House {
-    pub(super) fn new(config: &Config, counts: Counts) -> Self {
-        Self { rules: RwLock::new(Rules::of(config)), exchange: Exchange::new(counts) }
+impl RelayState {
+    pub(super) fn new(config: &Config, metrics: Metrics) -> Self {
+        Self { rules: RwLock::new(Rules::of(config)), clients: Clients::new(metrics) }
     }
 
-    /// Takes over other rules. Who is not listed any more has to go.
-    pub(super) fn change(&self, config: &Config) {
+    /// Applies a new configuration, and disconnects the nodes that it no longer lists.
+    pub(super) fn reload(&self, config: &Config) {
         let rules = Rules::of(config);
         let nodes = rules.nodes.clone();
         *self.rules.write() = rules;
-        self.exchange.keep(|node| nodes.iter().any(|listed| listed.as_bytes() == node));
+        self.clients.retain(|node| nodes.iter().any(|listed| listed.as_bytes() == node));
     }
 
     pub(super) fn admits(&self, node: &PublicKey) -> bool {

@@ -1,4 +1,4 @@
-//! What comes before a node is at the relay: the request for a WebSocket, and the decision about it.
+//! The WebSocket upgrade that precedes a login, and the result that follows it.
 
 use std::convert::Infallible;
 
@@ -19,14 +19,16 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_websockets::{Limits, Message, ServerBuilder, WebSocketStream};
 
-/// Longest header of a request.
+/// Maximum size of a request's headers, in bytes.
 const MAX_HEADER: usize = 16 * 1024;
-/// Where nodes ask for a WebSocket, and where they measure how far the relay is.
-const PATHS: (&str, &str) = ("/relay", "/ping");
+/// The WebSocket endpoint.
+const RELAY_PATH: &str = "/relay";
+/// The endpoint for latency probes.
+const PING_PATH: &str = "/ping";
 /// The versions of the protocol, the newest first. They differ in the login, and in messages that this relay does not send.
 const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3, ProtocolVersion::V2, ProtocolVersion::V1];
-/// What a WebSocket's key is hashed with, by its standard.
-const WEBSOCKET: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// Hashed with the client's key to form `Sec-WebSocket-Accept` (RFC 6455).
+const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// An accepted connection, with or without TLS.
 pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -34,23 +36,24 @@ pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 pub(super) type Socket = WebSocketStream<Stream>;
 
 /// A WebSocket whose client has not logged in yet.
-pub(super) struct Opened {
+pub(super) struct Upgraded {
     pub(super) socket: Socket,
     pub(super) version: ProtocolVersion,
     /// The client's signature over its TLS session, unverified.
     pub(super) auth_header: Option<HeaderValue>,
 }
 
-/// Answers one HTTP request. When it was for a WebSocket, this is it. Version 3 is offered only by a relay that knows its URLs.
-pub(super) async fn answer(stream: Stream, has_urls: bool) -> Result<Option<Opened>> {
-    let asked: Mutex<Option<(OnUpgrade, ProtocolVersion, Option<HeaderValue>)>> = Mutex::default();
+/// Serves one HTTP request, and returns the WebSocket if it was an upgrade. Version 3 is offered only by a relay that
+/// knows its URLs.
+pub(super) async fn accept_websocket(stream: Stream, has_urls: bool) -> Result<Option<Upgraded>> {
+    let pending: Mutex<Option<(OnUpgrade, ProtocolVersion, Option<HeaderValue>)>> = Mutex::default();
     let service = service_fn(|mut request: Request<Incoming>| {
         let version = negotiate(request.headers(), has_urls);
         let response = respond(&request, version);
         if let (StatusCode::SWITCHING_PROTOCOLS, Some(version)) = (response.status(), version) {
             let auth_header = request.headers_mut().remove(CLIENT_AUTH_HEADER);
             let upgrade = hyper::upgrade::on(&mut request);
-            *asked.lock() = Some((upgrade, version, auth_header));
+            *pending.lock() = Some((upgrade, version, auth_header));
         }
         async { Ok::<_, Infallible>(response) }
     });
@@ -60,19 +63,19 @@ pub(super) async fn answer(stream: Stream, has_urls: bool) -> Result<Option<Open
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades()
         .await?;
-    let asked = asked.lock().take();
-    let Some((upgrade, version, auth_header)) = asked else { return Ok(None) };
+    let pending = pending.lock().take();
+    let Some((upgrade, version, auth_header)) = pending else { return Ok(None) };
     // The login needs the TLS session.
     let parts = upgrade.await?.downcast::<TokioIo<Stream>>().map_err(|_| anyhow!("unexpected stream type"))?;
     ensure!(parts.read_buf.is_empty(), "client sent data before the upgrade");
     let limits = Limits::default().max_payload_len(Some(MAX_MESSAGE));
     let socket = ServerBuilder::new().limits(limits).serve(parts.io.into_inner());
-    Ok(Some(Opened { socket, version, auth_header }))
+    Ok(Some(Upgraded { socket, version, auth_header }))
 }
 
 /// The newest version that both sides support.
-fn negotiate(asked: &HeaderMap, has_urls: bool) -> Option<ProtocolVersion> {
-    let offered = asked.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
+fn negotiate(request: &HeaderMap, has_urls: bool) -> Option<ProtocolVersion> {
+    let offered = request.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let mut supported = VERSIONS.into_iter().filter(|version| has_urls || *version < ProtocolVersion::V3);
     supported.find(|version| offered.split(',').any(|name| name.trim() == version.to_str()))
 }
@@ -85,8 +88,8 @@ fn respond(request: &Request<Incoming>, version: Option<ProtocolVersion>) -> Res
     };
     match request.uri().path() {
         _ if request.method() != "GET" => status(StatusCode::METHOD_NOT_ALLOWED),
-        path if path == PATHS.1 => status(StatusCode::OK),
-        path if path == PATHS.0 => match version.and_then(|version| switching(request.headers(), version)) {
+        PING_PATH => status(StatusCode::OK),
+        RELAY_PATH => match version.and_then(|version| upgrade_headers(request.headers(), version)) {
             Some(headers) => {
                 let mut response = status(StatusCode::SWITCHING_PROTOCOLS);
                 *response.body_mut() = Body::empty();
@@ -99,16 +102,16 @@ fn respond(request: &Request<Incoming>, version: Option<ProtocolVersion>) -> Res
     }
 }
 
-/// The headers that open a WebSocket, when it was asked for in a way that this relay knows.
-fn switching(asked: &HeaderMap, version: ProtocolVersion) -> Option<HeaderMap> {
-    let text = |name: header::HeaderName| asked.get(name).and_then(|value| value.to_str().ok());
+/// The response headers for a valid WebSocket upgrade request.
+fn upgrade_headers(request: &HeaderMap, version: ProtocolVersion) -> Option<HeaderMap> {
+    let text = |name: header::HeaderName| request.get(name).and_then(|value| value.to_str().ok());
     let is_websocket = text(header::UPGRADE)?.eq_ignore_ascii_case("websocket");
     if !is_websocket || text(header::SEC_WEBSOCKET_VERSION)? != "13" {
         return None;
     }
     let mut hash = ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY);
-    hash.update(asked.get(header::SEC_WEBSOCKET_KEY)?.as_bytes());
-    hash.update(WEBSOCKET);
+    hash.update(request.get(header::SEC_WEBSOCKET_KEY)?.as_bytes());
+    hash.update(WEBSOCKET_GUID);
     let accepted = HeaderValue::from_str(&BASE64.encode(hash.finish().as_ref())).ok()?;
     Some(HeaderMap::from_iter([
         (header::CONNECTION, HeaderValue::from_static("upgrade")),
@@ -118,8 +121,8 @@ fn switching(asked: &HeaderMap, version: ProtocolVersion) -> Option<HeaderMap> {
     ]))
 }
 
-/// Tells a node whether it may use the relay.
-pub(super) async fn decide(socket: &mut Socket, refusal: Option<&str>) -> Result<()> {
+/// Sends the login result: acceptance, or the reason for a `refusal`.
+pub(super) async fn send_login_result(socket: &mut Socket, refusal: Option<&str>) -> Result<()> {
     let message = refusal.map_or_else(admitted, refused);
     Ok(socket.send(Message::binary(message)).await?)
 }
@@ -132,7 +135,7 @@ mod tests {
         let mut headers = HeaderMap::from_iter([
             (header::UPGRADE, HeaderValue::from_static("websocket")),
             (header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13")),
-            // The standard's own example.
+            // The example from RFC 6455.
             (header::SEC_WEBSOCKET_KEY, HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ==")),
             (header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("iroh-relay-v3, iroh-relay-v2, iroh-relay-v1")),
         ]);
@@ -141,18 +144,18 @@ mod tests {
     }
 
     #[test]
-    fn a_websocket_is_opened_for_who_asks_for_a_known_version() {
+    fn the_upgrade_requires_a_supported_version() {
         assert_eq!(negotiate(&headers(header::ORIGIN, "x"), true), Some(ProtocolVersion::V3));
-        let switching = |asked: &HeaderMap| switching(asked, negotiate(asked, false)?);
-        let answer = switching(&headers(header::ORIGIN, "x")).unwrap();
-        assert_eq!(answer[header::SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        assert_eq!(answer[header::SEC_WEBSOCKET_PROTOCOL], "iroh-relay-v2");
-        let old = switching(&headers(header::SEC_WEBSOCKET_PROTOCOL, "iroh-relay-v1")).unwrap();
+        let upgrade_headers = |request: &HeaderMap| upgrade_headers(request, negotiate(request, false)?);
+        let response = upgrade_headers(&headers(header::ORIGIN, "x")).unwrap();
+        assert_eq!(response[header::SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+        assert_eq!(response[header::SEC_WEBSOCKET_PROTOCOL], "iroh-relay-v2");
+        let old = upgrade_headers(&headers(header::SEC_WEBSOCKET_PROTOCOL, "iroh-relay-v1")).unwrap();
         assert_eq!(old[header::SEC_WEBSOCKET_PROTOCOL], "iroh-relay-v1");
         for (header, wrong) in
             [(header::UPGRADE, "h2c"), (header::SEC_WEBSOCKET_VERSION, "12"), (header::SEC_WEBSOCKET_PROTOCOL, "chat")]
         {
-            assert!(switching(&headers(header, wrong)).is_none(), "{wrong}");
+            assert!(upgrade_headers(&headers(header, wrong)).is_none(), "{wrong}");
         }
     }
 }

@@ -1,0 +1,98 @@
+//! Serves one authenticated client connection.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use bytes::BytesMut;
+use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt as _, StreamExt as _};
+use rhio_core::wire::relay::{RelayFrame, ping, read};
+use tokio::time::timeout;
+use tokio_websockets::Message;
+
+use super::clients::{Key, Outbox, OutboxReceiver, WeakOutbox};
+use super::handshake::Socket;
+use super::login::Binding;
+use super::rate_limiter::RateLimiter;
+use super::state::RelayState;
+
+/// Idle time before the relay pings a client. Clients also ping after 15 s without traffic.
+const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// Unanswered pings after which the connection is closed.
+const MAX_UNANSWERED_PINGS: u32 = 2;
+/// The kernel buffers megabytes, so a write that takes this long means that the connection has stalled.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum recipients that are tracked for a disconnect notice.
+const MAX_RECIPIENTS: usize = 4096;
+
+/// Forwards packets from and to `node` until the connection ends.
+pub(super) async fn serve(socket: Socket, node: Key, binding: Binding, state: &RelayState) -> Result<()> {
+    let (outbox, receiver) = Outbox::new();
+    let weak_outbox = outbox.downgrade();
+    let slot_id = state.clients.register(node, outbox, binding != Binding::Unbound);
+    let (sink, stream) = socket.split();
+    let mut sent_to = HashSet::new();
+    let ended = tokio::select! {
+        ended = read_loop(stream, &node, state, &weak_outbox, &mut sent_to) => ended,
+        ended = write_loop(sink, receiver) => ended,
+    };
+    state.clients.unregister(&node, slot_id, &sent_to);
+    ended
+}
+
+async fn read_loop(
+    mut stream: SplitStream<Socket>,
+    node: &Key,
+    state: &RelayState,
+    weak_outbox: &WeakOutbox,
+    sent_to: &mut HashSet<Key>,
+) -> Result<()> {
+    let mut limiter = RateLimiter::default();
+    let mut unanswered_pings = 0;
+    loop {
+        let Ok(message) = timeout(PING_INTERVAL, stream.next()).await else {
+            // The client has lost its slot, so the write loop ends the connection.
+            let Some(outbox) = weak_outbox.upgrade() else { continue };
+            if unanswered_pings == MAX_UNANSWERED_PINGS {
+                bail!("keep-alive timeout");
+            }
+            unanswered_pings += 1;
+            outbox.try_send(ping());
+            continue;
+        };
+        unanswered_pings = 0;
+        let Some(message) = message.transpose()? else { return Ok(()) };
+        if !message.is_binary() {
+            continue;
+        }
+        match read(BytesMut::from(message.into_payload()), node)? {
+            RelayFrame::Packet { message, .. }
+                if !limiter.try_acquire(message.len(), state.max_rate(), Instant::now()) =>
+            {
+                state.clients.metrics.dropped_rate.inc_by(message.len() as u64);
+            }
+            RelayFrame::Packet { to, message } => {
+                if state.clients.forward(&to, message) && sent_to.len() < MAX_RECIPIENTS {
+                    sent_to.insert(to);
+                }
+            }
+            RelayFrame::Ping(pong) => drop(weak_outbox.upgrade().map(|outbox| outbox.try_send(pong))),
+            RelayFrame::Pong => {}
+        }
+    }
+}
+
+/// Writes queued messages, and closes the WebSocket once the last [`Outbox`] is dropped.
+async fn write_loop(mut sink: SplitSink<Socket, Message>, mut receiver: OutboxReceiver) -> Result<()> {
+    let timed_out = "write timeout";
+    while let Some(message) = receiver.next().await {
+        timeout(WRITE_TIMEOUT, sink.feed(Message::binary(message))).await.context(timed_out)??;
+        // Flush once per burst.
+        if receiver.is_empty() {
+            timeout(WRITE_TIMEOUT, sink.flush()).await.context(timed_out)??;
+        }
+    }
+    timeout(WRITE_TIMEOUT, sink.close()).await.context(timed_out)??;
+    Ok(())
+}
