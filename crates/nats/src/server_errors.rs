@@ -1,4 +1,5 @@
-//! What the server has said against us lately. Whoever asks through the library gets no answer then, and learns here why.
+//! Recent permission and authentication errors of a connection. Requests through async-nats get no response in these
+//! cases, so the cause is looked up here.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -8,57 +9,57 @@ use parking_lot::Mutex;
 use crate::fault::{Complaint, ServerFault};
 use crate::raw::connection::{Denied, Operation};
 
-/// How long a word of the server's may explain why nothing came: the library waits up to ten seconds for an answer.
-const EXPLAINS: Duration = Duration::from_secs(12);
+/// How long a permission error can explain a timeout. async-nats waits up to ten seconds for a response.
+const DENIAL_TTL: Duration = Duration::from_secs(12);
 
-/// The latest of what a connection was told.
+/// The latest errors that the server sent on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ServerErrors {
-    /// The server has taken the subjects of answers from the connection.
-    is_deaf: AtomicBool,
+    /// The server has denied the subscription to the connection's inbox.
+    is_inbox_denied: AtomicBool,
     denied: Mutex<Option<(Instant, String)>>,
-    refused: Mutex<Option<String>>,
+    auth_error: Mutex<Option<String>>,
 }
 
 impl ServerErrors {
-    /// Notes what the server forbids; `inbox_prefix` is what the subjects of answers begin with.
-    pub fn denied(&self, denied: &Denied, inbox_prefix: &str) {
+    /// Records a permission error. `inbox_prefix` is the prefix of the connection's reply subjects.
+    pub fn record_denial(&self, denied: &Denied, inbox_prefix: &str) {
         let prefix = inbox_prefix.to_ascii_lowercase();
         let subject = denied.subject.to_ascii_lowercase();
         if denied.operation == Operation::Subscribe && subject.starts_with(prefix.as_bytes()) {
-            self.is_deaf.store(true, Ordering::Relaxed);
+            self.is_inbox_denied.store(true, Ordering::Relaxed);
         }
         *self.denied.lock() = Some((Instant::now(), denied.text.clone()));
     }
 
-    /// Notes whether the servers refuse our credentials, in their words.
-    pub fn refused(&self, words: Option<&str>) {
-        *self.refused.lock() = words.map(ToOwned::to_owned);
+    /// Sets or clears the server's authentication error.
+    pub fn set_auth_error(&self, message: Option<&str>) {
+        *self.auth_error.lock() = message.map(ToOwned::to_owned);
     }
 
-    /// What the servers said when they refused our credentials, as long as they do.
-    pub fn refusal(&self) -> Option<String> {
-        self.refused.lock().clone()
+    /// The server's error message, while it rejects the credentials.
+    pub fn auth_error(&self) -> Option<String> {
+        self.auth_error.lock().clone()
     }
 
-    /// Whether answers can't arrive any more; says it once.
-    pub fn take_deafness(&self) -> bool {
-        self.is_deaf.swap(false, Ordering::Relaxed)
+    /// Whether the inbox subscription was denied since the last call, so that responses cannot arrive.
+    pub fn take_inbox_denied(&self) -> bool {
+        self.is_inbox_denied.swap(false, Ordering::Relaxed)
     }
 
-    /// The reason why nothing came, where an error says no more than that and the server has told one.
+    /// Replaces a timeout or lost connection with the server error that caused it, if there is one.
     pub fn explain(&self, error: async_nats::Error) -> async_nats::Error {
         let fault = ServerFault::of(&error);
         if !matches!(fault, ServerFault::Silent | ServerFault::Lost) {
             return error;
         }
-        if let Some(words) = self.refusal() {
-            return Complaint::Refused(words).into();
+        if let Some(message) = self.auth_error() {
+            return Complaint::Refused(message).into();
         }
         let denied = self.denied.lock().clone();
         match denied {
-            Some((at, words)) if fault == ServerFault::Silent && at.elapsed() < EXPLAINS => {
-                Complaint::Denied(words).into()
+            Some((at, message)) if fault == ServerFault::Silent && at.elapsed() < DENIAL_TTL => {
+                Complaint::Denied(message).into()
             }
             _ => error,
         }

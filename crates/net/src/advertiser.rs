@@ -1,5 +1,5 @@
-//! Who holds what: this node says it of itself and hears it of others. What is kept and who is told what,
-//! [`Advertisements`] decides.
+//! Signs this node's availability advertisements and receives those of peers. [`Advertisements`] decides which are
+//! stored and forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,162 +21,165 @@ use tokio_util::sync::CancellationToken;
 
 use super::discovery::now;
 
-/// How often it is looked at what this node holds.
-const LOOK: Duration = Duration::from_secs(1);
-/// What it holds more of than before it says at most this often.
-const APART: Duration = Duration::from_secs(5);
-/// What has not changed it says again after this long.
-const AGAIN: Duration = Duration::from_secs(60);
+/// How often the local logs are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between advertisements of a growing log.
+const ADVERTISE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often an unchanged log is advertised again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A log that is held, durably up to here.
+/// The durably stored part of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Whose log it is.
+    /// The log's author.
     pub author: PublicKey,
     /// The log.
     pub log: LogId,
     /// The last operation.
     pub head: Head,
-    /// How much it is up to there.
+    /// Items and bytes through `head`.
     pub total: Total,
 }
 
-/// What a node has, and who may know.
+/// This node's logs, and the peers that may learn of them.
 pub trait AdvertisedLogs: Send + Sync {
-    /// The logs that it holds, its own last: of more than a node may speak of, the last ones are heard.
+    /// The stored logs, with this node's own last: beyond the per-node limit, peers keep the last ones.
     fn holds(&self) -> Vec<Held>;
-    /// Whether it wants to know who holds an author's logs.
+    /// Whether this node wants to know the replicas of `author`.
     fn follows(&self, author: &PublicKey) -> bool;
-    /// Whether it hands on what it holds of an author's logs.
+    /// Whether this node forwards the logs of `author`.
     fn serves(&self, author: &PublicKey) -> bool;
-    /// Whether another node may know who holds a log.
+    /// Whether `peer` may know which nodes store `log`.
     fn may_know(&self, peer: &PublicKey, author: &PublicKey, log: LogId) -> bool;
-    /// Whether another node gets a log from this one.
+    /// Whether `peer` pulls `log` from this node.
     fn feeds(&self, peer: &PublicKey, log: LogId) -> bool;
 }
 
-/// What this node knows of who holds what.
+/// Maintains this node's table of advertisements.
 pub struct Advertiser {
     me: PublicKey,
     key: SigningKey,
-    shelf: Arc<dyn AdvertisedLogs>,
-    claims: watch::Sender<Advertisements>,
+    logs: Arc<dyn AdvertisedLogs>,
+    table: watch::Sender<Advertisements>,
 }
 
-/// What one node may be told.
-struct Listener<'a> {
+/// The [`Visibility`] of advertisements to one peer.
+struct PeerVisibility<'a> {
     peer: &'a PublicKey,
-    shelf: &'a dyn AdvertisedLogs,
+    logs: &'a dyn AdvertisedLogs,
 }
 
-impl Visibility for Listener<'_> {
-    fn may_know(&self, claim: &Advertisement) -> bool {
-        claim.author == *self.peer || self.shelf.may_know(self.peer, &claim.author, claim.log)
+impl Visibility for PeerVisibility<'_> {
+    fn may_know(&self, advertisement: &Advertisement) -> bool {
+        advertisement.author == *self.peer || self.logs.may_know(self.peer, &advertisement.author, advertisement.log)
     }
 
-    fn is_fed(&self, claim: &Advertisement) -> bool {
-        self.shelf.feeds(self.peer, claim.log)
+    fn is_fed(&self, advertisement: &Advertisement) -> bool {
+        self.logs.feeds(self.peer, advertisement.log)
     }
 }
 
 impl Advertiser {
-    /// Nothing is known yet.
-    pub fn new(key: SigningKey, shelf: Arc<dyn AdvertisedLogs>) -> Self {
-        Self { me: key.verifying_key().into(), key, shelf, claims: watch::Sender::default() }
+    /// Creates an advertiser with an empty table.
+    pub fn new(key: SigningKey, logs: Arc<dyn AdvertisedLogs>) -> Self {
+        Self { me: key.verifying_key().into(), key, logs, table: watch::Sender::default() }
     }
 
-    /// Says what this node holds, until stopped.
+    /// Advertises the local logs and removes expired advertisements, until stopped.
     pub async fn run(&self, stop: CancellationToken) {
-        let mut said: BTreeMap<LogId, (OpSeq, Instant)> = BTreeMap::new();
+        let mut advertised: BTreeMap<LogId, (OpSeq, Instant)> = BTreeMap::new();
         while !stop.is_cancelled() {
-            let held = self.shelf.holds();
-            let logs: BTreeSet<_> = held.iter().map(|held| held.log).collect();
-            said.retain(|log, _| logs.contains(log));
+            let held = self.logs.holds();
+            let ids: BTreeSet<_> = held.iter().map(|held| held.log).collect();
+            advertised.retain(|log, _| ids.contains(log));
             for held in held {
-                let is_due = said
-                    .get(&held.log)
-                    .is_none_or(|(seq, at)| at.elapsed() >= AGAIN || (*seq != held.head.seq && at.elapsed() >= APART));
+                let is_due = advertised.get(&held.log).is_none_or(|(seq, at)| {
+                    at.elapsed() >= REFRESH_INTERVAL || (*seq != held.head.seq && at.elapsed() >= ADVERTISE_INTERVAL)
+                });
                 if is_due {
-                    said.insert(held.log, (held.head.seq, Instant::now()));
-                    self.say(held);
+                    advertised.insert(held.log, (held.head.seq, Instant::now()));
+                    self.advertise(held);
                 }
             }
-            self.claims.send_if_modified(|claims| {
-                claims.forget(now());
+            self.table.send_if_modified(|table| {
+                table.forget(now());
                 false
             });
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn say(&self, Held { author, log, head, total }: Held) {
+    fn advertise(&self, Held { author, log, head, total }: Held) {
         let now = now();
-        self.claims.send_if_modified(|claims| {
-            let before = claims.get(log, &self.me).map_or(0, |claim| claim.version);
-            let claim = Advertisement { author, log, version: now.max(before.saturating_add(1)), head, total };
-            claims.hear(self.me, SignedAdvertisement::sign(&self.key, claim), now)
+        self.table.send_if_modified(|table| {
+            let before = table.get(log, &self.me).map_or(0, |advertisement| advertisement.version);
+            let advertisement = Advertisement { author, log, version: now.max(before.saturating_add(1)), head, total };
+            table.receive(self.me, SignedAdvertisement::sign(&self.key, advertisement), now)
         });
     }
 
-    /// Takes in what another node brought, and gives it back when it is in order.
+    /// Verifies and returns an advertisement that the peer `from` sent. Stores it only if this node is or follows the
+    /// author.
     ///
     /// # Errors
-    /// When nobody has signed it.
-    pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<SignedAdvertisement, DecodeError> {
-        let is_known = |by: &PublicKey, claim: &Advertisement| self.claims.borrow().has(by, claim.log, &raw);
-        let signed = SignedAdvertisement::read_again(raw.clone(), is_known).map_err(|error| match error {
+    /// If the encoding or the signature is invalid.
+    pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<SignedAdvertisement, DecodeError> {
+        let is_verified =
+            |by: &PublicKey, advertisement: &Advertisement| self.table.borrow().has(by, advertisement.log, &raw);
+        let signed = SignedAdvertisement::read_cached(raw.clone(), is_verified).map_err(|error| match error {
             StatementError::Decode(error) => error,
             StatementError::Signature(_) => DecodeError::Invalid("availability advertisement signature"),
         })?;
-        let author = signed.said().author;
-        if signed.by() != self.me && (author == self.me || self.shelf.follows(&author)) {
-            self.claims.send_if_modified(|claims| claims.hear(from, signed.clone(), now()));
+        let author = signed.statement().author;
+        if signed.by() != self.me && (author == self.me || self.logs.follows(&author)) {
+            self.table.send_if_modified(|table| table.receive(from, signed.clone(), now()));
         }
         Ok(signed)
     }
 
-    /// What a node is to be told that it has not heard yet.
-    pub(crate) fn due(&self, peer: &PublicKey, told: &mut PeerVersions) -> Vec<Arc<SignedAdvertisement>> {
-        self.claims.borrow().due(&self.me, peer, told, &Listener { peer, shelf: &*self.shelf })
+    /// The advertisements that `peer` lacks and may receive.
+    pub(crate) fn due(&self, peer: &PublicKey, versions: &mut PeerVersions) -> Vec<Arc<SignedAdvertisement>> {
+        self.table.borrow().due(&self.me, peer, versions, &PeerVisibility { peer, logs: &*self.logs })
     }
 
-    /// The claims, now and whenever there is a new one.
-    pub fn claims(&self) -> watch::Receiver<Advertisements> {
-        self.claims.subscribe()
+    /// Subscribes to the table. Each new advertisement notifies the receiver.
+    pub fn subscribe(&self) -> watch::Receiver<Advertisements> {
+        self.table.subscribe()
     }
 
-    /// Nodes that say to hold something of an author's.
-    pub fn holders(&self, author: &PublicKey) -> BTreeSet<PublicKey> {
-        let claims = self.claims.borrow();
-        let of_author = claims.all().filter(|(by, claim)| claim.author == *author && by != author && *by != self.me);
+    /// The peers that advertise any log of `author`, except the author.
+    pub fn replicas(&self, author: &PublicKey) -> BTreeSet<PublicKey> {
+        let table = self.table.borrow();
+        let of_author =
+            table.all().filter(|(by, advertisement)| advertisement.author == *author && by != author && *by != self.me);
         of_author.map(|(by, _)| by).collect()
     }
 
-    /// Nodes that say to hold this log, but for its author.
-    pub fn holders_of(&self, log: LogId) -> BTreeSet<PublicKey> {
-        let claims = self.claims.borrow();
-        let others = claims.of(log).filter(|signed| signed.by() != signed.said().author && signed.by() != self.me);
+    /// The peers that advertise `log`, except its author.
+    pub fn replicas_of(&self, log: LogId) -> BTreeSet<PublicKey> {
+        let table = self.table.borrow();
+        let others = table.of(log).filter(|signed| signed.by() != signed.statement().author && signed.by() != self.me);
         others.map(|signed| signed.by()).collect()
     }
 
-    /// What others than its author say of a log, signed: of those that are wanted the ones that have most.
-    pub fn others(
+    /// The signed advertisements of the most complete replicas of `log` that satisfy `is_wanted`.
+    pub fn best_replicas(
         &self,
         log: LogId,
         is_wanted: impl Fn(&PublicKey, &Advertisement) -> bool,
     ) -> Vec<Arc<SignedAdvertisement>> {
-        let claims = self.claims.borrow();
-        let others = claims.of(log).filter(|signed| signed.by() != signed.said().author && signed.by() != self.me);
-        let wanted = others.filter(|signed| is_wanted(&signed.by(), signed.said()));
+        let table = self.table.borrow();
+        let others = table.of(log).filter(|signed| signed.by() != signed.statement().author && signed.by() != self.me);
+        let wanted = others.filter(|signed| is_wanted(&signed.by(), signed.statement()));
         wanted.take(MAX_FORWARDED).cloned().collect()
     }
 
-    /// How much there is of a log, as its author has said within this time.
-    pub fn end(&self, author: &PublicKey, log: LogId, within: Duration) -> Option<Total> {
+    /// The size of `log` according to its author, if that advertisement arrived no longer than `within` ago.
+    pub fn author_total(&self, author: &PublicKey, log: LogId, within: Duration) -> Option<Total> {
         let since = now().saturating_sub(u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
-        self.claims.borrow().end(author, log, since).map(|claim| claim.total)
+        self.table.borrow().end(author, log, since).map(|advertisement| advertisement.total)
     }
 }

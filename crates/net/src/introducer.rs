@@ -1,5 +1,5 @@
-//! Authors' readers find each other: this node lets authors tell their readers where it is, hands on what its own readers let
-//! it tell, and dials whom authors name. What is kept and who is told what, [`Introductions`] decides.
+//! Connects an author's subscribers to its replicas. A node signs introductions as a replica, forwards them as an
+//! author, and dials their addresses as a subscriber. [`Introductions`] decides which are stored and forwarded.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
@@ -21,118 +21,110 @@ use super::discovery::now;
 use super::links::Links;
 use super::place::Place;
 
-/// How often it is looked at where this node is, and which invitations are over.
-const LOOK: Duration = Duration::from_secs(10);
+/// How often this node's addresses are refreshed and those of expired introductions are removed.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The invitations that this node gives and has.
+/// Signs this node's introductions and stores those that it receives.
 pub struct Introducer {
     me: PublicKey,
     key: SigningKey,
     links: Links,
     place: Arc<Place>,
-    shelf: Arc<dyn AdvertisedLogs>,
-    known: Mutex<Introductions>,
-    /// How many conversations there are with each node.
-    here: Mutex<HashMap<PublicKey, usize>>,
+    logs: Arc<dyn AdvertisedLogs>,
+    table: Mutex<Introductions>,
+    /// The number of open gossip sessions with each peer.
+    sessions: Mutex<HashMap<PublicKey, usize>>,
 }
 
-/// A conversation with another node. What that lets this one tell its readers is over with the last one: it may have been
-/// started anew, and want to be named no more.
-pub(crate) struct Stay<'a> {
-    inviting: &'a Introducer,
+/// An open gossip session. Dropping a peer's last one discards its introduction, because the peer may restart with
+/// forwarding disabled.
+pub(crate) struct SessionGuard<'a> {
+    introducer: &'a Introducer,
     peer: PublicKey,
 }
 
-impl Drop for Stay<'_> {
+impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
-        let mut here = self.inviting.here();
-        let count = here.get(&self.peer).map_or(0, |count| count.saturating_sub(1));
+        let mut sessions = self.introducer.sessions.lock();
+        let count = sessions.get(&self.peer).map_or(0, |count| count.saturating_sub(1));
         if count > 0 {
-            here.insert(self.peer, count);
+            sessions.insert(self.peer, count);
         } else {
-            here.remove(&self.peer);
-            self.inviting.known().leave(&self.peer);
+            sessions.remove(&self.peer);
+            self.introducer.table.lock().leave(&self.peer);
         }
     }
 }
 
 impl Introducer {
-    /// Nobody is invited yet.
-    pub fn new(key: SigningKey, links: Links, place: Arc<Place>, shelf: Arc<dyn AdvertisedLogs>) -> Self {
+    /// Creates an introducer with an empty table.
+    pub fn new(key: SigningKey, links: Links, place: Arc<Place>, logs: Arc<dyn AdvertisedLogs>) -> Self {
         let me = key.verifying_key().into();
-        Self { me, key, links, place, shelf, known: Mutex::new(Introductions::new(me)), here: Mutex::default() }
+        Self { me, key, links, place, logs, table: Mutex::new(Introductions::new(me)), sessions: Mutex::default() }
     }
 
-    fn here(&self) -> MutexGuard<'_, HashMap<PublicKey, usize>> {
-        self.here.lock()
+    /// Registers a gossip session with `peer` until the guard is dropped.
+    pub(crate) fn open_session(&self, peer: PublicKey) -> SessionGuard<'_> {
+        *self.sessions.lock().entry(peer).or_default() += 1;
+        SessionGuard { introducer: self, peer }
     }
 
-    /// A conversation begins. It ends when what is returned goes.
-    pub(crate) fn meet(&self, peer: PublicKey) -> Stay<'_> {
-        *self.here().entry(peer).or_default() += 1;
-        Stay { inviting: self, peer }
-    }
-
-    fn known(&self) -> MutexGuard<'_, Introductions> {
-        self.known.lock()
-    }
-
-    /// Keeps up with where this node is, and forgets what is over, until stopped.
+    /// Refreshes this node's addresses and the introduced ones, until stopped.
     pub async fn run(&self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             self.place.look().await;
-            self.show();
+            self.update_links();
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             }
         }
     }
 
-    /// What an author is to be told whose logs this node hands on, if it was `told` something else.
-    pub(crate) fn due(&self, author: &PublicKey, told: Option<&SignedIntroduction>) -> Option<SignedIntroduction> {
-        if !self.shelf.serves(author) {
+    /// A new introduction for `author`, if this node forwards its logs and `last_sent` is missing or outdated.
+    pub(crate) fn due(&self, author: &PublicKey, last_sent: Option<&SignedIntroduction>) -> Option<SignedIntroduction> {
+        if !self.logs.serves(author) {
             return None;
         }
-        // Whoever lets anybody know where it is does so here as well.
+        // If any node may receive this node's peer record, the same applies to its introduction.
         let to_anyone = self.links.acquaintances() == Readers::Anyone;
-        let said = Introduction::new(*author, now(), to_anyone, &self.place.addresses());
-        let is_news = told.is_none_or(|told| said.is_news_after(told.said()));
-        is_news.then(|| SignedIntroduction::sign(&self.key, said))
+        let introduction = Introduction::new(*author, now(), to_anyone, &self.place.addresses());
+        let is_due = last_sent.is_none_or(|last_sent| introduction.should_replace(last_sent.statement()));
+        is_due.then(|| SignedIntroduction::sign(&self.key, introduction))
     }
 
-    /// Takes in what another node brought.
+    /// Verifies and handles an introduction that the peer `from` sent.
     ///
     /// # Errors
-    /// When nobody has signed it.
-    pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<(), DecodeError> {
+    /// If the encoding or the signature is invalid.
+    pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<(), DecodeError> {
         let signed = SignedIntroduction::read(raw).map_err(|error| match error {
             StatementError::Decode(error) => error,
             StatementError::Signature(_) => DecodeError::Invalid("peer introduction signature"),
         })?;
-        let author = signed.said().author;
-        // Anybody can be an author, and name whom it likes.
-        let is_of_interest = author == self.me || self.shelf.follows(&author);
-        if is_of_interest && self.known().hear(from, signed, now()) {
-            self.show();
+        let author = signed.statement().author;
+        // Ignore other authors: any node can be one, and introduce arbitrary peers.
+        let is_of_interest = author == self.me || self.logs.follows(&author);
+        if is_of_interest && self.table.lock().receive(from, signed, now()) {
+            self.update_links();
         }
         Ok(())
     }
 
-    /// Has nodes dialled where authors say that they are.
-    fn show(&self) {
-        let named = self.known().named(now());
-        self.links.learn(Origin::Invited, named);
+    /// Makes the unexpired introduced addresses available for dialling.
+    fn update_links(&self) {
+        let named = self.table.lock().named(now());
+        self.links.learn(Origin::Introduction, named);
     }
 
-    /// Nodes that an author has named because they serve what they hold of its logs.
-    pub fn holders(&self, author: &PublicKey) -> BTreeSet<PublicKey> {
-        self.known().holders(author, now()).map(|(holder, _)| holder).collect()
+    /// The replicas that `author` has introduced.
+    pub fn replicas(&self, author: &PublicKey) -> BTreeSet<PublicKey> {
+        self.table.lock().holders(author, now()).map(|(replica, _)| replica).collect()
     }
 
-    /// What a reader of this node's is given to find one that serves it instead. `is_listed`: it may read because this node
-    /// lists it.
-    pub fn to_hand_on(&self, holder: &PublicKey, is_listed: bool) -> Option<Bytes> {
-        self.known().to_hand_on(holder, is_listed, now())
+    /// The signed introduction of `replica`, if a redirected subscriber may receive it. `is_listed` means that this
+    /// node lists that subscriber explicitly.
+    pub fn to_forward(&self, replica: &PublicKey, is_listed: bool) -> Option<Bytes> {
+        self.table.lock().to_forward(replica, is_listed, now())
     }
 }

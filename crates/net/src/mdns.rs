@@ -1,7 +1,7 @@
-//! Finds nodes on the local network, by multicast. Only addresses of nodes that this one knows are taken up, and nothing
-//! else is believed.
+//! Discovers peers on the local network with mDNS. Announcements supply only addresses, and only for known peers.
 //!
-//! It listens beside the machine's own mDNS service, and sends from ports of its own, so that it takes nothing from it.
+//! It shares the listening port with the host's mDNS responder, and sends from ephemeral ports so that it takes none of
+//! that responder's packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,18 +20,18 @@ use tracing::{debug, warn};
 use super::discovered::Origin;
 use super::links::Links;
 
-/// How long what was heard is good.
-const GOOD_FOR: Duration = Duration::from_secs(TTL as u64);
-/// How often a node tells of itself without being asked.
-const TELL: Duration = Duration::from_secs(TTL as u64 / 3);
-/// The longest wait before an answer, so that not everybody speaks at once.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Answers are at least so far apart, however many ask.
-const APART: Duration = Duration::from_secs(1);
-/// The wait after the network refused.
-const AGAIN: Duration = Duration::from_secs(30);
+/// Lifetime of a discovered address.
+const ADDRESS_TTL: Duration = Duration::from_secs(TTL as u64);
+/// Interval between unsolicited announcements.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(TTL as u64 / 3);
+/// Maximum random delay of a response, so that nodes do not all respond at once.
+const MAX_JITTER: Duration = Duration::from_millis(100);
+/// Minimum interval between announcements, regardless of the number of queries.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before a retry after a socket error.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Finds nodes, and lets itself be found, until stopped.
+/// Announces this node and discovers peers, until stopped.
 pub async fn run(me: PublicKey, network_id: &str, links: Links, stop: CancellationToken) {
     let network = network_mark(network_id);
     while !stop.is_cancelled() {
@@ -48,7 +48,7 @@ pub async fn run(me: PublicKey, network_id: &str, links: Links, stop: Cancellati
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
 }
@@ -58,39 +58,40 @@ async fn listen(me: PublicKey, network: [u8; 8], links: &Links) -> io::Result<()
     let mut neighbours = Neighbours::default();
     let mut packet = vec![0; MAX_LEN];
     let own = || Neighbour { key: me, network, addresses: links.own_addresses() };
-    say(&socket, &own(), Some(question()))?;
-    let mut tell = Instant::now() + APART;
-    let mut told = Instant::now();
+    announce(&socket, &own(), Some(question()))?;
+    let mut next_send = Instant::now() + MIN_INTERVAL;
+    let mut last_sent = Instant::now();
     loop {
         let (len, _) = tokio::select! {
             received = socket.recv_from(&mut packet) => received?,
-            () = tokio::time::sleep_until(tell) => {
-                say(&socket, &own(), None)?;
-                (told, tell) = (Instant::now(), Instant::now() + TELL);
-                neighbours.forget(Instant::now());
-                links.learn(Origin::Nearby, neighbours.addresses());
+            () = tokio::time::sleep_until(next_send) => {
+                announce(&socket, &own(), None)?;
+                last_sent = Instant::now();
+                next_send = Instant::now() + ANNOUNCE_INTERVAL;
+                neighbours.expire(Instant::now());
+                links.learn(Origin::Mdns, neighbours.addresses());
                 continue;
             }
         };
-        let heard = packet.get(..len).map(Bytes::copy_from_slice).unwrap_or_default();
-        match read(heard) {
+        let datagram = packet.get(..len).map(Bytes::copy_from_slice).unwrap_or_default();
+        match read(datagram) {
             Ok(Some(Packet::Question)) => {
-                let pause = Duration::from_millis(fastrand::u64(..=PAUSE.as_millis() as u64));
-                tell = tell.min((Instant::now() + pause).max(told + APART));
+                let jitter = Duration::from_millis(fastrand::u64(..=MAX_JITTER.as_millis() as u64));
+                next_send = next_send.min((Instant::now() + jitter).max(last_sent + MIN_INTERVAL));
             }
             Ok(Some(Packet::Here(node))) if node.network == network && links.known().contains(&node.key) => {
-                if node.key != me && neighbours.hear(&node, Instant::now()) {
+                if node.key != me && neighbours.insert(&node, Instant::now()) {
                     debug!(peer = %node.key, addresses = ?node.addresses, "discovered a peer through mDNS");
-                    links.learn(Origin::Nearby, neighbours.addresses());
+                    links.learn(Origin::Mdns, neighbours.addresses());
                 }
             }
-            // Others' business.
+            // Unknown peers, other networks, other services and malformed packets.
             Ok(Some(Packet::Here(_)) | None) | Err(_) => {}
         }
     }
 }
 
-/// A socket that hears the group, beside others that do.
+/// Binds the multicast group's address, which other processes may share.
 fn open() -> io::Result<UdpSocket> {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::DGRAM, None)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -100,24 +101,24 @@ fn open() -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Tells of this node on every network that the machine is in, after a question if there is one, and hears what is said
-/// there from now on.
-fn say(socket: &tokio::net::UdpSocket, own: &Neighbour, question: Option<Bytes>) -> io::Result<()> {
+/// Joins the multicast group on each IPv4 interface and sends `question`, if any, and this node's announcement. Fails
+/// only if every join fails.
+fn announce(socket: &tokio::net::UdpSocket, own: &Neighbour, question: Option<Bytes>) -> io::Result<()> {
     let interfaces: BTreeSet<Ipv4Addr> = own.addresses.iter().filter_map(|address| v4(address.ip())).collect();
-    let mut last = None;
-    let mut heard = false;
+    let mut last_error = None;
+    let mut has_joined = false;
     for interface in interfaces {
         match socket.join_multicast_v4(GROUP, interface) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => last = Some(error),
-            // Joined before, or now.
-            _ => heard = true,
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => last_error = Some(error),
+            // `AddrInUse` means that the group is already joined.
+            _ => has_joined = true,
         }
         let packets = question.iter().cloned().chain(answer(own));
         if let Err(error) = packets.into_iter().try_for_each(|packet| send(interface, &packet)) {
             debug!(%interface, %error, "failed to send an mDNS packet");
         }
     }
-    last.filter(|_| !heard).map_or(Ok(()), Err)
+    last_error.filter(|_| !has_joined).map_or(Ok(()), Err)
 }
 
 fn v4(ip: IpAddr) -> Option<Ipv4Addr> {
@@ -133,14 +134,14 @@ fn send(interface: Ipv4Addr, packet: &[u8]) -> io::Result<()> {
     socket.send_to(packet, (GROUP, PORT)).map(drop)
 }
 
-/// Where nodes on the local network said that they are, and when.
+/// Each peer's announced addresses, with the time of their last announcement.
 #[derive(Debug, Default)]
 struct Neighbours(BTreeMap<PublicKey, BTreeMap<SocketAddr, Instant>>);
 
 impl Neighbours {
-    /// Returns whether there is an address that is new. Anybody can say anything: so one that is there stays until its time
-    /// is over, and there are only so many.
-    fn hear(&mut self, node: &Neighbour, now: Instant) -> bool {
+    /// Adds or refreshes the addresses of `node`, and returns whether any is new. Announcements are unauthenticated, so
+    /// the addresses per peer are bounded and a new one never evicts another.
+    fn insert(&mut self, node: &Neighbour, now: Instant) -> bool {
         let known = self.0.entry(node.key).or_default();
         let before = known.len();
         for address in &node.addresses {
@@ -151,9 +152,9 @@ impl Neighbours {
         known.len() > before
     }
 
-    fn forget(&mut self, now: Instant) {
+    fn expire(&mut self, now: Instant) {
         for known in self.0.values_mut() {
-            known.retain(|_, heard| now.duration_since(*heard) < GOOD_FOR);
+            known.retain(|_, seen_at| now.duration_since(*seen_at) < ADDRESS_TTL);
         }
         self.0.retain(|_, known| !known.is_empty());
     }
@@ -173,15 +174,15 @@ mod tests {
     }
 
     #[test]
-    fn whoever_shouts_loudest_pushes_no_address_out() {
+    fn a_flood_of_announcements_evicts_no_address() {
         let (mut neighbours, now) = (Neighbours::default(), Instant::now());
-        assert!(neighbours.hear(&at([1]), now));
-        assert!(!neighbours.hear(&at([1]), now), "nothing new");
-        assert!(neighbours.hear(&at(2..100), now));
-        assert!(!neighbours.hear(&at(100..200), now));
+        assert!(neighbours.insert(&at([1]), now));
+        assert!(!neighbours.insert(&at([1]), now), "nothing new");
+        assert!(neighbours.insert(&at(2..100), now));
+        assert!(!neighbours.insert(&at(100..200), now));
         let known = &neighbours.addresses()[&at([]).key];
         assert_eq!((known.len(), known[0].port()), (MAX_ADDRESSES, 1));
-        neighbours.forget(now + GOOD_FOR);
+        neighbours.expire(now + ADDRESS_TTL);
         assert!(neighbours.addresses().is_empty());
     }
 }
