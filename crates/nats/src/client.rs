@@ -103,8 +103,8 @@ pub struct Client {
     pub(crate) inbound: Arc<Inbound>,
     /// Who keeps the streams, where that is not the server that we talk to.
     pub(crate) home: Arc<Home>,
-    /// What the server has said against us.
-    pub(crate) complaints: Arc<ServerErrors>,
+    /// Recent permission and authentication errors.
+    pub(crate) server_errors: Arc<ServerErrors>,
     pub(crate) polls: Arc<Polls>,
     pub(crate) pins_server: bool,
 }
@@ -168,7 +168,7 @@ impl Client {
     /// Makes the connection anew when the server has taken from it the subject that answers come under: that is not given back
     /// when it is allowed again.
     pub(crate) async fn hear_again(&self) {
-        if self.complaints.take_deafness() {
+        if self.server_errors.take_inbox_denied() {
             self.inbound.reconnect();
             // It fails only when the connection is closed for good.
             let _ = self.sdk.force_reconnect().await;
@@ -177,12 +177,12 @@ impl Client {
 
     /// An error of the library, or why there was no answer, where the server has said that.
     pub(crate) fn explained(&self, error: impl Into<async_nats::Error>) -> async_nats::Error {
-        self.complaints.explain(error.into())
+        self.server_errors.explain(error.into())
     }
 
     /// What the servers say when they refuse our credentials, as long as they do.
     pub fn refusal(&self) -> Option<String> {
-        self.complaints.refusal()
+        self.server_errors.auth_error()
     }
 
     /// The prefix of reply subjects, below which this user may publish and subscribe.

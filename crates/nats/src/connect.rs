@@ -71,9 +71,9 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
     } else {
         handshake::either(attempt(&watch, settings, false), attempt(&watch, settings, true)).await?
     };
-    let complaints = Arc::clone(&watch.complaints);
+    let server_errors = Arc::clone(&watch.server_errors);
     let (home, polls) = Default::default();
-    Ok(Client { sdk, pool: Pool::new(known), inbound, home, complaints, polls, pins_server })
+    Ok(Client { sdk, pool: Pool::new(known), inbound, home, server_errors, polls, pins_server })
 }
 
 /// Tries each server once, with the TLS handshake before or after its `INFO`.
@@ -232,7 +232,7 @@ struct Watch {
     purpose: String,
     /// The same with their settings, and what they say to other connections.
     known: Arc<Servers>,
-    complaints: Arc<ServerErrors>,
+    server_errors: Arc<ServerErrors>,
     /// Lives as long as any clone of the client.
     owner: Weak<Inbound>,
     pins_server: bool,
@@ -251,7 +251,7 @@ struct WatchState {
 impl Watch {
     fn new(known: Arc<Servers>, purpose: &str, owner: &Arc<Inbound>, pins_server: bool) -> Self {
         let (servers, purpose, owner) = (addresses(&known), purpose.into(), Arc::downgrade(owner));
-        Self { servers, purpose, known, complaints: Arc::default(), owner, pins_server, state: Mutex::default() }
+        Self { servers, purpose, known, server_errors: Arc::default(), owner, pins_server, state: Mutex::default() }
     }
 
     fn is_dropped(&self) -> bool {
@@ -270,7 +270,7 @@ impl Watch {
                 let mut state = self.state.lock();
                 state.connected = Some(Instant::now());
                 state.failure.clear();
-                self.complaints.refused(None);
+                self.server_errors.set_auth_error(None);
                 if let Some(lost) = state.lost.take() {
                     let seconds = lost.elapsed().as_secs_f64();
                     tracing::info!(
@@ -316,7 +316,7 @@ impl Watch {
             }
             Event::ServerError(ServerError::Other(text)) => {
                 if let Some(denied) = Denied::read(text.as_bytes()) {
-                    self.complaints.denied(&denied, &self.known.inbox_prefix);
+                    self.server_errors.record_denial(&denied, &self.known.inbox_prefix);
                 }
                 self.complain(text);
             }
@@ -369,7 +369,7 @@ impl Watch {
         }
         let purpose = &self.purpose;
         if is_refusal(&failure) {
-            self.complaints.refused(Some(&failure));
+            self.server_errors.set_auth_error(Some(&failure));
             tracing::error!(
                 code = "nats_login_failed",
                 purpose,
@@ -377,7 +377,7 @@ impl Watch {
                 "NATS authentication failed; retrying; check nats.credentials"
             );
         } else {
-            self.complaints.refused(None);
+            self.server_errors.set_auth_error(None);
             let is_mismatch = failure.contains("got nothing") || handshake::is_plain_text(&failure);
             let hint = if is_mismatch { " (if the server's handshake_first has changed, restart rhio)" } else { "" };
             tracing::warn!(

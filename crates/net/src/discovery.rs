@@ -169,7 +169,7 @@ impl Discovery {
     /// Has nodes dialled where they say that they are.
     fn show(&self) {
         let addresses = self.book.borrow().addresses(now());
-        self.links.learn(Origin::Told, addresses);
+        self.links.learn(Origin::PeerRecord, addresses);
     }
 
     /// What is known, now and whenever that changes.

@@ -51,9 +51,9 @@ pub struct Topics {
     /// Where nodes are.
     pub discovery: Option<Arc<Discovery>>,
     /// What they hold.
-    pub claiming: Option<Arc<Advertiser>>,
+    pub advertiser: Option<Arc<Advertiser>>,
     /// Which readers an author may name to others.
-    pub inviting: Option<Arc<Introducer>>,
+    pub introducer: Option<Arc<Introducer>>,
 }
 
 /// What nodes tell each other. Cheap to share.
@@ -96,18 +96,18 @@ impl Gossip {
     }
 
     /// Who holds what, as far as this node takes part in that.
-    pub fn claiming(&self) -> Option<&Advertiser> {
-        self.topics.claiming.as_deref()
+    pub fn advertiser(&self) -> Option<&Advertiser> {
+        self.topics.advertiser.as_deref()
     }
 
     /// Which readers authors name to others, as far as this node takes part in that.
-    pub fn inviting(&self) -> Option<&Introducer> {
-        self.topics.inviting.as_deref()
+    pub fn introducer(&self) -> Option<&Introducer> {
+        self.topics.introducer.as_deref()
     }
 
     /// Whether this node takes part in anything.
     fn is_silent(&self) -> bool {
-        self.topics.discovery.is_none() && self.topics.claiming.is_none() && self.topics.inviting.is_none()
+        self.topics.discovery.is_none() && self.topics.advertiser.is_none() && self.topics.introducer.is_none()
     }
 
     /// Speaks on every connection that this node makes, until stopped.
@@ -204,11 +204,11 @@ impl Gossip {
         mut reader: FrameReader,
     ) -> Result<(), StreamError> {
         writer.set_priority(PRIORITY);
-        let _stay = self.inviting().map(|inviting| inviting.meet(peer));
+        let _session = self.introducer().map(|introducer| introducer.open_session(peer));
         let mut seen_at = connection.remote_address();
         tell(&mut writer, Frame::Hello { seen_at }).await?;
         let mut book = self.topics.discovery.as_ref().map(|discovery| discovery.book());
-        let mut claims = self.topics.claiming.as_ref().map(|claiming| claiming.claims());
+        let mut claims = self.topics.advertiser.as_ref().map(|advertiser| advertiser.subscribe());
         let mut has = Has::default();
         let mut pace = Pace::default();
         pace.set(Some(RATE));
@@ -225,13 +225,15 @@ impl Gossip {
                 has.whereabouts.has(&signed);
             }
             claims.iter_mut().for_each(|claims| drop(claims.borrow_and_update()));
-            let due = self.claiming().map(|claiming| claiming.due(&peer, &mut has.claims)).unwrap_or_default();
+            let due = self.advertiser().map(|advertiser| advertiser.due(&peer, &mut has.claims)).unwrap_or_default();
             let has_more = due.len() >= MAX_TOLD;
             for signed in due {
                 tell(&mut writer, Frame::Claim(signed.raw().clone())).await?;
                 has.claims.has(&signed);
             }
-            if let Some(signed) = self.inviting().and_then(|inviting| inviting.due(&peer, has.invitation.as_ref())) {
+            if let Some(signed) =
+                self.introducer().and_then(|introducer| introducer.due(&peer, has.invitation.as_ref()))
+            {
                 tell(&mut writer, Frame::Invitation(signed.raw().clone())).await?;
                 has.invitation = Some(signed);
             }
@@ -260,13 +262,13 @@ impl Gossip {
                 }
             }
             Frame::Claim(raw) => {
-                if let Some(claiming) = self.claiming() {
-                    has.claims.has(&claiming.hear(peer, raw)?);
+                if let Some(advertiser) = self.advertiser() {
+                    has.claims.has(&advertiser.receive(peer, raw)?);
                 }
             }
             Frame::Invitation(raw) => {
-                if let Some(inviting) = self.inviting() {
-                    inviting.hear(peer, raw)?;
+                if let Some(introducer) = self.introducer() {
+                    introducer.receive(peer, raw)?;
                 }
             }
             _ => return Err(StreamError::Unexpected),

@@ -155,7 +155,7 @@ struct Inner {
     me: PublicKey,
     network: Network,
     directory: RwLock<Directory>,
-    learnt: RwLock<Discovered>,
+    discovered: RwLock<Discovered>,
     guests: OnceLock<Arc<dyn Guests>>,
     inviter: OnceLock<Weak<dyn Inviter>>,
     /// Limits the unknown nodes that may be about to join.
@@ -186,7 +186,7 @@ impl Links {
             me,
             network,
             directory: RwLock::default(),
-            learnt: RwLock::default(),
+            discovered: RwLock::default(),
             guests: OnceLock::new(),
             inviter: OnceLock::new(),
             candidates: Arc::new(Semaphore::new(joining::MAX_CANDIDATES)),
@@ -251,18 +251,18 @@ impl Links {
 
     /// Replaces all addresses that became known in one way.
     pub fn learn(&self, origin: Origin, addresses: BTreeMap<PublicKey, Vec<SocketAddr>>) {
-        let is_new = self.inner.learnt.write().replace(origin, addresses);
+        let is_new = self.inner.discovered.write().replace(origin, addresses);
         if is_new {
             self.inner.changed.send_modify(|version| *version += 1);
         }
     }
 
-    /// Where a node may be: as configured, then as learnt.
+    /// Where a node may be: as configured, then as discovered.
     fn endpoints(&self, peer: &PublicKey) -> Vec<NodeEndpoint> {
         let mut endpoints = self.inner.directory.read().nodes.get(peer).cloned().unwrap_or_default();
-        let learnt = self.inner.learnt.read().of(peer);
-        let learnt = learnt.into_iter().map(|(address, _)| NodeEndpoint::from(address));
-        let new: Vec<_> = learnt.filter(|endpoint| !endpoints.contains(endpoint)).collect();
+        let discovered = self.inner.discovered.read().of(peer);
+        let discovered = discovered.into_iter().map(|(address, _)| NodeEndpoint::from(address));
+        let new: Vec<_> = discovered.filter(|endpoint| !endpoints.contains(endpoint)).collect();
         endpoints.extend(new);
         endpoints
     }
@@ -335,7 +335,7 @@ impl Links {
                 peer,
                 known: known.contains(&peer),
                 addresses: endpoints.iter().map(ToString::to_string).collect(),
-                learnt: self.inner.learnt.read().of(&peer),
+                discovered: self.inner.discovered.read().of(&peer),
                 wanted: directory.wanted.contains(&peer),
                 live: best.map(|link| Live::of(&link.connection, link.dialled, link.since)),
                 record,

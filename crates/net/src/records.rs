@@ -142,7 +142,7 @@ pub struct PeerReport {
     /// The addresses of it that are configured.
     pub addresses: Vec<String>,
     /// The others that are known of it, and how each became known.
-    pub learnt: Vec<(SocketAddr, Origin)>,
+    pub discovered: Vec<(SocketAddr, Origin)>,
     /// Whether something is subscribed there.
     pub wanted: bool,
     /// The connection, when there is one.

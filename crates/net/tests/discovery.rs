@@ -100,8 +100,8 @@ impl AdvertisedLogs for OwnLog {
 struct Node {
     links: Links,
     discovery: Arc<Discovery>,
-    claiming: Arc<Advertiser>,
-    inviting: Arc<Introducer>,
+    advertiser: Arc<Advertiser>,
+    introducer: Arc<Introducer>,
     stop: CancellationToken,
     port: u16,
 }
@@ -147,24 +147,24 @@ impl Node {
         });
         let place = Arc::new(Place::new(links.clone(), Vec::new()));
         let discovery = Arc::new(Discovery::new(key(n), links.clone(), Arc::clone(&place)));
-        let claiming = Arc::new(Advertiser::new(key(n), Arc::new(OwnLog(n))));
-        let inviting = Arc::new(Introducer::new(key(n), links.clone(), Arc::clone(&place), Arc::new(OwnLog(n))));
-        let (telling, showing) = (Some(Arc::clone(&discovery)), Some(Arc::clone(&claiming)));
-        let topics = Topics { discovery: telling, claiming: showing, inviting: Some(Arc::clone(&inviting)) };
+        let advertiser = Arc::new(Advertiser::new(key(n), Arc::new(OwnLog(n))));
+        let introducer = Arc::new(Introducer::new(key(n), links.clone(), Arc::clone(&place), Arc::new(OwnLog(n))));
+        let (telling, showing) = (Some(Arc::clone(&discovery)), Some(Arc::clone(&advertiser)));
+        let topics = Topics { discovery: telling, advertiser: showing, introducer: Some(Arc::clone(&introducer)) };
         let gossip = Arc::new(Gossip::new(links.clone(), place, topics));
         let (running, saying, token) = (links.clone(), Arc::clone(&discovery), stop.clone());
-        let (holding, until) = (Arc::clone(&claiming), stop.clone());
+        let (holding, until) = (Arc::clone(&advertiser), stop.clone());
         tokio::spawn(async move { holding.run(until).await });
         tokio::spawn(async move { running.run(connections).await });
         tokio::spawn(async move { saying.run(token).await });
         tokio::spawn(Arc::clone(&gossip).run(stop.clone()));
         tokio::spawn(serve(gossip, streams));
-        Self { links, discovery, claiming, inviting, stop, port }
+        Self { links, discovery, advertiser, introducer, stop, port }
     }
 
     /// The version of what it has heard that a node holds of an author's log.
     fn heard(&self, by: u8, author: u8) -> Option<u64> {
-        let claims = self.claiming.claims();
+        let claims = self.advertiser.subscribe();
         let heard = claims.borrow();
         heard.get(log_of(author), &public(by)).map(|claim| claim.version)
     }
@@ -205,7 +205,7 @@ async fn two_nodes_of_which_one_moves_need_no_third() {
 async fn an_author_tells_others_where_a_reader_is_only_while_that_is_here() {
     let a = Node::new(1, &[(2, None)], &[]).await;
     let b = Node::new(2, &[(1, Some(a.port))], &[1]).await;
-    let is_named = || a.inviting.to_hand_on(&public(2), true).is_some();
+    let is_named = || a.introducer.to_forward(&public(2), true).is_some();
     eventually("b to let a tell of it", is_named).await;
     drop(b);
     eventually("a to tell of it no more", || !is_named()).await;
@@ -215,9 +215,9 @@ async fn an_author_tells_others_where_a_reader_is_only_while_that_is_here() {
 async fn a_connection_with_a_node_that_an_author_has_named_outlives_the_authors_word() {
     let (a, b) = tokio::join!(Node::new(1, &[], &[]), Node::new(2, &[(1, None)], &[]));
     let at = ([127, 0, 0, 1], b.port).into();
-    a.links.learn(Origin::Invited, BTreeMap::from([(public(2), vec![at])]));
+    a.links.learn(Origin::Introduction, BTreeMap::from([(public(2), vec![at])]));
     let connection = tokio::time::timeout(SOON, a.links.reach(&public(2))).await.expect("it is found");
-    a.links.learn(Origin::Invited, BTreeMap::new());
+    a.links.learn(Origin::Introduction, BTreeMap::new());
     // Every two seconds it is looked at who may be here.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(connection.close_reason(), None);
@@ -269,7 +269,7 @@ async fn a_liar_changes_nothing_and_who_brings_what_nobody_signed_is_cut_off() {
     let ended = tokio::time::timeout(SOON, connection.closed()).await.expect("in time");
     assert_eq!(ended, Ended::ByPeer(CloseCode::Protocol));
     let known = c.links.report().into_iter().find(|report| report.peer == public(1)).expect("it is known");
-    assert!(known.learnt.iter().all(|(address, _)| address.port() == a.port), "{:?}", known.learnt);
+    assert!(known.discovered.iter().all(|(address, _)| address.port() == a.port), "{:?}", known.discovered);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -397,7 +397,7 @@ mod release {
         eventually("every node to be connected with every other", || missing() == 0).await;
         let unheard = || {
             let lacks = |node: &Node| {
-                let claims = node.claiming.claims();
+                let claims = node.advertiser.subscribe();
                 let heard = claims.borrow();
                 (1..=NODES).filter(|n| heard.get(log_of(*n), &public(*n)).is_none()).count()
             };

@@ -35,8 +35,8 @@ impl Names {
 
 fn learnt((address, origin): (SocketAddr, Origin)) -> model::LearntAddress {
     let origin = match origin {
-        Origin::Told | Origin::Invited => model::Origin::Told,
-        Origin::Nearby => model::Origin::Nearby,
+        Origin::PeerRecord | Origin::Introduction => model::Origin::Told,
+        Origin::Mdns => model::Origin::Nearby,
     };
     model::LearntAddress { address: address.to_string(), origin }
 }
@@ -59,7 +59,7 @@ pub fn peer(PeerStatus { name, is_joined, link: report, logs, .. }: PeerStatus) 
     let last_error = record.last_error.filter(|_| live.is_none());
     let cause = match &last_error {
         Some(why) => why.into(),
-        None if report.addresses.is_empty() && report.learnt.is_empty() => ErrorCode::NoAddress,
+        None if report.addresses.is_empty() && report.discovered.is_empty() => ErrorCode::NoAddress,
         None => ErrorCode::NotConnected,
     };
     let code = live.is_none().then(|| cause.code().to_owned());
@@ -70,7 +70,7 @@ pub fn peer(PeerStatus { name, is_joined, link: report, logs, .. }: PeerStatus) 
         joined: is_joined,
         configured: report.known,
         addresses: report.addresses,
-        learnt_addresses: report.learnt.into_iter().map(learnt).collect(),
+        learnt_addresses: report.discovered.into_iter().map(learnt).collect(),
         holds: logs.into_iter().map(held).collect(),
         connected: live.is_some(),
         wanted: report.wanted,

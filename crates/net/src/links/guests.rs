@@ -23,8 +23,8 @@ impl Links {
 
     /// Whether nothing but an author's word leads to a node.
     pub(super) fn is_only_named(&self, peer: &PublicKey) -> bool {
-        let learnt = self.inner.learnt.read();
-        learnt.has(Origin::Invited, peer) && !self.inner.directory.read().admits(peer)
+        let discovered = self.inner.discovered.read();
+        discovered.has(Origin::Introduction, peer) && !self.inner.directory.read().admits(peer)
     }
 
     /// Closes the connections of those that may not be here any more: a guest's time ends with that of the charter which let it

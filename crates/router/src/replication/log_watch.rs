@@ -137,13 +137,13 @@ impl LogWatch {
                 }
                 // A redirect comes with the replicas' advertisements and addresses.
                 Some(Frame::Claim(raw)) if self.replica.is_none() => {
-                    if let Some(claiming) = self.gossip.claiming() {
-                        claiming.hear(self.author, raw)?;
+                    if let Some(advertiser) = self.gossip.advertiser() {
+                        advertiser.receive(self.author, raw)?;
                     }
                 }
                 Some(Frame::Invitation(raw)) if self.replica.is_none() => {
-                    if let Some(inviting) = self.gossip.inviting() {
-                        inviting.hear(self.author, raw)?;
+                    if let Some(introducer) = self.gossip.introducer() {
+                        introducer.receive(self.author, raw)?;
                     }
                 }
                 Some(Frame::Referral(readers)) if self.replica.is_none() => self.referred = readers,

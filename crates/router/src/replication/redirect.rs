@@ -59,8 +59,8 @@ pub fn candidates(
     readers.into_iter().map(move |reader| {
         let peer = reader.peer;
         // An advertisement outlives a restart with forwarding off. The offer to be introduced ends with the connection.
-        let forwards = cx.gossip.inviting().is_some_and(|inviting| inviting.to_hand_on(&peer, true).is_some());
-        let advertised = cx.gossip.claiming().and_then(|all| Some(all.claims().borrow().get(log, &peer)?.total));
+        let forwards = cx.gossip.introducer().is_some_and(|introducer| introducer.to_forward(&peer, true).is_some());
+        let advertised = cx.gossip.advertiser().and_then(|all| Some(all.subscribe().borrow().get(log, &peer)?.total));
         Candidate { peer, forwards, coverage: coverage(&reader, advertised) }
     })
 }
@@ -83,9 +83,9 @@ pub async fn introduce(
     introduced: &mut Introduced,
 ) -> Result<(), SessionError> {
     // The reader may have just lost its access.
-    let Some(inviting) = cx.gossip.inviting().filter(|_| readership.admits(&incoming.peer)) else { return Ok(()) };
+    let Some(introducer) = cx.gossip.introducer().filter(|_| readership.admits(&incoming.peer)) else { return Ok(()) };
     let is_listed = !readership.is_open();
-    let found = replicas.iter().filter_map(|replica| Some((*replica, inviting.to_hand_on(replica, is_listed)?)));
+    let found = replicas.iter().filter_map(|replica| Some((*replica, introducer.to_forward(replica, is_listed)?)));
     let new: Vec<_> = found.filter(|(replica, raw)| introduced.get(replica) != Some(raw)).take(MAX_FORWARDED).collect();
     for (replica, raw) in new {
         within::<_, SessionError>(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::Invitation(raw.clone()))).await?;

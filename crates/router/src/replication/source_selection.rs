@@ -195,12 +195,12 @@ pub fn possible_replicas(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey>
 
 /// Replicas that this author has introduced.
 fn introduced(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
-    cx.gossip.inviting().map(|inviting| inviting.holders(&author)).unwrap_or_default()
+    cx.gossip.introducer().map(|introducer| introducer.replicas(&author)).unwrap_or_default()
 }
 
 /// Peers that advertise a log of this author.
 fn advertisers(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
-    cx.gossip.claiming().map(|claiming| claiming.holders(&author)).unwrap_or_default()
+    cx.gossip.advertiser().map(|advertiser| advertiser.replicas(&author)).unwrap_or_default()
 }
 
 /// Opens a watch on the first replica that can serve.

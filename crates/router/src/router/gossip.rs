@@ -28,13 +28,13 @@ pub fn start(
 ) -> Arc<Gossip> {
     let place = Arc::new(Place::new(links.clone(), settings.addresses.clone()));
     let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
-    let claiming = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
-    let inviting = || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
+    let advertiser = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
+    let introducer = || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
     let topics = Topics {
         discovery: settings.discovery.then(discovery),
-        claiming: settings.gossip.then(claiming),
+        advertiser: settings.gossip.then(advertiser),
         // An introduction to a replica is useless without its advertisements.
-        inviting: settings.gossip.then(inviting),
+        introducer: settings.gossip.then(introducer),
     };
     let gossip = Arc::new(Gossip::new(links.clone(), place, topics.clone()));
     tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
@@ -48,11 +48,11 @@ pub fn start(
         });
         tasks.spawn(|stop| async move { discovery.run(stop).await });
     }
-    if let Some(claiming) = topics.claiming {
-        tasks.spawn(|stop| async move { claiming.run(stop).await });
+    if let Some(advertiser) = topics.advertiser {
+        tasks.spawn(|stop| async move { advertiser.run(stop).await });
     }
-    if let Some(inviting) = topics.inviting {
-        tasks.spawn(|stop| async move { inviting.run(stop).await });
+    if let Some(introducer) = topics.introducer {
+        tasks.spawn(|stop| async move { introducer.run(stop).await });
     }
     if settings.mdns {
         let (me, network_id, links) = (key.verifying_key().into(), settings.network_id.clone(), links.clone());

@@ -210,7 +210,7 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
 }
 
 fn peers(cx: &Context, view: &View) -> Vec<PeerStatus> {
-    let claims = cx.gossip.claiming().map(|claiming| claiming.claims().borrow().clone()).unwrap_or_default();
+    let claims = cx.gossip.advertiser().map(|advertiser| advertiser.subscribe().borrow().clone()).unwrap_or_default();
     let peer = |link: PeerReport| {
         let advertised = claims.all().filter(|(by, _)| *by == link.peer);
         let logs = advertised.map(|(_, claim)| (*claim, cx.grants.name_of(&claim.author, claim.log))).collect();

@@ -34,7 +34,7 @@ mod tests {
             ("crates/net/src/gossip.rs", "PACE", format!("Duration::from_millis({STEP})")),
             ("crates/net/src/gossip.rs", "RATE", format!("{} * 1024", GOSSIP_RATE / 1024)),
             ("crates/net/src/gossip.rs", "PER_FRAME", FRAME_COST.to_string()),
-            ("crates/net/src/advertiser.rs", "APART", seconds(ADVERTISE_INTERVAL)),
+            ("crates/net/src/advertiser.rs", "ADVERTISE_INTERVAL", seconds(ADVERTISE_INTERVAL)),
             ("crates/router/src/messages/publisher/redirect.rs", "CHECK_INTERVAL", seconds(REDIRECT_INTERVAL)),
             ("crates/router/src/replication/source_selection.rs", "IDLE_TIMEOUT", seconds(IDLE_TIMEOUT)),
         ];

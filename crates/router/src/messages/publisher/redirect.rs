@@ -68,7 +68,7 @@ impl RedirectCheck {
             );
             introduce(&cx.replication, incoming, &publication.readership, &replicas, &mut Introduced::new()).await?;
             let advertisements =
-                cx.replication.gossip.claiming().map(|all| all.others(log, |by, _| replicas.contains(by)));
+                cx.replication.gossip.advertiser().map(|all| all.best_replicas(log, |by, _| replicas.contains(by)));
             for advertisement in advertisements.unwrap_or_default() {
                 let frame = Frame::Claim(advertisement.raw().clone());
                 within::<_, SessionError>(RESPONSE_TIMEOUT, incoming.writer.send(&frame)).await?;

@@ -123,8 +123,10 @@ fn end_of(cursor: &Cursor) -> Tail {
 /// Whether to leave an idle replica: the author advertises more, or is unreachable. If it advertises no more, no other
 /// replica can help.
 fn is_short(cx: &Context, provider: &Provider, author: PublicKey, log: LogId, here: Total) -> bool {
-    let claiming = cx.replication.gossip.claiming().filter(|_| provider.is_replica());
-    claiming.and_then(|claiming| claiming.end(&author, log, ADVERTISEMENT_TTL)).is_none_or(|end| end.items > here.items)
+    let advertiser = cx.replication.gossip.advertiser().filter(|_| provider.is_replica());
+    advertiser
+        .and_then(|advertiser| advertiser.author_total(&author, log, ADVERTISEMENT_TTL))
+        .is_none_or(|end| end.items > here.items)
 }
 
 /// The records in a batch.

@@ -210,7 +210,8 @@ impl Download {
         let (links, subscriptions) = (&cx.replication.links, self.subscriptions());
         let mut peers = if self.is_denied() { BTreeSet::new() } else { possible_replicas(&cx.replication, *author) };
         peers.extend((*author != cx.me).then_some(*author));
-        let mut holders = cx.replication.gossip.claiming().map(|claims| claims.holders(author)).unwrap_or_default();
+        let mut holders =
+            cx.replication.gossip.advertiser().map(|advertiser| advertiser.replicas(author)).unwrap_or_default();
         holders.extend(subscriptions.iter().filter_map(|one| one.shard()).flat_map(|shard| shard.owners(key.as_str())));
 
         let ranking = self.ranking.lock();

@@ -97,8 +97,8 @@ async fn fall_back(cx: &Context, subscription: &BucketSubscription, author: &Pro
 /// Peers to watch: those that advertise the catalog first, in an order of this reader's own to spread the load. With `all`,
 /// also those that advertise nothing or are not connected.
 fn candidates(cx: &Context, subscription: &BucketSubscription, referred: &[PublicKey], all: bool) -> Vec<PublicKey> {
-    let gossip = cx.replication.gossip.claiming().zip(subscription.catalog());
-    let advertisers = gossip.map(|(gossip, log)| gossip.holders_of(log)).unwrap_or_default();
+    let gossip = cx.replication.gossip.advertiser().zip(subscription.catalog());
+    let advertisers = gossip.map(|(gossip, log)| gossip.replicas_of(log)).unwrap_or_default();
     let is_wanted = |peer: &PublicKey| {
         all || referred.contains(peer) || (advertisers.contains(peer) && cx.replication.links.get(peer).is_some())
     };

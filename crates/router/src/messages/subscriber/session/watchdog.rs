@@ -119,8 +119,11 @@ pub fn lag(
 ) -> Lag {
     let end = if provider.is_replica() {
         // A replica may be behind itself, so only the author's advertisement counts.
-        let advertised =
-            cx.replication.gossip.claiming().and_then(|claims| claims.end(&author, log, ADVERTISEMENT_TTL));
+        let advertised = cx
+            .replication
+            .gossip
+            .advertiser()
+            .and_then(|advertiser| advertiser.author_total(&author, log, ADVERTISEMENT_TTL));
         advertised.map(|total| (total, Some(0)))
     } else {
         state.map(|state| (state.total, state.pending))
