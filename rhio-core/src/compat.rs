@@ -1,8 +1,8 @@
 //! The module paths and type names of earlier releases. The crate root re-exports them.
 #![allow(deprecated, missing_docs, reason = "each deprecation names the documented module")]
 
-mod objects;
 mod messages;
+mod objects;
 mod peers;
 
 #[deprecated(note = "use `rhio_core::peers::address_book`")]

@@ -19,7 +19,7 @@ use crate::log::descriptor::Kind;
 use crate::log::manifest::{Losses, Manifest};
 use crate::log::omission::SignedOmission;
 use crate::log::operation::{Head, Operation, OperationError};
-use crate::log::record::{Position, RecordParts};
+use crate::log::record::Position;
 use crate::log::total::Total;
 use crate::peers::grant::Trimmed;
 use crate::subject::Filter;
@@ -33,6 +33,7 @@ mod partial;
 mod violation;
 
 pub use crate::messages::subscriber::found::FoundRecords;
+pub use crate::messages::subscriber::outgoing::Outgoing;
 pub use cursor::{Cursor, Lost};
 #[cfg(not(feature = "unstable"))]
 use losses::PendingLosses;
@@ -48,17 +49,6 @@ use crate::messages::subscriber::found::is_before;
 pub const MAX_STAGED: usize = 64;
 /// Canonical bytes in flight at which the applier applies backpressure.
 pub const MAX_STAGED_BYTES: usize = 4 * 1024 * 1024;
-
-/// A record to write to the destination.
-#[derive(Clone, Debug)]
-pub struct Outgoing {
-    /// Its index in the operation.
-    pub index: usize,
-    /// Its source position.
-    pub position: Position,
-    /// Its subject, headers and payload.
-    pub parts: RecordParts,
-}
 
 /// The destination changes for one batch: deletes first, then writes.
 #[derive(Debug)]

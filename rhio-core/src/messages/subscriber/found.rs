@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
 
-use super::applier::Outgoing;
+use super::outgoing::Outgoing;
 use crate::id::{LocalSeq, SourceSeq};
 use crate::log::record::Position;
 #[cfg(feature = "unstable")]

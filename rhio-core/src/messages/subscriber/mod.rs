@@ -7,6 +7,7 @@ pub mod burst;
 mod found;
 #[cfg(feature = "unstable")]
 pub mod original;
+mod outgoing;
 #[cfg(feature = "unstable")]
 pub mod overlap;
 pub mod resume;
