@@ -15,7 +15,9 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, StatusCode, Url, redirect};
+use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
+use rhio_core::throttle::Throttle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -40,7 +42,7 @@ const CONNECT: Duration = Duration::from_secs(5);
 /// How long a request may take.
 const REQUEST: Duration = Duration::from_secs(10);
 /// Waits between attempts while the collector is away.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Bytes of an answer that are read, at most.
 const MAX_ANSWER: usize = 64 * 1024;
 /// How often dropped spans are worth a line.
@@ -113,7 +115,7 @@ struct Said {
     /// The collector is away or refuses; said once until it is not.
     failing: bool,
     dropped: u64,
-    dropped_at: Option<Instant>,
+    drop_log: Throttle<Instant>,
 }
 
 impl Exporter {
@@ -154,7 +156,7 @@ impl Exporter {
             ],
             ..Resource::default()
         };
-        let said = Said { failing: false, dropped: 0, dropped_at: None };
+        let said = Said { failing: false, dropped: 0, drop_log: Throttle::new(DROPPED_LOG) };
         Ok(Self { client, url, headers, resource, metrics, said })
     }
 
@@ -191,7 +193,7 @@ impl Exporter {
     /// Sends a batch until it has arrived or is refused; gives it back when told to stop.
     async fn deliver(&mut self, batch: Vec<Span>, stop: &CancellationToken) -> Option<(Bytes, u64)> {
         let (body, count) = self.encode(batch);
-        let mut wait = BACKOFF.0;
+        let mut backoff = BACKOFF.start();
         loop {
             let outcome = tokio::select! {
                 () = stop.cancelled() => return Some((body, count)),
@@ -214,9 +216,8 @@ impl Exporter {
             }
             tokio::select! {
                 () = stop.cancelled() => return Some((body, count)),
-                () = tokio::time::sleep(wait) => {}
+                () = tokio::time::sleep(backoff.next_delay()) => {}
             }
-            wait = (wait * 2).min(BACKOFF.1);
         }
     }
 
@@ -274,7 +275,7 @@ impl Exporter {
         if std::mem::take(&mut self.said.failing) {
             info!(code = "otlp_export_recovered", endpoint = %self.url, dropped, "span export recovered");
             self.note_dropped();
-        } else if dropped > 0 && self.said.dropped_at.is_none_or(|at| at.elapsed() >= DROPPED_LOG) {
+        } else if dropped > 0 && self.said.drop_log.allow(Instant::now()) {
             warn!(
                 code = "otlp_spans_dropped",
                 endpoint = %self.url,
@@ -282,7 +283,6 @@ impl Exporter {
                 "dropped spans because the collector is too slow or rejects them; lower tracing.sample or check the collector"
             );
             self.note_dropped();
-            self.said.dropped_at = Some(Instant::now());
         }
     }
 

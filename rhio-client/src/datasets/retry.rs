@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use tokio::time::Instant;
 
 use super::error::Error;
@@ -38,7 +39,7 @@ impl Retry {
             }
             _ => false,
         };
-        let backoff = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(self.failures)).min(MAX_BACKOFF);
+        let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF).delay(self.failures);
         self.failures += 1;
         is_retried.then_some(backoff)
     }

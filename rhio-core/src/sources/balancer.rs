@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::backoff::Backoff;
 use crate::id::{LogId, PublicKey};
 use crate::log::catalog::progress::Progress;
 use crate::objects::subscriber::transfer_plan::SMALL;
@@ -24,8 +25,7 @@ mod latency;
 mod throughput;
 
 /// Backoff after a failure. A peer in backoff is chosen only as a last resort.
-const MIN_BACKOFF: u64 = 500;
-const MAX_BACKOFF: u64 = 60_000;
+const BACKOFF: Backoff<u64> = Backoff::new(500, 60_000);
 /// How long a peer is banned after it sends invalid content.
 const BAN_DURATION: u64 = 600_000;
 /// An idle peer's estimates expire after this long, so that it is measured again. A first sample can mislead: a replica
@@ -238,7 +238,7 @@ impl Balancer {
     /// Records a failed request, and backs off from `peer` exponentially.
     pub fn failed(&mut self, peer: PublicKey, now: u64) {
         let peer = self.peers.entry(peer).or_default();
-        let backoff = MIN_BACKOFF.saturating_mul(1 << peer.failures.min(16)).min(MAX_BACKOFF);
+        let backoff = BACKOFF.delay(peer.failures);
         peer.failures = peer.failures.saturating_add(1);
         peer.retry_at = now.saturating_add(backoff);
     }

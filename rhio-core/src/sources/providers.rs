@@ -10,11 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::backoff::Backoff;
 use crate::id::{LogId, OpSeq, PublicKey};
 
 /// Backoff after a failure, in milliseconds.
-const MIN_BACKOFF: u64 = 500;
-const MAX_BACKOFF: u64 = 60_000;
+const BACKOFF: Backoff<u64> = Backoff::new(500, 60_000);
 /// How long a peer is banned after it sends invalid data, in milliseconds.
 const BAN_DURATION: u64 = 600_000;
 /// How long an author is avoided after it redirects the subscriber, in milliseconds.
@@ -181,7 +181,7 @@ impl Providers {
     /// Records a failed connection or request, and backs off from `peer` exponentially.
     pub fn failed(&mut self, peer: PublicKey, now: u64) {
         let state = self.peers.entry(peer).or_default();
-        let backoff = MIN_BACKOFF.saturating_mul(1 << state.failures.min(16)).min(MAX_BACKOFF);
+        let backoff = BACKOFF.delay(state.failures);
         state.failures = state.failures.saturating_add(1);
         state.retry_at = now.saturating_add(backoff);
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rhio_core::backoff::Delays;
 use rhio_core::id::PublicKey;
+use rhio_core::throttle::Throttle;
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::state::StateStore;
@@ -109,22 +110,32 @@ struct Retry<'a> {
     checks: &'a Checks,
     subject: Subject,
     backoff: Delays,
-    logged: Option<(String, Instant)>,
+    last_error: String,
+    throttle: Throttle<Instant>,
 }
 
 impl<'a> Retry<'a> {
     fn new(checks: &'a Checks, subject: Subject) -> Self {
-        Self { checks, subject, backoff: rhio_router::backoff(), logged: None }
+        Self {
+            checks,
+            subject,
+            backoff: rhio_router::backoff(),
+            last_error: String::new(),
+            throttle: Throttle::new(REPEAT),
+        }
     }
 
     async fn after(&mut self, diagnostic: Diagnostic, words: String) {
         let code = diagnostic.code();
-        if self.logged.as_ref().is_some_and(|(before, at)| *before == words && at.elapsed() < REPEAT) {
-            debug!(code, "{words}; retrying");
-        } else {
-            error!(code = code, "{words}; retrying");
-            self.logged = Some((words, Instant::now()));
+        if words != self.last_error {
+            self.throttle.reset();
         }
+        if self.throttle.allow(Instant::now()) {
+            error!(code = code, "{words}; retrying");
+        } else {
+            debug!(code, "{words}; retrying");
+        }
+        self.last_error = words;
         self.checks.note(&self.subject, Err(diagnostic));
         tokio::time::sleep(self.backoff.next_delay()).await;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
+use rhio_core::throttle;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -44,17 +45,17 @@ pub(super) struct Acceptor {
 }
 
 /// Limits a log message to one per [`LOG_INTERVAL`].
-#[derive(Default)]
-pub(super) struct Throttle(Mutex<Option<Instant>>);
+pub(super) struct Throttle(Mutex<throttle::Throttle<Instant>>);
+
+impl Default for Throttle {
+    fn default() -> Self {
+        Self(Mutex::new(throttle::Throttle::new(LOG_INTERVAL)))
+    }
+}
 
 impl Throttle {
     fn allows(&self) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|at| at.elapsed() > LOG_INTERVAL);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
+        self.0.lock().allow(Instant::now())
     }
 }
 

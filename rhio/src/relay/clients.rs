@@ -219,6 +219,6 @@ mod tests {
         receiver.next().await.unwrap();
         assert!(outbox.try_send(Bytes::from_static(b"x")), "receiving frees capacity");
         let (outbox, _receiver) = Outbox::new();
-        assert_eq!((0..2 * MAX_QUEUED).filter(|_| outbox.try_send(Bytes::from_static(b"x"))).counter(), MAX_QUEUED);
+        assert_eq!((0..2 * MAX_QUEUED).filter(|_| outbox.try_send(Bytes::from_static(b"x"))).count(), MAX_QUEUED);
     }
 }

@@ -3,6 +3,8 @@
 //! An acknowledgement can be lost, and so can a request for redelivery: a busy server may not act on it. The message then stays
 //! in the queue until the ack wait ends. Comparing the two counts finds it, whatever the cause.
 
+use crate::backoff::Backoff;
+
 /// Polls without a change before the first redelivery. A single one may have raced with acknowledgements in flight.
 const MIN_QUIET_POLLS: u32 = 2;
 /// The limit of the backoff. The ack wait has ended by then.
@@ -40,7 +42,8 @@ impl OrphanDetector {
         self.quiet_polls = if is_quiet && has_orphans { self.quiet_polls + 1 } else { 0 };
         let is_due = self.quiet_polls >= self.backoff;
         if is_due {
-            (self.quiet_polls, self.backoff) = (0, MAX_QUIET_POLLS.min(self.backoff * 2));
+            self.quiet_polls = 0;
+            self.backoff = Backoff::new(MIN_QUIET_POLLS, MAX_QUIET_POLLS).after(self.backoff);
         }
         is_due
     }

@@ -20,6 +20,7 @@ mod withdrawals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::inventory::{Ended, Inventory, Observed};
+use crate::backoff::Backoff;
 use crate::log::catalog::{Catalog, CatalogEntry, Put, Unread};
 use crate::object::{Attributes, ObjectKey};
 use crate::objects::Known;
@@ -473,7 +474,7 @@ impl ScanScheduler {
     /// Records a failure, to be retried with exponential backoff.
     fn back_off(&mut self, inventory: &Inventory, request: &ScanRequest, reason: &str, now_ms: u64) {
         let attempts = self.failing.get(request.key()).map_or(0, |failure| failure.attempts);
-        let delay_ms = MIN_BACKOFF_MS.saturating_mul(1 << attempts.min(20)).min(MAX_BACKOFF_MS);
+        let delay_ms = Backoff::new(MIN_BACKOFF_MS, MAX_BACKOFF_MS).delay(attempts);
         self.fail(inventory, request, reason, (MAX_FAILURES, delay_ms), now_ms);
     }
 

@@ -23,6 +23,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::backoff::Backoff;
 use crate::id::BlobHash;
 use crate::log::catalog::Put;
 use crate::log::catalog::progress::Progress;
@@ -108,7 +109,7 @@ pub enum Before {
 
 /// The retry delay in milliseconds, given the number of earlier failures.
 fn backoff_ms(failures: u32) -> u64 {
-    FIRST_RETRY_MS.saturating_mul(1 << failures.min(32)).min(LAST_RETRY_MS)
+    Backoff::new(FIRST_RETRY_MS, LAST_RETRY_MS).delay(failures)
 }
 
 /// A change to make at the destination. The caller must report its end, with the same key and entry, to

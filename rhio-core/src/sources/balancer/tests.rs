@@ -192,11 +192,11 @@ fn a_replica_miss_falls_back_to_the_author_and_starts_backoff() {
     let replica = asked.take(9).find(|peer| *peer != key(1)).expect("peers alternate");
     balancer.failed(replica, 0);
     let (rare, tried) = (WantedContent { is_rare: true, ..wanted(1) }, BTreeSet::from([replica]));
-    for now in 0..MIN_BACKOFF {
+    for now in 0..BACKOFF.min {
         assert_eq!(balancer.choose(&sources, &tried, (rare, 1), now), Some(key(1)));
         assert_ne!(balancer.choose(&sources, &BTreeSet::new(), (wanted(2), 1), now), Some(replica));
     }
-    let later = std::iter::from_fn(|| balancer.choose(&sources, &BTreeSet::new(), (wanted(2), 1), MIN_BACKOFF));
+    let later = std::iter::from_fn(|| balancer.choose(&sources, &BTreeSet::new(), (wanted(2), 1), BACKOFF.min));
     assert!(later.take(9).any(|peer| peer == replica));
 }
 

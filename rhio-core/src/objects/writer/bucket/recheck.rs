@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::existing::{Check, Evidence, Existing, Origin};
+use crate::backoff::Backoff;
 use crate::id::LogId;
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put};
@@ -243,7 +244,7 @@ impl Rechecks {
         let watched = self.watched.get_mut(&check.id);
         if let Some(watched) = watched.filter(|watched| watched.expected.as_ref() == Some(&check.expected)) {
             watched.due = now_ms.saturating_add(watched.backoff);
-            watched.backoff = watched.backoff.saturating_mul(2).min(MAX_BACKOFF_MS);
+            watched.backoff = Backoff::new(MIN_BACKOFF_MS, MAX_BACKOFF_MS).after(watched.backoff);
         }
     }
 
