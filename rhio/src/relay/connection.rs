@@ -30,7 +30,9 @@ const MAX_RECIPIENTS: usize = 4096;
 pub(super) async fn serve(socket: Socket, node: Key, binding: Binding, state: &RelayState) -> Result<()> {
     let (outbox, receiver) = Outbox::new();
     let weak_outbox = outbox.downgrade();
-    let slot_id = state.clients.register(node, outbox, binding != Binding::Unbound);
+    let Some(slot_id) = state.register(node, outbox, binding != Binding::Unbound) else {
+        bail!("the node is no longer allowed");
+    };
     let (sink, stream) = socket.split();
     let mut sent_to = HashSet::new();
     let ended = tokio::select! {

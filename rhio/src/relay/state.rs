@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use parking_lot::RwLock;
 use rhio_core::id::PublicKey;
 
-use super::clients::Clients;
+use super::clients::{Clients, Key, Outbox};
 use super::metrics::Metrics;
 use crate::config::Config;
 
@@ -46,8 +46,31 @@ impl RelayState {
         self.rules.read().nodes.contains(node)
     }
 
+    /// Adds a connection and returns its slot id. `None` if a reload has removed the node since its login.
+    pub(super) fn register(&self, node: Key, outbox: Outbox, is_bound: bool) -> Option<u64> {
+        // Held throughout, so that a reload either finds the connection or precedes the check.
+        let rules = self.rules.read();
+        let is_listed = rules.nodes.iter().any(|listed| *listed.as_bytes() == node);
+        is_listed.then(|| self.clients.register(node, outbox, is_bound))
+    }
+
     /// Bytes per second that each node may send.
     pub(super) fn max_rate(&self) -> Option<u64> {
         self.rules.read().max_rate
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_removed_during_its_login_gets_no_slot() {
+        let node = PublicKey::from(p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key());
+        let rules = RwLock::new(Rules { nodes: BTreeSet::from([node]), max_rate: None });
+        let state = RelayState { rules, clients: Clients::new(Metrics::new().unwrap()) };
+        assert!(state.register(*node.as_bytes(), Outbox::new().0, true).is_some());
+        state.rules.write().nodes.clear();
+        assert_eq!(state.register(*node.as_bytes(), Outbox::new().0, true), None);
     }
 }
