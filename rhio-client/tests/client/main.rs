@@ -7,6 +7,7 @@
 mod library;
 mod output;
 mod program;
+mod reexports;
 mod reference;
 mod terminal;
 mod trouble;
