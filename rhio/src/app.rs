@@ -26,10 +26,10 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 
 use crate::config::{Config, Loaded, Overrides};
-use crate::control::checks::Subject;
-use crate::control::http;
-use crate::control::overview::{self, Overview};
+use crate::server::http;
 use crate::shutdown::Signals;
+use crate::status::checks::Subject;
+use crate::status::overview::{self, Overview};
 
 mod collection_peers;
 mod collections;

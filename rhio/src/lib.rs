@@ -3,19 +3,16 @@
 #![forbid(unsafe_code)]
 
 pub mod app;
-pub mod check;
 pub mod cli;
 pub mod config;
 pub mod config_file;
-pub mod control;
-pub mod datasets;
-pub mod init;
-pub mod kubernetes;
+mod error_chain;
 pub mod logging;
 pub mod node_key;
 pub mod otlp;
-pub mod proof;
 pub mod relay;
+pub mod server;
 pub mod shutdown;
+pub mod status;
 pub mod terminal;
 pub mod validation;

@@ -5,14 +5,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rhio::cli::output::{self, failed};
 use rhio::cli::{self, Command, PeersAction, ProofAction};
+use rhio::cli::{check, datasets, init, kubernetes, proof};
+use rhio::cli::{control, receipts, status};
 use rhio::config::{self, Loaded};
-use rhio::control::output::{self, failed};
-use rhio::control::request::{Request, Verb};
-use rhio::control::{operate, receipts, show};
 use rhio::logging::{self, LogFilter};
 use rhio::node_key::{self, KeyError, NodeKey};
-use rhio::{app, check, datasets, init, kubernetes, proof, relay, terminal};
+use rhio::server::request::{Request, Verb};
+use rhio::{app, relay, terminal};
 use rhio_key::IdentityError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
         }
         Some(Command::Init { name }) => return init::run(&overrides, name.clone(), json),
         Some(Command::Status(args)) if args.has_url() => {
-            return wait_for(show::run(config::Config::default(), args.clone().wish(json)), json);
+            return wait_for(status::run(config::Config::default(), args.clone().wish(json)), json);
         }
         Some(Command::Proof(ProofAction::Verify(args))) => return proof::verify::run(args, json),
         _ => {}
@@ -57,7 +58,7 @@ fn main() -> ExitCode {
         Some(Command::Id) => return show_key(node_key::load(&loaded.config), json),
         Some(Command::Check { offline: true }) => return check::run_offline(loaded, json),
         Some(Command::Check { offline: false }) => return wait_for(check::run(loaded, json), json),
-        Some(Command::Status(args)) => return wait_for(show::run(loaded.config, args.wish(json)), json),
+        Some(Command::Status(args)) => return wait_for(status::run(loaded.config, args.wish(json)), json),
         Some(Command::Ls { args, target }) => {
             return wait_for(datasets::run(loaded.config, target.into(), datasets::Command::Ls(args), json), json);
         }
@@ -93,16 +94,16 @@ fn main() -> ExitCode {
         Some(Command::Pin(args)) => args.request(Verb::Pin),
         Some(Command::Unpin(args)) => args.request(Verb::Unpin),
         Some(Command::Invite(args)) => args.request(),
-        Some(Command::Join { token, name, target }) => match operate::join_request(token, name) {
+        Some(Command::Join { token, name, target }) => match control::join_request(token, name) {
             Ok(request) => (target.into(), request),
             Err(reason) => return failed(&reason, json),
         },
         Some(Command::Peers { action, target }) => match action {
             None | Some(PeersAction::List) => {
-                return wait_for(operate::list_peers(loaded.config, target.into(), json), json);
+                return wait_for(control::list_peers(loaded.config, target.into(), json), json);
             }
             Some(PeersAction::Export) => {
-                return wait_for(operate::export_peers(loaded.config, target.into(), json), json);
+                return wait_for(control::export_peers(loaded.config, target.into(), json), json);
             }
             Some(PeersAction::Inherit { public_key }) => {
                 (target.into(), Request::named(Verb::InheritPeers, &public_key))
@@ -110,7 +111,7 @@ fn main() -> ExitCode {
             Some(PeersAction::Remove { name }) => (target.into(), Request::named(Verb::RemovePeer, &name)),
         },
     };
-    wait_for(operate::run(loaded.config, target, request, json), json)
+    wait_for(control::run(loaded.config, target, request, json), json)
 }
 
 /// Runs a command that asks others.

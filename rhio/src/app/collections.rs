@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use rhio_api::model::CollectionStatus;
 use rhio_collections::store::{Store, deltas_stream, published_filter};
 use rhio_collections::{Collections, Member, Spec};
 use rhio_core::id::PublicKey;
@@ -17,7 +18,6 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use crate::config::{Collection, Config, DEFAULT_MAX_DIRECT, Node, PeerRef, PublishSubject, SubscribeSubject};
-use crate::control::model::CollectionStatus;
 
 /// How long replication waits for the streams of new collections.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);

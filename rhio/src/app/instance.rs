@@ -23,9 +23,9 @@ use super::collections::{self, Reconciler};
 use super::nats::Connection;
 use super::port::Endpoint;
 use crate::config::Config;
-use crate::control::overview::Overview;
-use crate::control::running::Running;
-use crate::control::{self, service};
+use crate::server;
+use crate::status::overview::Overview;
+use crate::status::running::Running;
 use crate::validation::Validation;
 
 /// How long a router may take to drain. Kubernetes gives a pod 30 s to stop, and users expect 10.
@@ -112,8 +112,8 @@ impl Instance {
         tasks.spawn(stop.clone().run_until_cancelled_owned(forward(endpoint.connections, accepted)));
         let validate = Arc::clone(&validation).run(Arc::clone(&router), client.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(validate));
-        tasks.spawn(service::run(running, Arc::clone(overview), stop.clone()));
-        tasks.spawn(control::forward::serve(Arc::clone(overview), client, host.key.clone(), stop.clone()));
+        tasks.spawn(server::nats::run(running, Arc::clone(overview), stop.clone()));
+        tasks.spawn(server::http::tunnelled::serve(Arc::clone(overview), client, host.key.clone(), stop.clone()));
         if let Some(addresses) = addresses {
             tasks.spawn(stop.clone().run_until_cancelled_owned(advertise(endpoint.network, addresses)));
         }

@@ -16,7 +16,7 @@ use rhio_router::Diagnostic;
 use tracing::{debug, error, info, warn};
 
 use crate::config;
-use crate::control::checks::{Checks, Subject};
+use crate::status::checks::{Checks, Subject};
 
 /// How often the same error is logged.
 const REPEAT: Duration = Duration::from_secs(60);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use rhio_api::model::CheckState;
 use rhio_router::Buckets;
 use rhio_router::traces::Traces;
 use tokio::sync::watch;
@@ -21,10 +22,9 @@ use super::replica::Replica;
 use super::revision::{self, Change, Revision, Update};
 use super::{collections, s3, summary};
 use crate::config::Config;
-use crate::control::checks::{self, Dependencies, Subject};
-use crate::control::model::CheckState;
-use crate::control::overview::Overview;
 use crate::otlp::Export;
+use crate::status::checks::{self, Dependencies, Subject};
+use crate::status::overview::Overview;
 
 /// How often settings that do not work are tested again. It bounds the outage when a server changes a password last.
 const RETRY: Duration = Duration::from_secs(2);

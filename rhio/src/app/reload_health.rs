@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tracing::{error, warn};
 
 use crate::config::ConfigError;
-use crate::control::overview::Overview;
+use crate::status::overview::Overview;
 
 /// Merges what loading and applying report.
 pub struct ReloadHealth {

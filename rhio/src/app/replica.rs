@@ -11,7 +11,7 @@ use super::instance::{Clients, Host, Instance};
 use super::port::Port;
 use super::{collections, identity};
 use crate::config::Config;
-use crate::control::role::{Leader, Role};
+use crate::status::role::{Leader, Role};
 
 /// How long a departing standby keeps forwarding, so that the leader's close reaches the peers behind it.
 const FORWARD_GRACE: Duration = Duration::from_millis(300);

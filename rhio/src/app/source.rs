@@ -9,9 +9,9 @@ use super::reload_health::ReloadHealth;
 use super::revision::{Revision, Update};
 use crate::config::{self, Config, ConfigError, Loaded, Overrides};
 use crate::config_file::FileWatcher;
-use crate::control::overview::Overview;
 use crate::logging;
 use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals};
+use crate::status::overview::Overview;
 
 /// How often the files are polled.
 const POLL: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use super::revision;
 use crate::config::{self, Access, Config};
-use crate::control::checks::{Checks, Subject};
+use crate::status::checks::{Checks, Subject};
 
 pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
     let source = file.map_or_else(|| "defaults (no config.yaml found)".to_owned(), |path| path.display().to_string());

@@ -32,7 +32,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{self, Config, Loaded, Overrides};
 use crate::config_file::FileWatcher;
-use crate::control::http;
+use crate::server::http;
 use crate::shutdown::{ControlEvent, Signals};
 use acceptor::{Acceptor, Throttle};
 use certificate::Certificate;

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use common::{SOON, ha};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
+use rhio::cli::remote::Target;
+use rhio::cli::transport;
 use rhio::config::{self, Config, Overrides};
-use rhio::control::http::openapi;
-use rhio::control::remote::Target;
-use rhio::control::request::encoded;
-use rhio::control::transport;
+use rhio::server::http::openapi;
+use rhio::server::request::encoded;
 use serde_json::{Value, json};
 use testkit::{Answer, Cluster, NatsOptions, eventually};
 

@@ -12,6 +12,7 @@ const CRATES: &[&str] = &[
     "crates/nats",
     "crates/net",
     "rhio-blobs",
+    "crates/api",
     "crates/router",
     "rhio",
     "rhio-client",

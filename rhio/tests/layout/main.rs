@@ -24,6 +24,7 @@ use serde_json::Value;
 
 /// What each crate of the program may use of the others.
 const ALLOWED: &[(&str, &[&str])] = &[
+    ("rhio-api", &[]),
     ("rhio-core", &[]),
     ("rhio-failpoint", &[]),
     ("rhio-crdt", &["rhio-core"]),
@@ -36,6 +37,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "rhio",
         &[
+            "rhio-api",
             "rhio-blobs",
             "rhio-client",
             "rhio-collections",

@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use common::{SOON, expect_departures, finish, pair, publish, replicating_pair, start, wait_for_records};
-use rhio::control::model::{NodeStatus, Verdict};
+use rhio_api::model::{NodeStatus, Verdict};
 use testkit::{Cluster, LogEvent, eventually};
 
 fn command(cluster: &Cluster, arguments: &[&str]) -> Command {

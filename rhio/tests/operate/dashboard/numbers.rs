@@ -1,6 +1,6 @@
 //! The page formats numbers as `rhio status` does.
 
-use rhio::control::render::numbers;
+use rhio::cli::render::numbers;
 use serde_json::json;
 use testkit::Look;
 

@@ -1,12 +1,12 @@
 //! The API's description is checked in, served, and true of every answer.
 
+use common::{expect_departures, finish, publish, start};
 use jsonschema::Validator;
-use rhio::control::http::openapi;
+use rhio::server::http::openapi;
 use serde_json::{Value, json};
 use testkit::{Cluster, link};
 
 use super::wait_for;
-use common::{expect_departures, finish, publish, start};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
 

@@ -1,0 +1,3 @@
+//! The API of a rhio node. No IO.
+
+pub mod model;

@@ -1,0 +1,96 @@
+//! The collections. A missing stream is no failure, because the daemon creates it.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use rhio_api::model::CollectionStatus;
+use rhio_collections::store::{bucket, streams};
+use rhio_nats::survey::{StreamError, Survey};
+use rhio_router::ErrorCode;
+
+use super::nats::{ANSWER, NO_NATS, WHOSE, forbidden};
+use super::world::World;
+use super::{CheckResult, Item, Outcome, Plan};
+use crate::cli::render::numbers::counted;
+use crate::config::{Collection, Config};
+use crate::status::collection_status;
+
+pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+    for entry in world.config.all_collections() {
+        let shared = Arc::clone(world);
+        plan.add(item(&entry), async move { check(&shared, &entry.name).await });
+    }
+}
+
+/// What the configuration alone says.
+pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResult)> {
+    config.all_collections().into_iter().map(|entry| {
+        let others = entry.members.iter().filter(|member| !config.is_own(member, None)).count();
+        let schema = if entry.schema.is_some() { "a valid schema" } else { "no schema" };
+        let (members, resolvers) =
+            (counted(others as u64, "listed member"), counted(entry.resolvers.len() as u64, "resolver"));
+        (item(&entry), CheckResult::ok(format!("{members}, {schema}, {resolvers}")))
+    })
+}
+
+fn item(entry: &Collection) -> Item {
+    Item::named("collection", "collection", &entry.name)
+}
+
+async fn check(world: &World, name: &str) -> CheckResult {
+    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let survey = Survey::new(client, ANSWER);
+    let found = join_all(streams(name).map(|(name, prefix)| stream(&survey, name, prefix)));
+    let (found, daemon) = tokio::join!(found, world.daemon());
+    let running = daemon.and_then(|status| status.collections.iter().find(|collection| collection.name == name));
+    match (found.into_iter().collect::<Result<Vec<bool>, _>>(), running) {
+        (Err(failure), _) => failure,
+        (Ok(_), Some(collection)) => reported(collection),
+        (Ok(exist), None) if exist == [true, false, false] => CheckResult::warn(
+            format!("the KV bucket '{}' exists without the collection's streams", bucket(name)),
+            "if rhio did not create that bucket, it will not use it: give the collection another name",
+        ),
+        (Ok(exist), None) if exist.contains(&false) => {
+            CheckResult::ok("its streams and KV bucket do not all exist yet and will be created")
+        }
+        (Ok(_), None) => CheckResult::ok("its streams and KV bucket exist"),
+    }
+}
+
+/// Whether a stream exists, or why it cannot be used.
+async fn stream(survey: &Survey, name: String, prefix: String) -> Result<bool, CheckResult> {
+    let subject = format!("{prefix}.>");
+    match survey.stream(&name).await {
+        Ok(found) if found.subjects.iter().any(|own| own.starts_with(&prefix)) => Ok(true),
+        Ok(_) => Err(CheckResult::fail(
+            format!("stream '{name}' exists, but does not capture {subject}"),
+            "give the collection another name, or delete that stream if nothing uses it",
+        )),
+        Err(StreamError::Missing) => {
+            let (other, forbidden) =
+                tokio::join!(survey.captured_by(subject.clone(), WHOSE), forbidden(survey, "CREATE", &name));
+            let taken = other.map(|other| {
+                CheckResult::fail(
+                    format!("stream '{name}' cannot be created: stream '{other}' already captures {subject}"),
+                    format!("narrow the subjects of stream '{other}'"),
+                )
+            });
+            taken.or(forbidden).map_or(Ok(false), Err)
+        }
+        Err(error) => Err(forbidden(survey, "INFO", &name)
+            .await
+            .unwrap_or_else(|| CheckResult::fail(format!("stream '{name}': {error}"), "see the JetStream check"))),
+    }
+}
+
+/// What the running daemon says.
+fn reported(collection: &CollectionStatus) -> CheckResult {
+    match collection_status::conditions(collection).next() {
+        Some((_, problem)) => {
+            let is_failure = matches!(problem.cause(), ErrorCode::CollectionFailed | ErrorCode::CollectionFull);
+            let outcome = if is_failure { Outcome::Fail } else { Outcome::Warn };
+            CheckResult { outcome, detail: problem.to_string(), remedy: Some(problem.remedy().to_owned()) }
+        }
+        None => CheckResult::ok(format!("{}, {}", collection.state.name(), counted(collection.deltas, "delta"))),
+    }
+}

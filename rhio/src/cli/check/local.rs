@@ -1,0 +1,156 @@
+//! What is on this machine: the configuration, the key, and folders.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use rhio_key::IdentityError;
+
+use super::world::World;
+use super::{CheckResult, Item, Plan};
+use crate::config::Config;
+use crate::node_key::{KeyError, Source};
+
+pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, warnings: &[String]) {
+    for (item, seen) in configuration(&world.config, file, warnings) {
+        plan.known(item, seen);
+    }
+    let item = Item::single("private_key", "private key", Source::of(&world.config).to_string());
+    plan.known(item.clone(), key(world));
+    for warning in world.identity.iter().flat_map(|key| &key.ignored) {
+        plan.known(item.clone(), CheckResult::warn(warning, "remove the key that this node must not use"));
+    }
+}
+
+/// A summary of the configuration, and its warnings.
+pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[String]) -> Vec<(Item, CheckResult)> {
+    let shown = file.map_or_else(|| "defaults".to_owned(), |path| path.display().to_string());
+    let item = Item::single("configuration", "configuration", shown.clone());
+    let seen = match file {
+        None => CheckResult::warn(
+            "no config.yaml found; using the defaults",
+            "pass the file with --config, or create one with `rhio init`",
+        ),
+        Some(_) if config.is_idle() => CheckResult::warn(
+            format!("{shown}: no publications or subscriptions"),
+            "add entries to 'publish', 'subscribe' or 'collections'",
+        ),
+        Some(_) => {
+            let number = |n: usize, noun| crate::cli::render::numbers::counted(n as u64, noun);
+            let published = config.publish.nats_subjects.len() + config.publish.s3_buckets.len();
+            let subscribed = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len();
+            let (published, subscribed) = (number(published, "publication"), number(subscribed, "subscription"));
+            let name = config.name.as_ref().map(|name| format!("node '{name}' with ")).unwrap_or_default();
+            let collections = (!config.collections.is_empty()).then(|| number(config.collections.len(), "collection"));
+            let parts = [Some(published), Some(subscribed), collections, Some(number(config.nodes.len(), "node"))];
+            CheckResult::ok(format!("{shown}: {name}{}", parts.into_iter().flatten().collect::<Vec<_>>().join(", ")))
+        }
+    };
+    let warn = |warning| CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning");
+    std::iter::once(seen).chain(warnings.iter().map(warn)).map(|seen| (item.clone(), seen)).collect()
+}
+
+fn key(world: &World) -> CheckResult {
+    let path = Source::of(&world.config);
+    match &world.identity {
+        Ok(identity) => match &identity.permissions {
+            None => CheckResult::ok(format!("{path}: the public key is {}", identity.public_key())),
+            Some(_) => CheckResult::warn(
+                format!("{path}: accessible to other users; the public key is {}", identity.public_key()),
+                format!("chmod 600 {path}"),
+            ),
+        },
+        Err(KeyError::File(IdentityError::Missing(_))) => CheckResult::ok(format!(
+            "{path} does not exist; it is generated on first start (run `rhio keygen` to get the public key now)"
+        )),
+        Err(error @ KeyError::File(IdentityError::Content { .. })) => CheckResult::fail(
+            error.to_string(),
+            "restore the key file from a backup; a new key must be added to every peer's configuration",
+        ),
+        Err(error @ KeyError::Malformed) => CheckResult::fail(error.to_string(), "set it to the node's key in hex"),
+        Err(error) => CheckResult::fail(error.to_string(), "grant rhio's user read access"),
+    }
+}
+
+/// Folders that rhio works with.
+pub(super) fn plan_folders(plan: &mut Plan, world: &Arc<World>) {
+    let path = world.config.blobs_dir.clone();
+    let item = Item::single("blobs_dir", "blobs_dir", path.display().to_string());
+    plan.add(item, blocking(move || working_folder(&path)));
+    for dir in world.config.import.dirs.clone() {
+        let item = Item::named("import_dir", "import folder", &dir.display().to_string());
+        plan.add(item, blocking(move || import_folder(&dir)));
+    }
+}
+
+/// Looks at a file system, which may hang.
+async fn blocking(look: impl FnOnce() -> CheckResult + Send + 'static) -> CheckResult {
+    match tokio::task::spawn_blocking(look).await {
+        Ok(seen) => seen,
+        Err(error) => CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it"),
+    }
+}
+
+fn working_folder(path: &Path) -> CheckResult {
+    match fs::metadata(path) {
+        Ok(found) if !found.is_dir() => CheckResult::fail(
+            format!("{} is not a directory", path.display()),
+            "remove the file, or set another blobs_dir",
+        ),
+        Ok(found) if found.permissions().readonly() => {
+            CheckResult::fail(format!("{} is read-only", path.display()), "grant rhio's user write access")
+        }
+        Ok(_) => CheckResult::ok(format!("{} is a directory (write not tested)", path.display())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            // The nearest folder above it that exists.
+            let above =
+                path.ancestors().skip(1).map(|above| if above.as_os_str().is_empty() { Path::new(".") } else { above });
+            match above.map(|above| (above, fs::metadata(above))).find_map(|(above, found)| Some((above, found.ok()?)))
+            {
+                Some((_, found)) if found.is_dir() && !found.permissions().readonly() => {
+                    CheckResult::ok(format!("{} does not exist yet and will be created", path.display()))
+                }
+                Some((above, _)) => CheckResult::fail(
+                    format!("cannot create {} under {}", path.display(), above.display()),
+                    "create it, or set another blobs_dir",
+                ),
+                None => CheckResult::fail(format!("cannot create {}", path.display()), "set another blobs_dir"),
+            }
+        }
+        Err(error) => CheckResult::fail(format!("{}: {error}", path.display()), "set another blobs_dir"),
+    }
+}
+
+fn import_folder(path: &Path) -> CheckResult {
+    match fs::read_dir(path) {
+        Ok(_) => CheckResult::ok("readable"),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            CheckResult::fail("does not exist", "create or mount it, or remove it from import.dirs")
+        }
+        Err(error) => CheckResult::fail(error.to_string(), "grant rhio's user read access"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Outcome;
+    use super::*;
+
+    #[test]
+    fn folders() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("file");
+        fs::write(&file, "x").unwrap();
+        let outcome = |path: &Path| working_folder(path).outcome;
+        assert_eq!(outcome(folder.path()), Outcome::Ok);
+        assert_eq!(outcome(&folder.path().join("not/yet")), Outcome::Ok);
+        assert_eq!(outcome(Path::new("surely-not-here-yet")), Outcome::Ok);
+        assert_eq!(outcome(&file), Outcome::Fail);
+        assert_eq!(outcome(&file.join("below")), Outcome::Fail);
+        assert!(!folder.path().join("not").exists(), "nothing was created");
+        assert_eq!(import_folder(folder.path()).outcome, Outcome::Ok);
+        assert_eq!(import_folder(&file).outcome, Outcome::Fail);
+        assert_eq!(import_folder(&folder.path().join("missing")).detail, "does not exist");
+    }
+}

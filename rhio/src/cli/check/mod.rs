@@ -1,0 +1,155 @@
+//! `rhio check`: looks at everything that the configuration names, without starting a daemon.
+//!
+//! Nothing is created, written or deleted anywhere. Probes run at once, each with a deadline, and are printed in a fixed
+//! order as they become known. While a daemon with this node's key runs, it is asked who is connected; else the other
+//! nodes are dialled with that key.
+
+mod buckets;
+mod collections;
+mod entries;
+mod finding;
+mod local;
+mod nats;
+mod peers;
+mod ports;
+mod relays;
+mod replicas;
+mod streams;
+mod world;
+
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::cli::render::numbers::counted;
+use crate::cli::status;
+use crate::config::{ConfigError, Loaded, Problem};
+use crate::terminal;
+
+pub use finding::{CheckResult, Finding, Item, Outcome};
+use world::World;
+
+/// How long everything may take.
+const ALL: Duration = Duration::from_secs(18);
+
+/// A look at one thing.
+type Probe = Pin<Box<dyn Future<Output = CheckResult> + Send>>;
+
+/// What is to be looked at, in the order in which it is printed.
+#[derive(Default)]
+struct Plan(Vec<(Item, Probe)>);
+
+impl Plan {
+    fn add(&mut self, item: Item, probe: impl Future<Output = CheckResult> + Send + 'static) {
+        self.0.push((item, Box::pin(probe)));
+    }
+
+    /// Something that is known already.
+    fn known(&mut self, item: Item, seen: CheckResult) {
+        self.add(item, std::future::ready(seen));
+    }
+}
+
+/// Looks at everything and prints what it finds. Failure when anything fails.
+pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
+    let end = Instant::now() + ALL;
+    let Loaded { config, file, warnings, .. } = loaded;
+    let world = Arc::new(World::new(config));
+    let mut plan = Plan::default();
+    local::plan(&mut plan, &world, file.as_deref(), &warnings);
+    ports::plan(&mut plan, &world);
+    replicas::plan(&mut plan, &world);
+    nats::plan(&mut plan, &world);
+    streams::plan(&mut plan, &world);
+    collections::plan(&mut plan, &world);
+    buckets::plan(&mut plan, &world);
+    local::plan_folders(&mut plan, &world);
+    relays::plan(&mut plan, &world);
+    peers::plan(&mut plan, &world);
+
+    let column = finding::column(plan.0.iter().map(|(item, _)| item));
+    let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, tokio::spawn(probe))).collect();
+    let shared = Arc::clone(&world);
+    let reported = tokio::spawn(async move {
+        let mut findings = peers::joined(&shared).await;
+        findings.extend(entries::waiting(&shared).await);
+        findings
+    });
+    let mut findings = Vec::new();
+    let mut read = true;
+    let mut report = |item, seen| {
+        let finding = Finding::new(item, seen);
+        if !json && read {
+            read = print(&finding.line(column, status::colour())).is_ok();
+        }
+        findings.push(finding);
+    };
+    for (item, task) in running {
+        let seen = match tokio::time::timeout_at(end, task).await {
+            Ok(Ok(seen)) => seen,
+            Ok(Err(error)) => {
+                CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it")
+            }
+            Err(_) => CheckResult::fail(format!("timed out after {} s", ALL.as_secs()), "try again"),
+        };
+        report(item, seen);
+    }
+    for (item, seen) in tokio::time::timeout_at(end, reported).await.ok().and_then(Result::ok).unwrap_or_default() {
+        report(item, seen);
+    }
+    if read {
+        // A closed standard output does not change the result.
+        let _ = print_end(&findings, json);
+    }
+    world.close().await;
+    if findings.iter().any(Finding::is_failure) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not look at the key.
+pub fn run_offline(loaded: Loaded, json: bool) -> ExitCode {
+    let mut results = local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings);
+    results.extend(collections::offline(&loaded.config));
+    results.extend(peers::offline(&loaded.config));
+    print_all(results, json);
+    ExitCode::SUCCESS
+}
+
+/// Prints the errors of a configuration that does not load as the findings of `rhio check --json`. The exit status is 2.
+pub fn print_invalid(error: &ConfigError) {
+    let finding = |problem: &Problem| {
+        let item = Item::single("configuration", "configuration", problem.place());
+        (item, CheckResult::fail(problem.to_string(), "correct the configuration; rhio does not start with this error"))
+    };
+    print_all(error.problems().iter().map(finding).collect(), true);
+}
+
+fn print_all(results: Vec<(Item, CheckResult)>, json: bool) {
+    let column = finding::column(results.iter().map(|(item, _)| item));
+    let findings: Vec<_> = results.into_iter().map(|(item, seen)| Finding::new(item, seen)).collect();
+    let lines =
+        findings.iter().filter(|_| !json).try_for_each(|finding| print(&finding.line(column, status::colour())));
+    // A closed standard output does not change the result.
+    let _ = lines.and_then(|()| print_end(&findings, json));
+}
+
+/// Prints what follows the lines: their summary, or the JSON that replaces them.
+fn print_end(findings: &[Finding], json: bool) -> io::Result<()> {
+    if json {
+        return print(&terminal::json(&serde_json::to_string_pretty(findings)?));
+    }
+    let checks = counted(findings.len() as u64, "check");
+    match findings.iter().filter(|finding| finding.is_failure()).count() {
+        0 => print(&format!("\n{checks}, none failed")),
+        n => print(&format!("\n{checks}, {n} failed")),
+    }
+}
+
+fn print(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    writeln!(out, "{text}")?;
+    out.flush()
+}

@@ -1,0 +1,306 @@
+//! NATS, JetStream and rhio's own stream.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::subject::Filter;
+use rhio_nats::account::AccountFacts;
+use rhio_nats::client::Client;
+use rhio_nats::redundancy::{expected, shortfalls};
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::survey::{AccountError, Retention, StreamError, StreamFacts, Survey};
+use rhio_nats::version;
+use rhio_router::ErrorCode;
+
+use super::finding::quoted;
+use super::world::{NoNats, World};
+use super::{CheckResult, Item, Outcome, Plan};
+use crate::cli::render::numbers::{bytes, count, counted};
+use crate::config::{Endpoint, State, Storage};
+use crate::status::redundancy::collection_streams;
+
+/// How long one answer of JetStream may take.
+pub(super) const ANSWER: Duration = Duration::from_secs(4);
+/// How long it may take to ask which stream captures a subject. Many users may not, which shows by silence.
+pub(super) const WHOSE: Duration = Duration::from_secs(2);
+/// What a server has to take in one message: a commit in the state stream with its headers.
+const LEAST_PAYLOAD: usize = 66 * 1024;
+/// What is said of what needs NATS.
+pub(super) const NO_NATS: &str = "not connected to NATS";
+
+pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+    let config = &world.config.nats;
+    let servers: Vec<_> = config.endpoint.iter().map(Endpoint::url).collect();
+    let shared = Arc::clone(world);
+    plan.add(Item::single("nats", "NATS", servers.join(", ")), async move { server(&shared).await });
+    let shared = Arc::clone(world);
+    plan.add(Item::single("jetstream", "JetStream", servers.join(", ")), async move { account(&shared).await });
+    let shared = Arc::clone(world);
+    let item = Item::named("state_stream", "state stream", &config.state.stream);
+    plan.add(item, async move { state(&shared).await });
+}
+
+async fn server(world: &World) -> CheckResult {
+    let servers: Vec<_> = world.config.nats.endpoint.iter().map(Endpoint::url).collect();
+    match world.nats().await {
+        Ok(client) => {
+            let info = client.server_info();
+            let max = client.max_payload();
+            if max < LEAST_PAYLOAD {
+                return CheckResult::fail(
+                    format!("{}: max_payload of {} is too small", servers.join(", "), bytes(max as u64)),
+                    ErrorCode::StateMessageSize.remedy(),
+                );
+            }
+            // What the server advertises is not shown as an address: it may hold anything.
+            let server = format!("{}: server {}", servers.join(", "), info.version);
+            match version::concern(&info.version) {
+                Some(concern) if concern.is_unsupported => {
+                    CheckResult::fail(format!("{server} {}", concern.problem), concern.remedy)
+                }
+                Some(concern) => CheckResult::warn(format!("{server} {}", concern.problem), concern.remedy),
+                None => CheckResult::ok(format!(
+                    "{server} (minimum {}), max payload {}",
+                    version::MINIMUM,
+                    bytes(max as u64)
+                )),
+            }
+        }
+        Err(NoNats::Silent) => CheckResult::fail(
+            format!("{}: connection timed out", servers.join(", ")),
+            "check nats.endpoint and any firewall in between",
+        ),
+        Err(NoNats::Error(error)) => CheckResult::fail(error.to_string(), ErrorCode::from(error).remedy()),
+    }
+}
+
+async fn account(world: &World) -> CheckResult {
+    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let on_disk = State { storage: Storage::File, ..planned(world, client).await };
+    let account = match Survey::new(client, ANSWER).account(&on_disk).await {
+        Ok(account) => account,
+        Err(AccountError::Disabled) => return disabled(),
+        Err(AccountError::Refused(reason)) => {
+            return CheckResult::fail(reason, "grant this NATS user access to JetStream");
+        }
+        Err(AccountError::Silent) => return silent(world).await,
+    };
+    let limit = |used: u64, limit: Option<u64>, unit: fn(u64) -> String| match limit {
+        Some(max) => format!("{} of {}", unit(used), unit(max)),
+        None => format!("{}, no limit", unit(used)),
+    };
+    let streams = limit(account.streams, account.max_streams, count);
+    let storage = limit(account.storage, account.max_storage, bytes);
+    let detail = format!("enabled; streams: {streams}; storage: {storage}");
+    let full = account.max_storage.is_some_and(|max| account.storage >= max / 10 * 9);
+    if full {
+        return CheckResult::warn(
+            detail,
+            "the account's storage is nearly full: raise its limit, or limit its streams",
+        );
+    }
+    CheckResult::ok(detail)
+}
+
+fn disabled() -> CheckResult {
+    CheckResult::fail(
+        "is not enabled for this server and account",
+        "enable it: `jetstream {}` in the server's configuration, and `jetstream: enabled` for the account if it has accounts; \
+         or set nats.domain if it is behind a leaf node",
+    )
+}
+
+/// A user that may not ask for the account can work all the same.
+async fn silent(world: &World) -> CheckResult {
+    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let asked = Survey::new(client, ANSWER).stream(&world.config.nats.state.stream).await;
+    if !matches!(asked, Err(StreamError::Silent(_))) {
+        return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
+    }
+    CheckResult::fail(
+        "JetStream API request timed out",
+        "check that JetStream is enabled and that this user may publish to $JS.API.> and subscribe to _INBOX.> \
+         (docs/reference/permissions.md); set nats.inbox_prefix for a custom inbox, or nats.domain for another domain",
+    )
+}
+
+async fn state(world: &World) -> CheckResult {
+    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let config = &world.config.nats.state;
+    let survey = Survey::new(client, ANSWER);
+    let own = world.me().map(|me| StateSubject::Address(me).of(me));
+    let found = match survey.stream(&config.stream).await {
+        Ok(found) => found,
+        Err(StreamError::Missing) => {
+            let config = &planned(world, client).await;
+            return redundancy(world, client, config.replicas.into(), missing(&survey, config, own).await);
+        }
+        Err(error) => {
+            let forbidden = forbidden(&survey, "INFO", &config.stream).await;
+            return forbidden.unwrap_or_else(|| CheckResult::fail(error.to_string(), "see the JetStream check"));
+        }
+    };
+    let result = existing(&found, own.as_deref());
+    let too_few = shortfalls(&survey, config, collection_streams(&world.config)).await.unwrap_or_default();
+    if too_few.is_empty() || result.outcome == Outcome::Fail {
+        return redundancy(world, client, found.replicas, result);
+    }
+    let details: Vec<_> = [result.detail].into_iter().chain(too_few.iter().map(ToString::to_string)).collect();
+    let commands = too_few.iter().map(|stream| stream.command(world.config.nats.domain.as_deref()));
+    let remedies: Vec<_> = result.remedy.into_iter().chain(commands).collect();
+    CheckResult::warn(details.join("; "), remedies.join("; "))
+}
+
+/// The state stream's settings, with the replicas that a new one would get.
+async fn planned(world: &World, client: &Client) -> State {
+    let config = &world.config.nats.state;
+    let is_clustered = client.is_clustered();
+    let replicas = if is_clustered || world.config.nats.domain.is_some() {
+        expected(&Survey::new(client, WHOSE), config, is_clustered).await
+    } else {
+        config.replicas.max(1)
+    };
+    State { replicas, ..config.clone() }
+}
+
+/// Adds a warning if the lease depends on one server of a NATS cluster.
+fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult) -> CheckResult {
+    if !(world.config.ha_enabled && client.is_clustered() && replicas <= 1 && result.outcome == Outcome::Ok) {
+        return result;
+    }
+    CheckResult::warn(
+        format!("{}; it holds the lease, so no replica can lead while that one NATS server is down", result.detail),
+        format!(
+            "set nats.state.replicas to 3; for an existing stream, also run nats stream edit {} --replicas 3",
+            quoted(&world.config.nats.state.stream)
+        ),
+    )
+}
+
+/// What the server says when it does not let us do this with a stream.
+pub(super) async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Option<CheckResult> {
+    let error = survey.refusal(format!("STREAM.{what}.{stream}")).await?;
+    Some(CheckResult::fail(error.to_string(), ErrorCode::from(&error).remedy()))
+}
+
+async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckResult {
+    // Two streams can't capture the same subjects.
+    if let Some(own) = own
+        && let Some(other) = survey.captured_by(own, WHOSE).await
+    {
+        return CheckResult::fail(
+            format!("cannot be created: stream '{other}' already captures $RHIO.>"),
+            format!("remove $RHIO.> (or >) from stream '{other}', or set nats.state.stream to it"),
+        );
+    }
+    let account = survey.account(config).await.unwrap_or_default();
+    if let Some((why, cause)) = unsuited(config, &account) {
+        return CheckResult::fail(format!("cannot be created: {why}"), cause.remedy());
+    }
+    if let Some(seen) = forbidden(survey, "CREATE", &config.stream).await {
+        return seen;
+    }
+    let storage = match config.storage {
+        Storage::File => "file",
+        Storage::Memory => "memory",
+    };
+    let replicas = counted(u64::from(config.replicas), "replica");
+    let limit = max_bytes(config, &account).map(|max| format!(", at most {}", bytes(max))).unwrap_or_default();
+    let detail = format!("does not exist yet and will be created ({replicas}, {storage} storage{limit})");
+    match config.storage {
+        Storage::File => CheckResult::ok(detail),
+        Storage::Memory => {
+            CheckResult::warn(detail, "set nats.state.storage to file; memory storage is lost when NATS restarts")
+        }
+    }
+}
+
+/// The state stream's size limit: the configured one, or what rhio picks if the account requires one.
+fn max_bytes(config: &State, account: &AccountFacts) -> Option<u64> {
+    config
+        .max_bytes
+        .or_else(|| account.wants_max_bytes.then(|| account.state_bytes(config.replicas.into(), config.storage)))
+}
+
+/// Why an account does not take the state stream as it is configured.
+fn unsuited(config: &State, account: &AccountFacts) -> Option<(&'static str, ErrorCode)> {
+    let wanted = max_bytes(config, account).unwrap_or_default();
+    let above = |limit: Option<u64>, used: u64| limit.is_some_and(|limit| used.saturating_add(wanted) > limit);
+    if account.lacks_replicas {
+        return Some(("the account does not allow this number of replicas", ErrorCode::StateReplicas));
+    }
+    if above(account.max_stream_bytes, 0) {
+        return Some(("max_bytes exceeds the account's per-stream limit", ErrorCode::StateMaxBytes));
+    }
+    if account.max_streams.is_some_and(|max| account.streams >= max) {
+        return Some(("the account has reached its stream limit", ErrorCode::AccountFullStreams));
+    }
+    let is_full = above(account.max_storage, account.reserved_storage);
+    is_full.then_some(("max_bytes exceeds the account's remaining storage", ErrorCode::NatsStorageFull))
+}
+
+fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
+    let captured = |own: &str| found.subjects.iter().any(|s| Filter::parse(s).is_ok_and(|filter| filter.matches(own)));
+    if found.sealed || found.mirror {
+        let what = if found.sealed { "is sealed" } else { "is a mirror" };
+        return CheckResult::fail(format!("{what}, so it is read-only"), "set nats.state.stream to another stream");
+    }
+    let limited = found.max_messages.is_some()
+        || (found.max_bytes.is_some() && !found.refuses_when_full)
+        || found.max_messages_per_subject.is_some()
+        || found.max_age.is_some()
+        || found.retention != Retention::Limits;
+    if limited {
+        return CheckResult::warn(
+            "exists, but its limits or retention policy can discard rhio's checkpoints and logs",
+            format!(
+                "remove the limits with nats stream edit {}; the retention policy must be 'limits'",
+                quoted(&found.name)
+            ),
+        );
+    }
+    match own.map(captured) {
+        Some(false) => CheckResult::ok("exists (write not tested); this node's subjects will be added to it"),
+        _ => {
+            let replicas = counted(found.replicas, "replica");
+            CheckResult::ok(format!("exists, {replicas} (write not tested)"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_account_that_does_not_take_the_state_stream_is_noticed() {
+        let state = |max_bytes| State { max_bytes, ..rhio_nats::settings::Nats::default().state };
+        let cause = |max_bytes, account: AccountFacts| unsuited(&state(max_bytes), &account).map(|(_, cause)| cause);
+        let account = AccountFacts { streams: 3, max_streams: Some(4), max_storage: Some(100), ..Default::default() };
+        assert_eq!(cause(None, account.clone()), None);
+        assert_eq!(cause(Some(100), account.clone()), None);
+        assert_eq!(cause(Some(101), account.clone()), Some(ErrorCode::NatsStorageFull));
+        assert_eq!(cause(None, AccountFacts { streams: 4, ..account.clone() }), Some(ErrorCode::AccountFullStreams));
+        assert_eq!(
+            cause(None, AccountFacts { lacks_replicas: true, ..account.clone() }),
+            Some(ErrorCode::StateReplicas)
+        );
+        let limited = AccountFacts { wants_max_bytes: true, max_stream_bytes: Some(50), ..account };
+        assert_eq!(cause(None, limited.clone()), None);
+        assert_eq!(cause(Some(51), limited.clone()), Some(ErrorCode::StateMaxBytes));
+        assert_eq!(cause(Some(50), limited), None);
+    }
+
+    #[test]
+    fn a_state_stream_that_forgets_is_warned_about() {
+        let config =
+            StreamFacts { name: "RHIO".into(), subjects: vec!["$RHIO.a.>".into()], replicas: 1, ..Default::default() };
+        let seen = |config: &StreamFacts| existing(config, Some("$RHIO.a.ops")).outcome;
+        assert_eq!(seen(&config), Outcome::Ok);
+        assert!(existing(&config, Some("$RHIO.b.ops")).detail.contains("will be added"));
+        assert_eq!(seen(&StreamFacts { max_age: Some(Duration::from_secs(60)), ..config.clone() }), Outcome::Warn);
+        assert_eq!(seen(&StreamFacts { sealed: true, ..config.clone() }), Outcome::Fail);
+        let queue = StreamFacts { retention: Retention::WorkQueue, ..config };
+        assert_eq!(seen(&queue), Outcome::Warn);
+    }
+}

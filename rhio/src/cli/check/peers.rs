@@ -1,0 +1,329 @@
+//! The other nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_api::model::{Check, CheckState, NodeStatus, Peer, Side};
+use rhio_core::id::PublicKey;
+use rhio_core::wire::CloseCode;
+use rhio_net::connection::{Connection, Ended};
+use rhio_net::endpoint::NetworkError;
+use rhio_net::stream::close;
+use rhio_router::ErrorCode;
+use tokio::time::{Instant, timeout};
+
+use super::nats::NO_NATS;
+use super::world::World;
+use super::{CheckResult, Item, Plan};
+use crate::cli::render::numbers::round_trip;
+use crate::config::{Config, NodeEndpoint, PeerRef};
+
+/// How long a node may take to answer.
+const DIAL: Duration = Duration::from_secs(5);
+/// How long names may take to be resolved.
+const RESOLVE: Duration = Duration::from_secs(5);
+/// A node that does not want us closes the connection as soon as it has it. One that has not within this time, or three
+/// round trips, has taken us.
+const REFUSAL: Duration = Duration::from_millis(700);
+
+/// A node that is looked at.
+struct Known {
+    key: PublicKey,
+    endpoints: Vec<NodeEndpoint>,
+    /// Something is subscribed there, so that it is dialled.
+    author: bool,
+}
+
+pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+    let config = &world.config;
+    for known in known(config, world.me()) {
+        let shared = Arc::clone(world);
+        let item = item(&known.key.to_string(), &config.title(&PeerRef::Key(known.key)));
+        plan.add(item, async move { look(&shared, &known).await });
+    }
+    for name in unlisted_names(config) {
+        let shared = Arc::clone(world);
+        plan.add(item(&name, &name), async move { look_for(&shared, &name).await });
+    }
+}
+
+/// Joined peers that the configuration does not mention. Only a running daemon knows them.
+pub(super) async fn joined(world: &World) -> Vec<(Item, CheckResult)> {
+    let Some(status) = world.daemon().await else { return Vec::new() };
+    let keys: BTreeSet<_> = known(&world.config, world.me()).iter().map(|known| known.key.to_string()).collect();
+    let names = unlisted_names(&world.config);
+    let is_covered =
+        |peer: &Peer| keys.contains(&peer.public_key) || peer.name.as_ref().is_some_and(|name| names.contains(name));
+    let result = |peer: &Peer| {
+        let title = peer.name.as_ref().unwrap_or(&peer.public_key);
+        (item(&peer.public_key, title), reported(world, status, peer, peer.wanted))
+    };
+    status.peers.iter().filter(|peer| peer.joined && !is_covered(peer)).map(result).collect()
+}
+
+/// What `rhio check --offline` can say about the names that `nodes` lacks.
+pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResult)> {
+    unlisted_names(config).into_iter().map(|name| {
+        let seen = CheckResult::warn("not in 'nodes'; it must be a joined peer, which is not checked", link(&name));
+        (item(&name, &name), seen)
+    })
+}
+
+fn item(name: &str, title: &str) -> Item {
+    Item { check: "node", name: name.to_owned(), label: format!("node {title}") }
+}
+
+fn link(name: &str) -> String {
+    format!("to link it, add it to 'nodes', or run `rhio invite --name {name}` or `rhio join TOKEN --name {name}`")
+}
+
+/// The nodes that something is replicated from.
+fn authors(config: &Config, me: Option<PublicKey>) -> impl Iterator<Item = &PeerRef> {
+    let voters = config.validation.iter().flat_map(|validation| &validation.voters);
+    let members = config.collections.iter().flat_map(|entry| &entry.members).chain(voters);
+    let subjects = config.subscribe.nats_subjects.iter().map(|entry| &entry.author);
+    let buckets = config.subscribe.s3_buckets.iter().map(|entry| &entry.author);
+    subjects.chain(buckets).chain(members.filter(move |member| !config.is_own(member, me)))
+}
+
+/// Everybody that is listed, and authors with a key that are not.
+fn known(config: &Config, me: Option<PublicKey>) -> Vec<Known> {
+    let authors: BTreeSet<_> = authors(config, me).filter_map(|author| author.resolve(&config.nodes)).collect();
+    let listed = config.nodes.iter().map(|node| Known {
+        key: node.public_key,
+        endpoints: node.endpoints.clone(),
+        author: authors.contains(&node.public_key),
+    });
+    let missing = authors.iter().filter(|author| !config.nodes.iter().any(|node| node.public_key == **author));
+    let missing = missing.map(|author| Known { key: *author, endpoints: Vec::new(), author: true });
+    listed.chain(missing).collect()
+}
+
+/// The names in entries that `nodes` lacks.
+fn unlisted_names(config: &Config) -> BTreeSet<String> {
+    let subjects = config.publish.nats_subjects.iter().map(|entry| &entry.allow);
+    let allowed = subjects.chain(config.publish.s3_buckets.iter().map(|entry| &entry.allow)).flatten().flatten();
+    let members = config.subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
+    let members = members.filter(|peer| !config.is_own(peer, None));
+    let unlisted =
+        authors(config, None).chain(allowed).chain(members).filter(|peer| peer.resolve(&config.nodes).is_none());
+    unlisted.map(ToString::to_string).collect()
+}
+
+/// A name that only a joined peer can have.
+async fn look_for(world: &World, name: &str) -> CheckResult {
+    let Some(status) = world.daemon().await else {
+        return CheckResult::warn("not in 'nodes', and no daemon is running to tell whether it has joined", link(name));
+    };
+    if let Some(reason) = not_begun(status) {
+        return CheckResult::skipped(reason);
+    }
+    let author =
+        authors(&world.config, world.me()).any(|author| matches!(author, PeerRef::Name(other) if other == name));
+    match status.peers.iter().find(|peer| peer.name.as_deref() == Some(name)) {
+        Some(peer) => reported(world, status, peer, author),
+        None => {
+            let effect = if author { "its subscriptions wait" } else { "it can read nothing" };
+            CheckResult::warn(format!("not in 'nodes' and has not joined, so {effect}"), link(name))
+        }
+    }
+}
+
+async fn look(world: &World, known: &Known) -> CheckResult {
+    if world.me() == Some(known.key) {
+        return CheckResult::warn("is this node itself", "list other nodes only; a node can't subscribe to itself");
+    }
+    if let Some(status) = world.daemon().await {
+        return asked(world, status, known);
+    }
+    let has_relays = !world.config.network.relays.is_empty();
+    if known.endpoints.is_empty() && !(known.author && has_relays) {
+        return not_dialled(world, known.author, known.endpoints.is_empty());
+    }
+    let (mut addresses, unresolved) = resolve(&known.endpoints).await;
+    if has_relays {
+        addresses.push("a relay".to_owned());
+    }
+    if addresses.is_empty() {
+        return CheckResult::fail(
+            format!("cannot resolve any of its endpoints: {}", unresolved.join("; ")),
+            "check 'endpoints' and DNS",
+        );
+    }
+    let addresses = addresses.join(", ");
+    if world.me().is_none() {
+        return CheckResult::warn(
+            format!("at {addresses}; not dialled: this node has no usable private key"),
+            "run `rhio keygen`, add the public key to the peer's 'nodes', and check again",
+        );
+    }
+    let network = match world.network().await {
+        Ok(network) => network,
+        Err(reason) => {
+            return CheckResult::fail(format!("cannot connect: {reason}"), "see the private key check");
+        }
+    };
+    let begun = Instant::now();
+    let seen = match timeout(DIAL, network.dial(known.key, &known.endpoints)).await {
+        Ok(Ok(connection)) => connected(world, &connection, &addresses, begun.elapsed()).await,
+        Ok(Err(error)) => failed(world, &addresses, &error),
+        Err(_) => no_answer(&addresses),
+    };
+    match seen.outcome {
+        super::Outcome::Ok if !unresolved.is_empty() => CheckResult::warn(
+            format!("{}; but some endpoints do not resolve: {}", seen.detail, unresolved.join("; ")),
+            "check 'endpoints' and DNS",
+        ),
+        _ => seen,
+    }
+}
+
+/// Why the running daemon knows nobody yet: it meets others once it has what it needs of NATS.
+fn not_begun(status: &NodeStatus) -> Option<&'static str> {
+    let lacks = |check: &Check| check.state != CheckState::Ok;
+    match (status.peers.is_empty(), &status.health) {
+        (true, health) if lacks(&health.nats) => Some(NO_NATS),
+        (true, health) if lacks(&health.state) => Some("the daemon is still waiting for its state stream"),
+        _ if status.lacks_leader() => Some("no leader is reachable"),
+        _ => None,
+    }
+}
+
+/// What the running daemon knows.
+fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
+    if let Some(reason) = not_begun(status) {
+        return CheckResult::skipped(reason);
+    }
+    let Some(peer) = status.peers.iter().find(|peer| peer.public_key == known.key.to_string()) else {
+        return CheckResult::warn(
+            "not in the running daemon's configuration",
+            "the daemon reloads its file within seconds; check its log for config_reload_failed, or restart it",
+        );
+    };
+    reported(world, status, peer, known.author)
+}
+
+/// A peer as the running daemon reports it.
+fn reported(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
+    let mut seen = connection(world, status, peer, author);
+    if peer.joined {
+        seen.detail.insert_str(0, "joined; ");
+    }
+    seen
+}
+
+fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
+    if peer.connected {
+        let way = match peer.direction {
+            Some(Side::In) => "inbound",
+            _ => "outbound",
+        };
+        let address = peer.remote_address.as_deref().unwrap_or("an unknown address");
+        let trip = peer.round_trip_seconds.map(|s| format!(", RTT {}", round_trip(s))).unwrap_or_default();
+        return CheckResult::ok(format!("the daemon is connected to {address} ({way}){trip}"));
+    }
+    let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
+    if peer.wanted && !peer.addresses.is_empty() {
+        let remedy = match peer.code.as_deref().and_then(ErrorCode::find) {
+            Some(cause @ ErrorCode::RefusesUs) => format!("{}: {}", cause.remedy(), status.public_key),
+            _ => format!(
+                "check that the peer is running, its UDP port is open, and its 'nodes' lists {}",
+                status.public_key
+            ),
+        };
+        return CheckResult::fail(format!("the daemon is not connected: {reason}"), remedy);
+    }
+    not_dialled(world, author, peer.addresses.is_empty())
+}
+
+/// A node that has to dial us, or to be found.
+fn not_dialled(world: &World, author: bool, lacks_address: bool) -> CheckResult {
+    let network = &world.config.network;
+    match (author, lacks_address) {
+        (true, true) if network.discovery || network.mdns => {
+            CheckResult::ok("publisher without 'endpoints'; its address must come from discovery or mDNS")
+        }
+        (true, _) => CheckResult::warn(
+            "publisher without a configured address; nothing is replicated until it connects to this node",
+            "add 'endpoints' to its entry in 'nodes', unless it subscribes to this node",
+        ),
+        (false, true) => CheckResult::ok("inbound only; it has no 'endpoints', so it is not dialled"),
+        (false, false) => CheckResult::ok("not connected; this node has no subscription to it and does not dial it"),
+    }
+}
+
+/// Addresses, and names without any.
+async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
+    let lookups = endpoints.iter().map(|endpoint| async move {
+        match timeout(RESOLVE, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await {
+            Ok(Ok(found)) => {
+                let found: Vec<_> = found.map(|address| address.to_string()).collect();
+                if found.is_empty() { Err(format!("{endpoint}: no address")) } else { Ok(found) }
+            }
+            Ok(Err(error)) => Err(format!("{endpoint}: {error}")),
+            Err(_) => Err(format!("{endpoint}: DNS lookup timed out")),
+        }
+    });
+    let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
+    for found in futures_util::future::join_all(lookups).await {
+        match found {
+            Ok(found) => addresses.extend(found),
+            Err(reason) => unresolved.push(reason),
+        }
+    }
+    (addresses, unresolved)
+}
+
+async fn connected(world: &World, connection: &Connection, addresses: &str, took: Duration) -> CheckResult {
+    // Making the connection took at least one round trip.
+    let closed = timeout(REFUSAL.max(took * 3).min(DIAL), connection.closed()).await;
+    let Ok(reason) = closed else {
+        close(connection, CloseCode::Done);
+        return CheckResult::ok(format!(
+            "reachable at {addresses} and accepts this node (connected in {})",
+            round_trip(took.as_secs_f64())
+        ));
+    };
+    let Ended::ByPeer(code) = reason else {
+        return CheckResult::fail(format!("at {addresses}: connection lost: {reason}"), "try again");
+    };
+    match code {
+        CloseCode::Refused => CheckResult::fail(
+            format!("reachable at {addresses}, but refuses this node"),
+            format!("add this node's public key to the peer's 'nodes': {}", our_key(world)),
+        ),
+        code => CheckResult::warn(
+            format!("reachable at {addresses}, but closed the connection: {}", code.reason()),
+            "try again",
+        ),
+    }
+}
+
+fn our_key(world: &World) -> String {
+    world.me().map_or_else(|| "(no key yet)".to_owned(), |me| me.to_string())
+}
+
+fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {
+    match error {
+        NetworkError::Unresolved(reason) => {
+            CheckResult::fail(format!("no address: {reason}"), "check 'endpoints' and DNS")
+        }
+        NetworkError::Silent => no_answer(addresses),
+        NetworkError::Foreign => CheckResult::fail(
+            format!("the endpoint at {addresses} does not belong to network '{}'", world.config.network_id),
+            "use the same network_id and compatible rhio versions on both nodes",
+        ),
+        error => CheckResult::fail(
+            format!("at {addresses}: {error}"),
+            "check that the entry in 'nodes' has the peer's address and public key (`rhio id`)",
+        ),
+    }
+}
+
+fn no_answer(addresses: &str) -> CheckResult {
+    CheckResult::fail(
+        format!("connection to {addresses} timed out after {} s", DIAL.as_secs()),
+        "check that the peer is running, that firewalls allow its UDP port, and that 'nodes' has its public key",
+    )
+}

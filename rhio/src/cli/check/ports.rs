@@ -1,0 +1,102 @@
+//! The two ports that the daemon listens on.
+
+use std::io;
+use std::sync::Arc;
+
+use rhio_net::buffers::{ENOUGH, granted};
+use rhio_net::endpoint::{NetworkError, claim};
+
+use super::world::World;
+use super::{CheckResult, Item, Plan};
+use crate::cli::ask::AskError;
+use crate::cli::render::numbers::bytes;
+use crate::server::http::bind;
+
+pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+    let config = &world.config;
+    let shared = Arc::clone(world);
+    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), async move { udp(&shared).await });
+    plan.known(Item::single("udp_buffers", "UDP buffers", ""), buffers());
+    let shared = Arc::clone(world);
+    plan.add(
+        Item::single("http_port", "HTTP port", config.http_bind_port.to_string()),
+        async move { http(&shared).await },
+    );
+}
+
+async fn udp(world: &World) -> CheckResult {
+    let port = world.config.bind_port;
+    let reason = match claim(world.config.bind_address, port) {
+        Ok(_) if port == 0 => {
+            return CheckResult::ok(
+                "0: a free port is picked at each start; set a fixed bind_port if peers dial this node",
+            );
+        }
+        Ok(_) => return CheckResult::ok(format!("{port} is free")),
+        Err(NetworkError::Port { reason, .. }) => reason,
+        Err(error) => return CheckResult::fail(error.to_string(), "change bind_address"),
+    };
+    if reason.kind() != io::ErrorKind::AddrInUse {
+        return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change bind_port");
+    }
+    let ours = world.daemon().await.is_some_and(|status| {
+        let port_of = |socket: &String| socket.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
+        status.listens.iter().any(|socket| port_of(socket) == Some(port))
+    });
+    if ours {
+        return CheckResult::ok(format!("{port} is in use by this node's daemon"));
+    }
+    CheckResult::fail(
+        format!("{port} is in use, and not by a reachable rhio daemon with this private key"),
+        format!("find the process (ss -ulpn 'sport = :{port}') and stop it, or change bind_port"),
+    )
+}
+
+/// Small ones cost speed over long distances, and break nothing.
+fn buffers() -> CheckResult {
+    let (receive, send) = match granted() {
+        Ok(granted) => granted,
+        Err(error) => {
+            return CheckResult::warn(
+                format!("cannot read the buffer limits: {error}"),
+                "check sysctl net.core.rmem_max",
+            );
+        }
+    };
+    let detail = format!("receive buffer {}, send buffer {}", bytes(receive as u64), bytes(send as u64));
+    let remedy = "for high throughput at high RTT: sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032 on the \
+                  host, and restart rhio";
+    let is_small = receive.min(send) < ENOUGH;
+    CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }
+}
+
+async fn http(world: &World) -> CheckResult {
+    let port = world.config.http_bind_port;
+    if port == 0 {
+        return CheckResult::ok("HTTP is disabled (http_bind_port is 0); `rhio status` uses NATS");
+    }
+    let reason = match bind(world.config.http_bind_address, port).await {
+        Ok(_) => return CheckResult::ok(format!("{port} is free")),
+        Err(error) => error.reason,
+    };
+    let other = "change http_bind_port (0 disables HTTP)";
+    if reason.kind() != io::ErrorKind::AddrInUse {
+        return CheckResult::fail(format!("cannot bind port {port}: {reason}"), other);
+    }
+    match world.http().await {
+        Ok(answer) if world.me().is_some_and(|me| answer.is_of(me)) => {
+            CheckResult::ok(format!("{port} is in use by this node's daemon"))
+        }
+        Ok(answer) => CheckResult::fail(
+            format!("{port} is in use by another rhio node, {}", answer.status.public_key),
+            format!("{other}; each node on a host needs its own port"),
+        ),
+        Err(AskError::Stranger { reason, .. }) => {
+            CheckResult::fail(format!("{port} is in use by another program ({reason})"), other)
+        }
+        Err(_) => CheckResult::fail(
+            format!("{port} is in use by a process that does not respond"),
+            format!("find the process (ss -tlpn 'sport = :{port}') and stop it, or {other}"),
+        ),
+    }
+}

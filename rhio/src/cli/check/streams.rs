@@ -1,0 +1,336 @@
+//! The streams that are read and written. They are opened as the daemon opens them; that leaves nothing behind.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use p2panda_core::SigningKey;
+use rhio_core::messages::subscriber::write_strategy::Contention;
+use rhio_core::subject::Filter;
+use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::source::{SourceError, SourceStream};
+use rhio_nats::survey::{Retention, StreamFacts};
+use rhio_router::{Diagnostic, ErrorCode};
+use tokio::time::timeout;
+
+use super::finding::quoted;
+use super::nats::NO_NATS;
+use super::world::World;
+use super::{CheckResult, Item, Plan};
+use crate::cli::render::numbers::{bytes, counted, duration};
+use crate::config::{Publish, PublishSubject, SubscribeSubject};
+
+/// How long opening a stream may take, with a connection of its own.
+const OPEN: Duration = Duration::from_secs(6);
+
+pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+    for entry in world.config.publish.nats_subjects.clone() {
+        let shared = Arc::clone(world);
+        let item = Item::named("publish_stream", "stream", &entry.stream);
+        plan.add(item, async move { published(&shared, &entry).await });
+    }
+    for entry in world.config.subscribe.nats_subjects.clone() {
+        let shared = Arc::clone(world);
+        let item = Item::named("subscribe_stream", "stream", &entry.stream);
+        plan.add(item, async move { subscribed(&shared, &entry).await });
+    }
+    overlaps(plan, &world.config.publish);
+}
+
+/// Two publications of one message.
+fn overlaps(plan: &mut Plan, publish: &Publish) {
+    let entries = &publish.nats_subjects;
+    for (i, entry) in entries.iter().enumerate() {
+        for other in entries.iter().take(i) {
+            // On one stream, what lies inside of another is sent once, and anything else is refused as configuration.
+            if other.stream != entry.stream && other.subject.overlaps(&entry.subject) {
+                let item = Item::named("overlap", "publications of", entry.subject.as_str());
+                let seen = CheckResult::warn(
+                    format!(
+                        "'{}' of stream '{}' and '{}' of stream '{}' overlap: if both streams hold the same messages \
+                         (one sources the other), a subscriber of both gets them twice",
+                        other.subject, other.stream, entry.subject, entry.stream
+                    ),
+                    "publish each message from one stream only",
+                );
+                plan.known(item, seen);
+            }
+        }
+    }
+}
+
+async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
+    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let about = format!("{}publishes '{}'", named(entry.name.as_deref()), entry.subject);
+    match timeout(OPEN, SourceStream::open(client, &entry.stream, &entry.subject)).await {
+        Ok(Ok(source)) => source_remarks(&about, &source.info()),
+        Ok(Err(SourceError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
+        Ok(Err(SourceError::NotCaptured { subjects, .. })) => {
+            not_captured(&about, &entry.stream, &entry.subject, &subjects)
+        }
+        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
+        Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
+    }
+}
+
+/// The start of a sentence about an entry.
+fn named(name: Option<&str>) -> String {
+    name.map(|name| format!("entry '{name}' ")).unwrap_or_default()
+}
+
+fn missing(about: &str, stream: &str, filter: &Filter) -> CheckResult {
+    CheckResult::fail(
+        format!("{about}: does not exist"),
+        format!("nats stream add {} --subjects {} --defaults", quoted(stream), quoted(filter.as_str())),
+    )
+}
+
+fn not_captured(about: &str, stream: &str, filter: &Filter, subjects: &str) -> CheckResult {
+    let mut all: Vec<&str> = subjects.split(", ").filter(|subject| !subject.is_empty()).collect();
+    all.push(filter.as_str());
+    let found = if subjects.is_empty() { "no subjects" } else { subjects };
+    CheckResult::fail(
+        format!("{about}: the stream does not capture this subject (it has {found})"),
+        format!("nats stream edit {} --subjects {}, or correct 'subject'", quoted(stream), quoted(&all.join(","))),
+    )
+}
+
+fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
+    if let Some(most) = config.max_consumers.filter(|most| config.consumers >= *most) {
+        return CheckResult::warn(
+            format!("{about}: the stream is at its limit of {}; rhio needs one", counted(most, "consumer")),
+            "unless one is rhio's, raise max_consumers or delete an unused consumer (nats consumer ls)",
+        );
+    }
+    if let Some(trouble) = Diagnostic::foreseen(config) {
+        return CheckResult::warn(format!("{about}: {trouble}"), trouble.remedy());
+    }
+    let held = format!("{about}: captured, {}", counted(config.messages, "message"));
+    match config.retention {
+        Retention::Limits => CheckResult::ok(format!("{held}; {}", limits(config))),
+        Retention::WorkQueue => CheckResult::ok(format!(
+            "{held}; a work queue: messages are removed once a subscriber has them, and no other consumer may filter \
+             the same subjects"
+        )),
+        Retention::Interest => CheckResult::ok(format!(
+            "{held}; an interest stream: messages published after rhio's first start are kept until a subscriber has them"
+        )),
+    }
+}
+
+/// What a stream drops by itself.
+fn limits(config: &StreamFacts) -> String {
+    let mut limits: Vec<String> = Vec::new();
+    limits.extend(config.max_messages.map(|n| counted(n, "message")));
+    limits.extend(config.max_bytes.map(bytes));
+    limits.extend(config.max_messages_per_subject.map(|n| format!("{} per subject", counted(n, "message"))));
+    limits.extend(config.max_age.map(|age| duration(age.as_secs_f64())));
+    if limits.is_empty() {
+        return "no retention limits".to_owned();
+    }
+    format!("keeps at most {}: messages discarded before replication are lost to subscribers", limits.join(", "))
+}
+
+async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
+    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let (name, author) = (named(entry.name.as_deref()), world.config.title(&entry.author));
+    let mapped = if entry.subjects.is_identity() { String::new() } else { format!(" as '{}'", entry.local_subject()) };
+    let about = format!("{name}receives '{}' from {author}{mapped}", entry.subject);
+    // Nothing is written, so the author's key does not matter.
+    let (any_key, entry) = (
+        SigningKey::from_bytes(&[0; 32]).verifying_key().into(),
+        &SubscribeSubject { subject: entry.local_subject(), ..entry.clone() },
+    );
+    match timeout(OPEN, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
+        Ok(Ok(sink)) => {
+            let swallowed = world
+                .config
+                .publish
+                .nats_subjects
+                .iter()
+                .find(|published| published.stream == entry.stream && published.subject.overlaps(&entry.subject));
+            let capabilities = sink.capabilities();
+            let about = format!("{about} (writes: {}; {capabilities})", capabilities.strategy(Contention::default()));
+            sink_remarks(&about, entry, &sink.info(), swallowed)
+        }
+        Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
+        Ok(Err(SinkError::NotCaptured { subjects, .. })) => {
+            not_captured(&about, &entry.stream, &entry.subject, &subjects)
+        }
+        Ok(Err(SinkError::Refused { reason, .. })) => {
+            CheckResult::fail(format!("{about}: {reason}, so it is read-only"), "use another destination stream")
+        }
+        Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
+        Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
+    }
+}
+
+fn sink_remarks(
+    about: &str,
+    entry: &SubscribeSubject,
+    config: &StreamFacts,
+    swallowed: Option<&PublishSubject>,
+) -> CheckResult {
+    let subjects = config.subjects.join(", ");
+    let covered = config.subjects.iter().filter_map(|s| Filter::parse(s).ok()).any(|s| s.covers(&entry.subject));
+    if !covered && config.subjects.len() < 2 {
+        // A stream's own subjects may not overlap, so a narrower one gives way to what covers it.
+        let replaceable = config.subjects.iter().all(|s| Filter::parse(s).is_ok_and(|s| entry.subject.covers(&s)));
+        let remedy = if replaceable {
+            let (name, subject) = (quoted(&config.name), quoted(entry.subject.as_str()));
+            format!("nats stream edit {name} --subjects {subject}, or narrow the subscription")
+        } else {
+            "add the missing subjects to the stream, or narrow the subscription".to_owned()
+        };
+        return CheckResult::warn(
+            format!(
+                "{about}: captures only a part of the filter ({subjects}); any other subject blocks the subscription"
+            ),
+            remedy,
+        );
+    }
+    let queue = !matches!(config.retention, Retention::Limits);
+    if let (true, Some(published)) = (queue, swallowed) {
+        return CheckResult::warn(
+            format!(
+                "{about}: this queue stream is also the source of publication '{}', so replicated messages are \
+                 never acknowledged",
+                published.subject
+            ),
+            "use separate source and destination streams",
+        );
+    }
+    if matches!(config.retention, Retention::Interest) && config.consumers == 0 {
+        return CheckResult::warn(
+            format!("{about}: captured, but an interest stream without consumers keeps nothing"),
+            "create the consumers first",
+        );
+    }
+    if queue {
+        return CheckResult::ok(format!(
+            "{about}: captured; queue retention: after a crash, a batch that was already consumed may be \
+             duplicated"
+        ));
+    }
+    if let Some(most) = config.max_message {
+        return CheckResult::warn(
+            format!(
+                "{about}: captured, but max_msg_size is {}; larger messages are eventually skipped and counted as lost, \
+                 or block the subscription if the source is a queue",
+                bytes(most)
+            ),
+            format!("nats stream edit {} --max-msg-size -1", quoted(&config.name)),
+        );
+    }
+    let refuses = config.refuses_when_full
+        && (config.max_messages.is_some() || config.max_bytes.is_some() || config.refuses_when_subject_full);
+    if refuses {
+        return CheckResult::warn(
+            format!("{about}: captured, but it rejects new messages when full (discard: new)"),
+            format!("nats stream edit {} --discard old, or make sure it never fills", quoted(&config.name)),
+        );
+    }
+    let partly = if covered { "" } else { " by several subjects" };
+    let memory = if config.in_memory { ", in memory" } else { "" };
+    CheckResult::ok(format!(
+        "{about}: captured{partly}, {}{memory} (write not tested)",
+        counted(config.messages, "message")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Finding, Outcome};
+    use super::*;
+    use crate::config::{Missing, PeerRef};
+
+    fn stream() -> StreamFacts {
+        StreamFacts { name: "S".into(), subjects: vec!["s.>".into()], replicas: 1, messages: 3, ..Default::default() }
+    }
+
+    fn entry(subject: &str) -> SubscribeSubject {
+        let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
+        let (subject, missing) = (Filter::parse(subject).unwrap(), Missing::default());
+        SubscribeSubject {
+            subject,
+            stream: "S".into(),
+            author: PeerRef::Key(author),
+            missing,
+            name: None,
+            start: Default::default(),
+            subjects: Default::default(),
+            paused: false,
+        }
+    }
+
+    #[test]
+    fn what_is_said_of_sources() {
+        let said = |config| source_remarks("x", &config).detail;
+        assert_eq!(said(stream()), "x: captured, 3 messages; no retention limits");
+        let limited =
+            said(StreamFacts { max_messages: Some(1000), max_age: Some(Duration::from_secs(3600)), ..stream() });
+        assert!(limited.contains("keeps at most 1,000 messages, 1 h: "), "{limited}");
+        assert!(said(StreamFacts { retention: Retention::WorkQueue, ..stream() }).contains("a work queue"));
+        assert!(said(StreamFacts { max_consumers: Some(2), consumers: 2, ..stream() }).contains("at its limit"));
+        assert!(!said(StreamFacts { max_consumers: Some(2), consumers: 1, ..stream() }).contains("at its limit"));
+        assert!(said(StreamFacts { retention: Retention::Interest, ..stream() }).contains("an interest stream"));
+    }
+
+    #[test]
+    fn what_is_said_of_destinations() {
+        let seen = |subject: &str, config, published| sink_remarks("x", &entry(subject), &config, published);
+        let fine = seen("s.a", stream(), None);
+        assert_eq!((fine.outcome, fine.detail.as_str()), (Outcome::Ok, "x: captured, 3 messages (write not tested)"));
+        let part = seen("s.>", StreamFacts { subjects: vec!["s.a".into()], ..stream() }, None);
+        assert!(part.outcome == Outcome::Warn && part.detail.contains("only a part"), "{part:?}");
+        let full = seen("s.>", StreamFacts { refuses_when_full: true, max_messages: Some(5), ..stream() }, None);
+        assert!(full.outcome == Outcome::Warn && full.detail.contains("discard: new"), "{full:?}");
+        let subject = StreamFacts { refuses_when_full: true, refuses_when_subject_full: true, ..stream() };
+        assert_eq!(seen("s.>", subject, None).outcome, Outcome::Warn);
+        let small = seen("s.>", StreamFacts { max_message: Some(1000), ..stream() }, None);
+        assert!(small.outcome == Outcome::Warn && small.detail.contains("max_msg_size"), "{small:?}");
+        let idle = seen("s.>", StreamFacts { retention: Retention::Interest, ..stream() }, None);
+        assert!(idle.outcome == Outcome::Warn && idle.detail.contains("keeps nothing"), "{idle:?}");
+        let queue = seen("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, None);
+        assert_eq!(queue.outcome, Outcome::Ok);
+        let published = PublishSubject {
+            name: None,
+            subject: Filter::parse("s.a").unwrap(),
+            stream: "S".into(),
+            allow: None,
+            max_direct: 8,
+            signatures: Default::default(),
+        };
+        let swallowed = seen("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, Some(&published));
+        assert!(swallowed.outcome == Outcome::Warn && swallowed.detail.contains("never acknowledged"), "{swallowed:?}");
+    }
+
+    #[test]
+    fn the_remedy_can_be_pasted() {
+        let filter = Filter::parse("workload.>").unwrap();
+        let seen = not_captured("publishes 'workload.>'", "workload", &filter, "a.>, b");
+        assert_eq!(
+            Finding::new(Item::named("publish_stream", "stream", "workload"), seen).line(17, false),
+            "FAIL stream 'workload'  publishes 'workload.>': the stream does not capture this subject (it has a.>, b)  \
+             → nats stream edit 'workload' --subjects 'a.>,b,workload.>', or correct 'subject'"
+        );
+    }
+
+    #[test]
+    fn publications_of_two_streams_that_overlap() {
+        let entry = |subject: &str, stream: &str| PublishSubject {
+            name: None,
+            subject: Filter::parse(subject).unwrap(),
+            stream: stream.into(),
+            allow: None,
+            max_direct: 8,
+            signatures: Default::default(),
+        };
+        let warnings = |entries: Vec<PublishSubject>| {
+            let mut plan = Plan::default();
+            overlaps(&mut plan, &Publish { nats_subjects: entries, s3_buckets: Vec::new() });
+            plan.0.len()
+        };
+        assert_eq!(warnings(vec![entry("a.>", "A"), entry("a.b", "A"), entry("b.>", "B")]), 0);
+        assert_eq!(warnings(vec![entry("a.>", "A"), entry("a.b", "B")]), 1);
+    }
+}

@@ -1,0 +1,116 @@
+//! The CLI's commands that change a running node or list its peers.
+
+use std::io::{self, BufRead, Read};
+use std::process::ExitCode;
+
+use rhio_api::model::{JoinRequest, Outcome, Peer};
+use rhio_router::Command;
+use serde_json::{Value, json};
+
+use super::output::{failed, print, print_json};
+use super::remote::{self, Target};
+use super::render::{self, View};
+use super::status;
+use crate::config::{Config, Node};
+use crate::server::request::{MAX_REQUEST_LEN, Request, Verb};
+use crate::terminal;
+
+/// Sends a command and prints its result.
+pub async fn run(config: Config, target: Target, request: Request, json: bool) -> ExitCode {
+    let outcome = match remote::send(&config, &target, &request).await {
+        Ok(outcome) => outcome,
+        Err(reason) => return failed(&reason, json),
+    };
+    if json {
+        print_json(&outcome);
+        return ExitCode::SUCCESS;
+    }
+    outcome.text().lines().for_each(|line| print(&terminal::line(line)));
+    if let Outcome::Invite(invite) = &outcome {
+        let (name, expires) =
+            (config.name.as_deref().filter(|_| target.url.is_none()).unwrap_or("NAME"), &invite.expires);
+        let note = format_args!(
+            "the token works once, until {expires}; on the other node, run `rhio join TOKEN --name {name}`"
+        );
+        terminal::report("note", note);
+        let has_endpoints = !matches!(request.decode(), Ok(Command::Invite { endpoints, .. }) if endpoints.is_empty());
+        if config.ha_enabled && target.url.is_none() && config.network.addresses.is_empty() && !has_endpoints {
+            terminal::report(
+                "warning",
+                "the token names only the current leader's addresses; to name every replica or a load balancer, repeat \
+                 the command with --endpoint, or set network.addresses",
+            );
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+/// The request of `rhio join`. The token `-` is the first line of standard input.
+///
+/// # Errors
+/// When standard input cannot be read or has no token.
+pub fn join_request(mut token: String, name: String) -> Result<Request, String> {
+    if token == "-" {
+        token.clear();
+        let read = io::stdin().lock().take(MAX_REQUEST_LEN as u64).read_line(&mut token);
+        read.map_err(|error| format!("failed to read the token from standard input: {error}"))?;
+    }
+    if token.trim().is_empty() {
+        return Err("the token is empty; pass the output of `rhio invite`".to_owned());
+    }
+    Ok(Request::json(Verb::Join, &JoinRequest { token, name }))
+}
+
+/// `rhio peers`.
+pub async fn list_peers(config: Config, target: Target, json: bool) -> ExitCode {
+    match remote::status(&config, &target).await {
+        Ok(status) if json => print_json(&status.peers),
+        Ok(status) => {
+            print(&render::peers(&status, &View { width: status::size().0, colour: status::colour(), before: None }))
+        }
+        Err(reason) => return failed(&reason, json),
+    }
+    ExitCode::SUCCESS
+}
+
+/// `rhio peers export`.
+pub async fn export_peers(config: Config, target: Target, json: bool) -> ExitCode {
+    let listed = if target.url.is_none() { &config.nodes[..] } else { &[] };
+    match remote::status(&config, &target).await.map(|status| nodes(&status.peers, listed)) {
+        Ok(nodes) if json => print_json(&json!({ "nodes": nodes })),
+        Ok(nodes) => print(&yaml(&nodes)),
+        Err(reason) => return failed(&reason, json),
+    }
+    ExitCode::SUCCESS
+}
+
+/// The entries of `nodes` for the listed and joined peers. A key that only an `allow` list or a subscription names is left
+/// out, because listing it would let it read more.
+fn nodes(peers: &[Peer], listed: &[Node]) -> Vec<Value> {
+    let node = |peer: &Peer| {
+        let listed = listed.iter().find(|node| node.public_key.to_string() == peer.public_key);
+        let is_node = listed.is_some() || peer.joined || peer.name.is_some() || !peer.addresses.is_empty();
+        let fields = [
+            ("name", peer.name.as_ref().map(|name| json!(name))),
+            ("public_key", Some(json!(peer.public_key))),
+            ("endpoints", Some(json!(peer.addresses))),
+            ("max_rate", listed.and_then(|node| node.max_rate).map(|rate| json!(format!("{rate}B/s")))),
+        ];
+        is_node.then(|| fields.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+    };
+    peers.iter().filter_map(node).collect()
+}
+
+fn yaml(nodes: &[Value]) -> String {
+    let entry = |node: &Value| {
+        // JSON strings and arrays are valid YAML.
+        let field = |key| node.get(key).map(|value| format!("{key}: {}", terminal::json(&value.to_string())));
+        let fields: Vec<_> = ["name", "public_key", "endpoints", "max_rate"].into_iter().filter_map(field).collect();
+        format!("\n  - {}", fields.join("\n    "))
+    };
+    if nodes.is_empty() {
+        "nodes: []".to_owned()
+    } else {
+        format!("nodes:{}", nodes.iter().map(entry).collect::<String>())
+    }
+}

@@ -1,0 +1,191 @@
+//! `rhio init`: writes a first configuration file and a private key.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use rhio_router::settings::check_name;
+use serde_json::json;
+
+use crate::cli::output::{print, print_error, print_json};
+use crate::config::{self, Config, DEFAULT_BIND_PORT, DEFAULT_HTTP_BIND_PORT, Overrides};
+use crate::node_key::{self, NodeKey, Source};
+use crate::terminal;
+
+/// The part of the file that no option changes. Every key is commented out.
+const EXAMPLES: &str = r#"
+# The local NATS server, with JetStream.
+#nats:
+#  endpoint: "localhost:4222"
+#  credentials: { username: "rhio", password_file: "/etc/rhio/nats-password" }
+
+# The local object store, for buckets: an S3 URL, or file:///path for plain folders.
+#s3:
+#  endpoint: "http://localhost:9000"
+#  credentials: { access_key: "rhio", secret_key_file: "/etc/rhio/s3-secret-key" }
+
+# Peers. Those that are linked with `rhio invite` and `rhio join` need no entry.
+#nodes:
+#  - { name: "hamburg", public_key: "<the peer's `rhio id`>", endpoints: ["hamburg.example.org:9102"] }
+
+# What peers may replicate from this node. The streams and buckets must exist.
+#publish:
+#  nats_subjects:
+#    - { subject: "energy.>", stream: "energy" }
+#  s3_buckets: ["outbox"]
+
+# What this node replicates from peers, into streams and buckets that exist here.
+#subscribe:
+#  nats_subjects:
+#    - { name: "weather", node: "hamburg", subject: "weather.>", stream: "weather" }
+#  s3_buckets:
+#    - { name: "files", node: "hamburg", remote_bucket: "outbox", local_bucket: "inbox" }
+"#;
+
+/// Why no configuration was written.
+enum Failure {
+    /// Options or variables are invalid: exit status 2.
+    Invalid(Vec<String>),
+    /// A file exists or cannot be written: exit status 1.
+    File(String),
+}
+
+/// Writes the configuration and, unless there is one, a key. Prints the public key and the next steps.
+pub fn run(overrides: &Overrides, name: Option<String>, json: bool) -> ExitCode {
+    let file = overrides.config.clone().unwrap_or_else(|| config::FILE_NAME.into());
+    let identity = match create(&file, overrides, name.as_deref()) {
+        Ok(identity) => identity,
+        Err(failure) => {
+            let (errors, status) = match failure {
+                Failure::Invalid(errors) => (errors, 2),
+                Failure::File(error) => (vec![error], 1),
+            };
+            errors.iter().for_each(|error| terminal::report("error", error));
+            print_error(&errors.join("\n"), json);
+            return ExitCode::from(status);
+        }
+    };
+    identity.warnings().for_each(|warning| terminal::report("warning", warning));
+    if json {
+        let result = json!({
+            "config": file.to_string_lossy(),
+            "name": name,
+            "private_key_path": identity.source.path(),
+            "private_key_source": identity.source.kind(),
+            "key_generated": identity.generated,
+            "public_key": identity.public_key().to_string(),
+        });
+        print_json(&result);
+    } else {
+        print(&summary(&file, &identity, overrides.config.is_some()));
+    }
+    ExitCode::SUCCESS
+}
+
+/// Validates everything, then writes the key, then the file. After a failure or a crash in between, a second run keeps the key.
+fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<NodeKey, Failure> {
+    let invalid = |error: String| Failure::Invalid(vec![error]);
+    if let Some(Err(why)) = name.map(check_name) {
+        return Err(invalid(format!("--name: the name {why}")));
+    }
+    if file.symlink_metadata().is_ok() {
+        return Err(exists(file));
+    }
+    let environment = config::environment();
+    let key_file = config::default_key_file(file.parent().unwrap_or(Path::new("")), &environment);
+    let beside = text(name, &file.with_file_name(key_file), overrides);
+    let loaded = config::load_text(&beside, Some(file.to_owned()), overrides, &environment, Path::new(""))
+        .map_err(|error| Failure::Invalid(error.problems().iter().map(ToString::to_string).collect()))?;
+    // rhio would generate a second identity if a relative path were resolved from another working directory.
+    let key = absolute(&loaded.config.private_key_path)?;
+    if key == absolute(file)? {
+        return Err(invalid("the private key and the configuration need different paths".into()));
+    }
+    let config = Config { private_key_path: key.clone(), ..loaded.config };
+    let identity = node_key::load_or_generate(&config).map_err(|error| Failure::File(error.to_string()))?;
+    write_new(file, &text(name, &key, overrides)).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists if file.exists() => exists(file),
+        _ => Failure::File(format!("cannot write {}: {error}", file.display())),
+    })?;
+    Ok(identity)
+}
+
+fn exists(file: &Path) -> Failure {
+    let file = file.display();
+    Failure::File(format!(
+        "refusing to overwrite {file}: the file already exists; edit it, or choose another path with --config"
+    ))
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, Failure> {
+    let failed = |why: String| Failure::File(format!("cannot use the path {}: {why}", path.display()));
+    let absolute = std::path::absolute(path).map_err(|error| failed(error.to_string()))?;
+    if absolute.to_str().is_some() { Ok(absolute) } else { Err(failed("it is not valid UTF-8".into())) }
+}
+
+fn write_new(file: &Path, text: &str) -> io::Result<()> {
+    fs::create_dir_all(file.parent().unwrap_or(Path::new("")))?;
+    let mut out = OpenOptions::new().write(true).create_new(true).open(file)?;
+    out.write_all(text.as_bytes()).and_then(|()| out.sync_all()).inspect_err(|_| {
+        // A partial file would make the next run refuse.
+        let _ = fs::remove_file(file);
+    })
+}
+
+/// The file's content. A JSON value is valid YAML.
+fn text(name: Option<&str>, key: &Path, overrides: &Overrides) -> String {
+    let setting = |comment: &str, key: &str, value: serde_json::Value, example: serde_json::Value| match value.is_null()
+    {
+        true => format!("\n# {comment}\n#{key}: {example}\n"),
+        false => format!("\n# {comment}\n{key}: {value}\n"),
+    };
+    let Overrides { config: _, private_key_path: _, bind_port, http_bind_port, blobs_dir, log_level } = overrides;
+    let blobs_dir = blobs_dir.as_deref().map(Path::to_string_lossy);
+    [
+        "# rhio's configuration. config.example.yaml shows every key; `rhio check` tests this file.\n".to_owned(),
+        setting("This node's name in its own status and dashboard.", "name", json!(name), json!("berlin")),
+        setting(
+            "The node's identity. Back it up and keep it secret.",
+            "private_key_path",
+            json!(key.to_string_lossy()),
+            json!(""),
+        ),
+        setting("UDP port for peers.", "bind_port", json!(bind_port), json!(DEFAULT_BIND_PORT)),
+        setting(
+            "Port of the dashboard, status and metrics.",
+            "http_bind_port",
+            json!(http_bind_port),
+            json!(DEFAULT_HTTP_BIND_PORT),
+        ),
+        setting(
+            "Cache for the hash trees of large objects.",
+            "blobs_dir",
+            json!(blobs_dir),
+            json!(config::DEFAULT_BLOBS_DIR),
+        ),
+        setting("ERROR, WARN, INFO, DEBUG or TRACE.", "log_level", json!(log_level), json!("INFO")),
+        EXAMPLES.to_owned(),
+    ]
+    .concat()
+}
+
+fn summary(file: &Path, identity: &NodeKey, needs_option: bool) -> String {
+    let shown = |path: &Path| terminal::line(&path.to_string_lossy());
+    let (file, public_key) = (shown(file), identity.public_key());
+    let key = match &identity.source {
+        Source::File(path) if identity.generated => format!("Generated the private key {}; back it up", shown(path)),
+        Source::File(path) => format!("Kept the existing private key {}; back it up", shown(path)),
+        variable @ Source::Variable => format!("Kept the private key in {variable}; set it whenever rhio runs"),
+    };
+    let rhio = if needs_option { format!("rhio -c '{}'", file.replace('\'', r"'\''")) } else { "rhio".to_owned() };
+    format!(
+        "Wrote {file}\n\
+         {key}\n\
+         Public key: {public_key}\n\n\
+         Next steps:\n  \
+         1. Edit {file}: set the NATS endpoint, and what to publish and subscribe to.\n  \
+         2. Test it with `{rhio} check`, then start the node with `{rhio}`.\n  \
+         3. Link a peer: run `{rhio} invite --name PEER` here and `rhio join TOKEN --name NAME` there."
+    )
+}

@@ -1,0 +1,67 @@
+//! `rhio proof export`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use axum::http::Request;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rhio_client::datasets::{Body, Client};
+use rhio_core::receipts::format::{MAX_PROOF_LEN, Proof};
+
+use super::report::Report;
+use crate::cli::output::failed;
+use crate::cli::remote::Target;
+use crate::cli::transport;
+use crate::config::Config;
+use crate::terminal;
+
+/// Longer than the daemon's own timeout, whose error says more.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What `rhio proof export` takes.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// The object or message, in the author's names
+    #[arg(value_name = "BUCKET/KEY|STREAM/SEQ")]
+    item: String,
+
+    /// Where to write the proof
+    #[arg(short, long, value_name = "FILE")]
+    output: PathBuf,
+
+    /// The author's name or public key, if several authors have this bucket or stream
+    #[arg(long)]
+    node: Option<String>,
+
+    /// Needed only if a bucket and a stream have the same name
+    #[arg(long, value_parser = ["object", "message"])]
+    kind: Option<String>,
+}
+
+/// Gets the proof from the daemon, writes it, and prints what it shows.
+pub async fn run(config: Config, target: Target, args: Args, json: bool) -> ExitCode {
+    let proof = match tokio::time::timeout(TIMEOUT, fetch(&config, &target, &args)).await {
+        Ok(Ok(proof)) => proof,
+        Ok(Err(error)) => return failed(&error, json),
+        Err(_) => return failed(&"timed out waiting for the proof", json),
+    };
+    if let Err(error) = std::fs::write(&args.output, proof.encode()) {
+        return failed(&format!("failed to write {}: {error}", args.output.display()), json);
+    }
+    Report::of(&proof).print(json);
+    if proof.signers().is_empty() {
+        terminal::report("warning", "no receipt covers this item yet, so the proof shows only that it was published");
+    }
+    ExitCode::SUCCESS
+}
+
+async fn fetch(config: &Config, target: &Target, args: &Args) -> anyhow::Result<Proof> {
+    let mut uri = "/api/v1/proof?wait=true".to_owned();
+    for (name, value) in [("item", Some(&args.item)), ("node", args.node.as_ref()), ("kind", args.kind.as_ref())] {
+        uri.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))));
+    }
+    let client = Client::new(transport::connect(config, target).await.map_err(anyhow::Error::msg)?);
+    let response = client.send(Request::get(uri).body(Body::empty())?).await?;
+    Ok(Proof::verify(response.into_body().bytes(MAX_PROOF_LEN).await?)?)
+}

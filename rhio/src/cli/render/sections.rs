@@ -1,0 +1,425 @@
+//! The tables of a status.
+
+use rhio_api::model::{
+    CheckState, Direction, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer, Publication, Side,
+    Subscription, Totals, Transfer, Way, title,
+};
+
+use super::View;
+use super::numbers::{bytes, count, counted, duration, rate, round_trip, seconds_between};
+use super::table::{Cell, Column, Row, table};
+use super::text::{Tone, paint};
+use crate::status::health::about_node;
+
+/// Transfers that are shown one by one.
+const MAX_TRANSFERS: usize = 10;
+/// Characters of a transfer's bar.
+const BAR: usize = 12;
+/// An error that is older is not shown under an entry that works.
+const OLD_ERROR: f64 = 600.0;
+
+pub(super) fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let heading = format!("{heading} ({})", count(rows.len() as u64));
+    let mut lines = vec![paint(view.colour, Tone::Bold, &heading)];
+    lines.extend(table(columns, rows, view.width, view.colour));
+    lines
+}
+
+fn state(state: EntryState) -> Cell {
+    match state {
+        EntryState::Starting => Cell::toned(Tone::Odd, "starting"),
+        EntryState::Active => Cell::toned(Tone::Good, "active"),
+        EntryState::Waiting => Cell::toned(Tone::Bad, "waiting"),
+        EntryState::Paused => Cell::toned(Tone::Odd, "paused"),
+    }
+}
+
+/// `1,234 messages, 56 MiB, 3 s`, `none`, or `unknown`.
+fn lag(lag: &Lag) -> Cell {
+    if lag.messages.or(lag.objects) == Some(0) {
+        return Cell::toned(Tone::Good, "none");
+    }
+    let number = lag.messages.map(|n| counted(n, "message")).or(lag.objects.map(|n| counted(n, "change")));
+    let parts = [number, lag.bytes.map(bytes), lag.seconds.map(duration)];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    if parts.is_empty() { Cell::toned(Tone::Odd, "unknown") } else { Cell::toned(Tone::Odd, parts.join(", ")) }
+}
+
+fn noun(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Subject => "message",
+        Kind::Bucket => "object",
+    }
+}
+
+fn done(kind: Kind, totals: &Totals) -> String {
+    format!("{}, {}", counted(totals.messages, noun(kind)), bytes(totals.bytes))
+}
+
+/// Whether the problems at the top list this peer.
+fn is_listed(status: &NodeStatus, peer: &Peer) -> bool {
+    let what = about_node(peer.title());
+    !peer.connected && status.health.problems.iter().any(|problem| problem.what == what)
+}
+
+/// Whether the problems at the top explain an entry's error: NATS, its stream or its bucket fails its check with that code,
+/// or its author is offline.
+fn is_explained(status: &NodeStatus, code: Option<&String>, local: Option<&String>, author: Option<&str>) -> bool {
+    let health = &status.health;
+    let Some(code) = code else { return false };
+    let own = health.streams.iter().chain(&health.buckets).filter(|check| Some(&check.name) == local);
+    let mut failing = own.chain([&health.nats, &health.state]).filter(|check| check.state == CheckState::Failing);
+    let is_offline = |peer: &Peer| Some(peer.public_key.as_str()) == author && is_listed(status, peer);
+    failing.any(|check| check.last_error_code.as_ref() == Some(code))
+        || code.starts_with("peer-") && status.peers.iter().any(is_offline)
+}
+
+/// Why an entry waits, unless the verdict has said so already; else its last trouble, if that was lately.
+fn trouble(
+    status: &NodeStatus,
+    waits_for: Option<&str>,
+    remedy: Option<&str>,
+    last_error: Option<&str>,
+    last_error_at: Option<&str>,
+) -> Vec<(Tone, String)> {
+    if let Some(reason) = waits_for {
+        if status.health.problems.iter().any(|problem| problem.problem == reason) {
+            return Vec::new();
+        }
+        // One problem may hold up many entries.
+        let told = |remedy: &&str| status.health.problems.iter().any(|problem| problem.remedy == **remedy);
+        let remedy = remedy.filter(|remedy| !told(remedy)).map(|remedy| (Tone::Plain, format!("→ {remedy}")));
+        return [(Tone::Odd, format!("waiting: {reason}"))].into_iter().chain(remedy).collect();
+    }
+    let age = last_error_at.and_then(|at| seconds_between(at, &status.time)).filter(|age| *age < OLD_ERROR);
+    let last = last_error.zip(age);
+    let last = last.filter(|(error, _)| !status.health.problems.iter().any(|problem| problem.problem == *error));
+    last.map(|(error, age)| (Tone::Dim, format!("{} ago: {error}", duration(age)))).into_iter().collect()
+}
+
+/// Objects that are shown with the reason why they do not come.
+const FEW_OBSTACLES: usize = 5;
+
+/// Leaves out a last trouble that is told of as an object that does not come.
+fn without_told(notes: &mut Vec<(Tone, String)>, obstacles: &[Obstacle]) {
+    notes.retain(|(tone, note)| *tone != Tone::Dim || !obstacles.iter().any(|one| note.ends_with(&one.problem)));
+}
+
+/// Objects that do not come: the first few, each with its reason.
+fn obstacles(count: u64, first: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
+    notes.extend(first.iter().take(FEW_OBSTACLES).map(|one| (Tone::Odd, one.problem.clone())));
+    let shown = first.len().min(FEW_OBSTACLES) as u64;
+    if count > shown {
+        let place = if count > first.len() as u64 { "/api/v1/obstacles" } else { "`rhio status --json`" };
+        notes.push((Tone::Dim, format!("and {} more; see {place}", count - shown)));
+    }
+}
+
+/// What was done a second since the last look.
+fn speed(view: &View<'_>, uptime: f64, kind: Kind, before: Option<Totals>, now: Totals) -> Option<(Tone, String)> {
+    let seconds = uptime - view.before?.uptime_seconds;
+    // Two looks at the same moment.
+    if seconds < 0.05 {
+        return None;
+    }
+    let before = before.unwrap_or_default();
+    let number = now.messages.saturating_sub(before.messages) as f64 / seconds;
+    let volume = (now.bytes.saturating_sub(before.bytes) as f64 / seconds).round() as u64;
+    Some((Tone::Dim, format!("now {} {}s/s, {}/s", rate(number), noun(kind), bytes(volume))))
+}
+
+/// How much longer something may be forwarded, unless it may not.
+fn time_left(status: &NodeStatus, until: Option<&str>) -> Option<String> {
+    seconds_between(&status.time, until?).map(duration)
+}
+
+/// Says that it is not known how many messages are lost, and what is known of it.
+fn unclear(losses: Losses, whose: &str) -> Option<(Tone, String)> {
+    let Losses { at_least, at_most, .. } = losses;
+    (at_most > at_least).then(|| {
+        let range = if at_least == 0 { "up to".to_owned() } else { format!("{} to", count(at_least)) };
+        let what = counted(at_most, "message");
+        (Tone::Odd, format!("{range} {what} lost: {whose} messages whose subjects are unknown"))
+    })
+}
+
+/// Who feeds a subscription when that is not its author, and how long others may have it from here.
+fn handed_on(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String)> {
+    let holder = entry.provider.as_ref().filter(|provider| **provider != entry.author);
+    let from = holder.map(|holder| format!("served by replica {}", title(entry.provider_name.as_deref(), holder)));
+    let to = time_left(status, entry.forwardable_until.as_deref());
+    let to = to.map(|left| format!("forwarding grant expires in {left}"));
+    let words: Vec<String> = from.into_iter().chain(to).collect();
+    (!words.is_empty()).then(|| (Tone::Dim, words.join("; ")))
+}
+
+/// What a subscription replicates, where its row does not show that.
+fn source(entry: &Subscription) -> Option<(Tone, String)> {
+    let mapped = entry.local_subject.as_ref().map(|local| format!(" as {local}"));
+    (entry.label.is_some() || mapped.is_some())
+        .then(|| (Tone::Dim, format!("replicates {}{}", entry.name, mapped.unwrap_or_default())))
+}
+
+/// Which objects a partial replica stores.
+fn selection(entry: &Subscription) -> Option<(Tone, String)> {
+    let pins: Vec<_> = entry.pins.iter().map(|pin| format!("'{pin}'")).collect();
+    let text = match entry.fetch.as_deref().filter(|_| entry.bucket.is_some())? {
+        "on_demand" if pins.is_empty() => "fetches on demand; nothing is pinned".to_owned(),
+        "on_demand" => format!("fetches on demand; pinned: {}", pins.join(", ")),
+        "shard" => "stores its share of a shard group".to_owned(),
+        _ => return None,
+    };
+    Some((Tone::Dim, text))
+}
+
+/// How far a subscription with a backlog has come.
+fn progress(entry: &Subscription) -> Option<(Tone, String)> {
+    // A subscription that keeps up is nearly always a few messages behind.
+    let percent = entry.percent_complete.filter(|percent| *percent < 99.9)?;
+    let remaining = entry.seconds_remaining.map(|seconds| format!(", {} remaining", duration(seconds)));
+    Some((Tone::Dim, format!("{percent:.1} % complete{}", remaining.unwrap_or_default())))
+}
+
+pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+    let columns = [
+        Column::name("NAME"),
+        Column::text("AUTHOR"),
+        Column::name("INTO"),
+        Column::text("STATE"),
+        Column::text("LAG"),
+    ];
+    let row = |entry: &Subscription| {
+        let into = match (entry.bucket_path(), &entry.stream) {
+            (Some(bucket), _) => format!("bucket {bucket}"),
+            (None, _) if entry.fetch.is_some() => "catalog only".to_owned(),
+            (None, stream) => format!("stream {}", stream.as_deref().unwrap_or("?")),
+        };
+        let mut notes = trouble(
+            status,
+            entry.waits_for.as_deref(),
+            entry.remedy.as_deref(),
+            entry.last_error.as_deref(),
+            entry.last_error_at.as_deref(),
+        );
+        let (code, local) =
+            (entry.code.as_ref().or(entry.last_error_code.as_ref()), entry.stream.as_ref().or(entry.bucket.as_ref()));
+        if is_explained(status, code, local, Some(&entry.author)) {
+            notes.clear();
+        }
+        without_told(&mut notes, &entry.obstacles);
+        notes.extend(source(entry));
+        notes.extend(selection(entry));
+        notes.extend(progress(entry));
+        if let (true, Some(bucket)) = (entry.held_deletes, entry.bucket_path()) {
+            let bucket = if bucket.contains('/') { format!("'{}'", bucket.replace('\'', r"'\''")) } else { bucket };
+            notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
+            notes.push((Tone::Plain, format!("→ rhio confirm-deletes {bucket}")));
+        }
+        if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
+            let (undecided, invalid) = (count(held.undecided), count(held.invalid));
+            notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
+        }
+        obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
+        for notice in &entry.notices {
+            notes.push((Tone::Odd, notice.problem.clone()));
+            notes.push((Tone::Plain, format!("→ {}", notice.remedy)));
+        }
+        for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
+            notes.push((Tone::Odd, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
+            notes.push((Tone::Plain, format!("→ {}", reason.remedy)));
+        }
+        let known = |count: Option<u64>| count.unwrap_or_default();
+        let odd = [
+            (known(entry.losses.gone_before_signing), "lost at the source before signing"),
+            (known(entry.losses.gone_before_fetching), "lost at the source before replication"),
+            (known(entry.unreplicable), "not replicable"),
+            (entry.refused, "rejected by verification"),
+            (entry.restarts, "restarts after a stall"),
+        ];
+        let odd: Vec<_> = odd.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{} {what}", count(*n))).collect();
+        notes.extend(unclear(entry.losses, "the source stream discarded"));
+        if !odd.is_empty() {
+            notes.push((Tone::Dim, odd.join("; ")));
+        }
+        notes.extend(handed_on(status, entry));
+        let before = view.before.and_then(|before| before.subscriptions.iter().find(|other| other.id == entry.id));
+        notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.applied), entry.applied));
+        let cells = vec![
+            Cell::new(entry.label.as_ref().unwrap_or(&entry.name)),
+            Cell::new(entry.author_title()),
+            Cell::new(into),
+            state(entry.state),
+            lag(&entry.lag),
+        ];
+        Row { cells, notes }
+    };
+    let rows: Vec<_> = status.subscriptions.iter().map(row).collect();
+    section("Subscriptions", &columns, &rows, view)
+}
+
+pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+    let columns = [
+        Column::name("NAME"),
+        Column::name("FROM"),
+        Column::text("STATE"),
+        Column::text("SIGNED SINCE START"),
+        Column::number("READERS"),
+    ];
+    let row = |entry: &Publication| {
+        let from = match (&entry.stream, entry.kind) {
+            (Some(stream), _) => format!("stream {stream}"),
+            (None, Kind::Bucket) => {
+                entry.prefix.as_ref().map_or("bucket".to_owned(), |prefix| format!("prefix {prefix}"))
+            }
+            (None, Kind::Subject) => "stream ?".to_owned(),
+        };
+        let mut notes = trouble(
+            status,
+            entry.waits_for.as_deref(),
+            entry.remedy.as_deref(),
+            entry.last_error.as_deref(),
+            entry.last_error_at.as_deref(),
+        );
+        let (code, local) =
+            (entry.code.as_ref().or(entry.last_error_code.as_ref()), entry.stream.as_ref().or(entry.bucket.as_ref()));
+        if is_explained(status, code, local, None) {
+            notes.clear();
+        }
+        without_told(&mut notes, &entry.obstacles);
+        notes.extend(entry.label.as_ref().map(|_| (Tone::Dim, format!("publishes {}", entry.name))));
+        let readers: Vec<_> = entry.readers.iter().filter_map(|reader| reader.name.as_deref()).collect();
+        notes.extend((!readers.is_empty()).then(|| (Tone::Dim, format!("read by {}", readers.join(", ")))));
+        if let Some(unreplicable) = entry.unreplicable.filter(|count| *count > 0) {
+            let what = counted(unreplicable, noun(entry.kind));
+            notes.push((Tone::Odd, format!("{what} cannot be replicated; see the log")));
+        }
+        if let Some(gone) = entry.losses.gone_before_signing.filter(|count| *count > 0) {
+            let what = counted(gone, noun(entry.kind));
+            notes.push((Tone::Odd, format!("{what} discarded before signing; raise the stream's limits")));
+        }
+        notes.extend(unclear(entry.losses, "the stream discarded"));
+        obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
+        let left = time_left(status, entry.forwardable_until.as_deref());
+        notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));
+        let before = view.before.and_then(|before| before.publications.iter().find(|other| other.id == entry.id));
+        notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.sealed), entry.sealed));
+        let cells = vec![
+            Cell::new(entry.label.as_ref().unwrap_or(&entry.name)),
+            Cell::new(from),
+            state(entry.state),
+            Cell::new(done(entry.kind, &entry.sealed)),
+            Cell::new(count(entry.readers.len() as u64)),
+        ];
+        Row { cells, notes }
+    };
+    let rows: Vec<_> = status.publications.iter().map(row).collect();
+    section("Publications", &columns, &rows, view)
+}
+
+/// `#######-----  58 %`.
+fn bar(done: u64, size: u64) -> String {
+    let part = if size == 0 { 1.0 } else { (done.min(size) as f64) / (size as f64) };
+    // Full only when it is.
+    let full = ((part * BAR as f64) as usize).min(BAR);
+    format!("{}{} {:>3} %", "█".repeat(full), "░".repeat(BAR - full), (part * 100.0) as u64)
+}
+
+pub(super) fn transfers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+    let columns = [
+        Column::name("OBJECT"),
+        Column::text("DONE"),
+        Column::number("SIZE"),
+        Column::number("RATE"),
+        Column::text("TIME LEFT"),
+    ];
+    let row = |transfer: &Transfer| {
+        let way = match transfer.direction {
+            Direction::Import => "+",
+            Direction::Send => "↑",
+            Direction::Receive => "↓",
+        };
+        let volume = if transfer.bytes_per_second.is_finite() { transfer.bytes_per_second.max(0.0) as u64 } else { 0 };
+        let cells = vec![
+            Cell::new(format!("{way} {}/{}", transfer.bucket, transfer.key)),
+            Cell::new(bar(transfer.done, transfer.size)),
+            Cell::new(bytes(transfer.size)),
+            Cell::new(format!("{}/s", bytes(volume))),
+            Cell::new(transfer.seconds_left.map_or_else(|| "unknown".to_owned(), duration)),
+        ];
+        let side = if transfer.direction == Direction::Send { "to" } else { "from" };
+        Row { cells, notes: transfer.peer_name.iter().map(|name| (Tone::Dim, format!("{side} {name}"))).collect() }
+    };
+    let rows: Vec<_> = status.transfers.iter().take(MAX_TRANSFERS).map(row).collect();
+    let mut lines = section("Transfers", &columns, &rows, view);
+    let hidden = status.transfers.len().saturating_sub(MAX_TRANSFERS);
+    if hidden > 0 {
+        lines.push(format!("  and {} more", count(hidden as u64)));
+    }
+    lines
+}
+
+/// `alone` is for a table without the problems above it.
+pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<String> {
+    let columns = [
+        Column::text("NODE"),
+        Column::text("STATE"),
+        Column::name("ADDRESS"),
+        Column::number("ROUND TRIP"),
+        Column::number("RECEIVED"),
+        Column::number("SENT"),
+    ];
+    let row = |peer: &Peer| {
+        let (state, tone) = match (peer.connected, peer.wanted) {
+            (true, _) => ("connected", Tone::Good),
+            (false, true) => ("offline", Tone::Bad),
+            // Nothing is subscribed there, so it is for that node to connect.
+            (false, false) => ("idle", Tone::Dim),
+        };
+        let address = match (&peer.remote_address, peer.direction) {
+            (Some(relay), _) if peer.path == Some(Way::Relayed) => {
+                // There is little room, and every relay is asked over HTTP.
+                let place = relay.split_once("://").map_or(relay.as_str(), |(_, place)| place);
+                format!("via {}", place.trim_end_matches('/'))
+            }
+            (Some(address), Some(Side::In)) => format!("from {address}"),
+            (Some(address), _) => address.clone(),
+            (None, _) if peer.addresses.is_empty() && peer.learnt_addresses.is_empty() => "none known".to_owned(),
+            (None, _) => peer.dial_addresses().take(2).collect::<Vec<_>>().join(", "),
+        };
+        let error =
+            peer.last_error.as_ref().filter(|_| !peer.connected && peer.wanted && (alone || !is_listed(status, peer)));
+        let loss = peer.loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
+        let rate = peer.path_bytes_per_second.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
+        let path: Vec<_> = loss.into_iter().chain(rate).collect();
+        let cells = vec![
+            Cell::new(peer.title()),
+            Cell::toned(tone, state),
+            Cell::new(address),
+            Cell::new(peer.round_trip_seconds.map_or_else(|| "-".to_owned(), round_trip)),
+            Cell::new(bytes(peer.received_bytes)),
+            Cell::new(bytes(peer.sent_bytes)),
+        ];
+        let path = (!path.is_empty()).then(|| (Tone::Dim, path.join(", ")));
+        let key =
+            alone.then(|| (Tone::Dim, format!("{}{}", peer.public_key, if peer.joined { " (joined)" } else { "" })));
+        let saved = peer.saved_bytes.by_method().into_iter().filter(|(_, saved)| *saved > 0);
+        let saved: Vec<_> = saved.map(|(method, saved)| format!("{} ({method})", bytes(saved))).collect();
+        let saved = (!saved.is_empty()).then(|| (Tone::Dim, format!("saved {}", saved.join(", "))));
+        let error = error.map(|error| (Tone::Odd, error.clone()));
+        Row { cells, notes: [key, error, path, saved].into_iter().flatten().collect() }
+    };
+    let rows: Vec<_> = status.peers.iter().map(row).collect();
+    section("Peers", &columns, &rows, view)
+}
+
+pub(super) fn invites(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+    let row = |invite: &OpenInvite| {
+        let left = seconds_between(&status.time, &invite.expires).map_or_else(|| "-".to_owned(), duration);
+        Row { cells: vec![Cell::new(&invite.name), Cell::new(left)], notes: Vec::new() }
+    };
+    let rows: Vec<_> = status.invites.iter().map(row).collect();
+    section("Open invites", &[Column::text("NAME"), Column::text("EXPIRES IN")], &rows, view)
+}

@@ -1,0 +1,106 @@
+//! Runs operators' commands, for the NATS service and HTTP alike.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_api::model::{CommandResult, Invite, JoinedPeer, Outcome};
+use rhio_key::redact::REDACTED;
+use rhio_router::{Command, CommandError, Reply, Router};
+use tracing::{debug, info};
+
+use super::request::Request;
+use crate::status::overview::{MAX_COMMANDS, Overview};
+use crate::status::running::Running;
+use crate::status::times::rfc3339;
+
+/// How long a command may run. The router's own timeouts are shorter.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long requests in flight on NATS may take once the router stops. It delays a handover.
+pub const GRACE: Duration = Duration::from_millis(500);
+
+/// The reason with which a replica that has lost the lease refuses a request. Nothing has run, so the client may retry.
+pub const NOT_LEADER: &str = "this replica is not the leader; try again";
+
+/// Refuses what reaches a former leader, such as requests that queued up while it was frozen.
+///
+/// # Errors
+/// When this replica is a standby.
+pub fn require_leader(overview: &Overview) -> Result<(), CommandError> {
+    if overview.is_active() { Ok(()) } else { Err(CommandError::new(503, NOT_LEADER)) }
+}
+
+/// The router that serves requests.
+///
+/// # Errors
+/// When this replica is starting or a standby.
+pub fn router(overview: &Overview) -> Result<Arc<Router>, CommandError> {
+    Ok(running(overview)?.router)
+}
+
+/// The parts of the node that serve requests.
+///
+/// # Errors
+/// As [`router`].
+pub fn running(overview: &Overview) -> Result<Running, CommandError> {
+    require_leader(overview)?;
+    let starting =
+        || CommandError::new(503, "the node is starting or waiting for NATS; see `rhio status` and try again");
+    overview.running().ok_or_else(starting)
+}
+
+/// Runs a command in a task of its own, so that it completes even if the requester disconnects. `via` names the transport.
+///
+/// # Errors
+/// When the request is invalid, the replica is starting, busy or a standby, or the command fails.
+pub async fn execute(overview: &Overview, request: &Request, via: &'static str) -> Result<Outcome, CommandError> {
+    let command = request.decode()?;
+    let router = router(overview)?;
+    let busy = |_| CommandError::new(503, format!("{MAX_COMMANDS} commands are already running; try again later"));
+    let permit = Arc::clone(&overview.commands).try_acquire_owned().map_err(busy)?;
+    let (verb, name) = (request.verb.name(), target(&command).to_owned());
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        let timed_out =
+            |_| Err(CommandError::new(504, "the command timed out; `rhio status` shows whether it took effect"));
+        match tokio::time::timeout(TIMEOUT, router.command(command)).await.unwrap_or_else(timed_out) {
+            Ok(reply) => {
+                info!(code = "command_completed", command = verb, name, via, "ran an operator's command");
+                Ok(outcome(reply, name))
+            }
+            Err(CommandError { code, reason }) => {
+                // An unknown name may be a token in the wrong place, so it is not logged, and not quoted if it looks like one.
+                debug!(command = verb, via, status = code, "command failed");
+                let is_token = name.len() > 64 && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
+                Err(CommandError::new(code, if is_token { reason.replace(&name, REDACTED) } else { reason }))
+            }
+        }
+    });
+    task.await.unwrap_or_else(|_| Err(CommandError::new(503, "the node is shutting down")))
+}
+
+/// The subscription or peer that a command is about.
+fn target(command: &Command) -> &str {
+    match command {
+        Command::Pause(name)
+        | Command::Resume(name)
+        | Command::Resync(name)
+        | Command::ConfirmDeletes(name)
+        | Command::Pin(name)
+        | Command::Unpin(name)
+        | Command::RemovePeer(name)
+        | Command::Invite { name, .. }
+        | Command::Join { name, .. } => name,
+        _ => "",
+    }
+}
+
+fn outcome(reply: Reply, name: String) -> Outcome {
+    let message = reply.to_string();
+    match reply {
+        Reply::Invite { token, expires } => Outcome::Invite(Invite { token, name, expires: rfc3339(expires) }),
+        Reply::Peer { name, public_key } => {
+            Outcome::Joined(JoinedPeer { name, public_key: public_key.to_string(), message })
+        }
+        Reply::Text(_) => Outcome::Done(CommandResult { message }),
+    }
+}

@@ -1,0 +1,163 @@
+//! The routes of collections. All but the list of collections require the bearer token.
+
+use std::sync::Arc;
+
+use axum::body::HttpBody;
+use axum::extract::{FromRequestParts, Path, Query, Request as HttpRequest, State};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, get, on};
+use axum::{Json, Router};
+use rhio_collections::Error;
+use rhio_crdt::Op;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::authorized::Authorized;
+use super::commands::read_body_up_to;
+use super::limits::BodyRead;
+use super::preconditions::{self, Selection};
+use crate::server::collections::{
+    ErrorBody, Executor, Fields, MAX_REQUEST_LEN, Operation, Output, Request, check_len, check_names, decode_fields,
+    invalid_field,
+};
+use crate::server::request::encoded;
+use crate::status::overview::Overview;
+
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub const LIST: &str = "/api/v1/collections";
+
+/// Each operation's method, and its path below the collection.
+pub const ROUTES: [(Method, &str, Operation); 9] = [
+    (Method::GET, "ids", Operation::Ids),
+    (Method::GET, "entities", Operation::List),
+    (Method::POST, "entities", Operation::Write(Op::Create)),
+    (Method::GET, "entities/{id}", Operation::Get),
+    (Method::PUT, "entities/{id}", Operation::Write(Op::Put)),
+    (Method::PATCH, "entities/{id}", Operation::Write(Op::Patch)),
+    (Method::DELETE, "entities/{id}", Operation::Write(Op::Delete)),
+    (Method::GET, "deltas", Operation::Deltas),
+    (Method::GET, "deltas/count", Operation::Count),
+];
+
+#[derive(Deserialize)]
+struct Target {
+    collection: String,
+    id: Option<String>,
+}
+
+pub fn routes(overview: &Arc<Overview>) -> Router<Arc<Overview>> {
+    let executor = Executor::new(Arc::clone(overview));
+    let mut routes = Router::new().route(LIST, get(list));
+    for (method, path, operation) in ROUTES {
+        let Ok(filter) = MethodFilter::try_from(method) else { continue };
+        let executor = Arc::clone(&executor);
+        let handler =
+            move |_: Authorized, request: HttpRequest| async move { serve(&executor, operation, request).await };
+        // An id with a slash gets the error about ids, not an unknown route.
+        routes = routes.route(&format!("{LIST}/{{collection}}/{}", path.replace("{id}", "{*id}")), on(filter, handler));
+    }
+    routes
+}
+
+async fn list(State(overview): State<Arc<Overview>>, parts: Parts) -> Response {
+    if let Err(error) = parameters(&parts, &[]) {
+        return failure(&error);
+    }
+    let mut collections = overview.collections();
+    collections.retain(|collection| !collection.name.starts_with('_'));
+    Json(json!({ "collections": collections })).into_response()
+}
+
+async fn serve(executor: &Executor, operation: Operation, request: HttpRequest) -> Response {
+    let (mut parts, body) = request.into_parts();
+    if let Err(error) = check_len(body.size_hint().lower().try_into().unwrap_or(usize::MAX)) {
+        return failure(&error);
+    }
+    let body = match read_body_up_to(body, MAX_REQUEST_LEN).await {
+        Ok(body) => body,
+        Err(error) => return failure(&Error::new(error.code, error.reason)),
+    };
+    let outcome = async {
+        let target = Path::<Target>::from_request_parts(&mut parts, &()).await;
+        let Path(Target { collection, id }) =
+            target.map_err(|_| Error::bad_request("the path is not percent-encoded UTF-8"))?;
+        let output = executor.execute(&collection, body.len(), || decode(operation, &parts, id, &body)).await?;
+        success(&parts, &collection, &output)
+    };
+    let mut response = outcome.await.unwrap_or_else(|error| failure(&error));
+    response.extensions_mut().insert(BodyRead);
+    response
+}
+
+/// Collects the fields from the body, the path, the query and the headers.
+fn decode(operation: Operation, parts: &Parts, id: Option<String>, body: &[u8]) -> Result<Request, Error> {
+    let mut fields = decode_fields(operation, body)?;
+    check_names("field", &fields, &[operation.content()])?;
+    if let Some(id) = id {
+        if fields.get("id").is_some_and(|other| !other.is_null() && *other != id) {
+            return Err(invalid_field("id", format!("the id in the body differs from '{id}' in the path")));
+        }
+        fields.insert("id".to_owned(), id.into());
+    }
+    fields.extend(parameters(parts, operation.parameters())?);
+    let headers = [
+        (header::IF_MATCH, "if_match"),
+        (header::IF_NONE_MATCH, "if_none_match"),
+        (IDEMPOTENCY_KEY, "idempotency_key"),
+    ];
+    for (name, field) in headers {
+        if matches!(operation, Operation::Write(_)) && parts.headers.contains_key(&name) {
+            let values = parts.headers.get_all(&name).iter().map(|value| std::str::from_utf8(value.as_bytes()));
+            let values: Result<Vec<_>, _> = values.collect();
+            let values = values.map_err(|_| Error::bad_request(format!("the header {name} is not UTF-8")))?;
+            fields.insert(field.to_owned(), values.join(",").into());
+        }
+    }
+    Request::decode(operation, fields)
+}
+
+fn parameters(parts: &Parts, known: &[&str]) -> Result<Fields, Error> {
+    let mut fields = Fields::new();
+    if parts.uri.query().is_none() {
+        return Ok(fields);
+    }
+    let pairs = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
+    for (name, mut value) in pairs.map_err(|rejection| Error::bad_request(rejection.body_text()))?.0 {
+        // The plus sign of an offset becomes a space unless it is percent-encoded.
+        if let Some(sign) = value.len().checked_sub(6).filter(|at| name == "at" && value.get(*at..=*at) == Some(" ")) {
+            value.replace_range(sign..=sign, "+");
+        }
+        if fields.insert(name.clone(), Value::String(value)).is_some() && known.contains(&name.as_str()) {
+            return Err(Error::bad_request(format!("the parameter '{name}' is given twice")));
+        }
+    }
+    check_names("parameter", &fields, &[known]).map_err(|error| Error { path: None, ..error })?;
+    Ok(fields)
+}
+
+fn success(parts: &Parts, collection: &str, output: &Output) -> Result<Response, Error> {
+    let Output::Entity { id, version, created, .. } = output else { return Ok(Json(output).into_response()) };
+    let etag = format!("\"{version}\"");
+    // The version does not cover expanded entities, so only a plain read can be unmodified.
+    let selection = parts.method.is_safe().then(|| preconditions::select(&Method::HEAD, &parts.headers, &etag, 0));
+    let etag = [(header::ETAG, etag)];
+    Ok(match selection {
+        Some(Selection::PreconditionFailed) => return Err(Error::new(412, "If-Match does not list the entity's ETag")),
+        Some(Selection::NotModified) if parts.uri.query().is_none() => (StatusCode::NOT_MODIFIED, etag).into_response(),
+        _ if *created || parts.method == Method::POST => {
+            let location = [(header::LOCATION, format!("{LIST}/{collection}/entities/{}", encoded(id)))];
+            (StatusCode::CREATED, etag, location, Json(output)).into_response()
+        }
+        _ => (etag, Json(output)).into_response(),
+    })
+}
+
+fn failure(error: &Error) -> Response {
+    let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = (status, Json(ErrorBody::from(error))).into_response();
+    if status == StatusCode::SERVICE_UNAVAILABLE {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    response
+}

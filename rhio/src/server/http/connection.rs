@@ -1,0 +1,134 @@
+//! Serves one connection, over TCP or the tunnel.
+
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Sleep, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use crate::server::access::Access;
+
+/// How long a client may take for a request's header, and may keep a connection without a request.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest header of a request.
+const MAX_HEADER: usize = 16 * 1024;
+/// How long a client may stop reading a response. The router times out an idle upload.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a connection may take to end when the node stops.
+pub const GRACE: Duration = Duration::from_secs(1);
+/// How long input is discarded after the last response. Closing with unread input resets the connection, and the client of a
+/// refused upload would lose the reason.
+const LINGER: Duration = Duration::from_secs(2);
+
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_HEADER);
+    builder
+}
+
+/// Serves a TCP connection until it ends or the node stops.
+pub async fn serve(mut stream: TcpStream, router: Router, stop: CancellationToken) {
+    // A response's head and body are separate writes, and the second must not wait for an acknowledgement.
+    let _ = stream.set_nodelay(true);
+    let outcome = {
+        let connection = builder().serve_connection(WriteTimeout::new(&mut stream), TowerToHyperService::new(router));
+        let mut connection = pin!(connection);
+        tokio::select! {
+            outcome = connection.as_mut() => outcome,
+            () = stop.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                let _ = timeout(GRACE, connection).await;
+                return;
+            }
+        }
+    };
+    match outcome {
+        Ok(()) => {
+            _ = stop.run_until_cancelled(timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink()))).await
+        }
+        Err(error) => debug!(%error, "HTTP connection failed"),
+    }
+}
+
+/// Serves a link of the tunnel. The caller's `access` takes the place of the token.
+pub async fn serve_tunnelled(stream: DuplexStream, router: Router, access: Access) {
+    let routes = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(access);
+        routes.call(request)
+    });
+    if let Err(error) = builder().keep_alive(false).serve_connection(WriteTimeout::new(stream), service).await {
+        debug!(%error, "HTTP connection over NATS failed");
+    }
+}
+
+/// Fails a write that makes no progress for [`IDLE_TIMEOUT`].
+struct WriteTimeout<S> {
+    stream: S,
+    stalled: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> WriteTimeout<S> {
+    fn new(stream: S) -> TokioIo<Self> {
+        TokioIo::new(Self { stream, stalled: None })
+    }
+
+    fn limit(&mut self, context: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if written.is_ready() {
+            self.stalled = None;
+            return written;
+        }
+        ready!(self.stalled.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT))).as_mut().poll(context));
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading")))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(context, data);
+        self.limit(context, written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, data);
+        self.limit(context, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,231 @@
+//! The routes that list, download and upload objects.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use axum::body::{Body, HttpBody};
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, put};
+use axum::{Json, Router};
+use futures_util::{StreamExt, TryStreamExt};
+use rhio_api::model;
+use rhio_core::id::BlobHash;
+use rhio_router::{CatalogObject, CatalogQuery, CommandError, ObjectRef, PutRequest};
+use serde::Deserialize;
+use tracing::debug;
+
+use super::authorized::Authorized;
+use super::commands::refusal;
+use super::preconditions::{self, Selection};
+use super::status::{ErrorResponse, limit};
+use crate::error_chain::cause;
+use crate::server::request::encoded;
+use crate::server::{command, votes};
+use crate::status::overview::Overview;
+use crate::status::times::rfc3339;
+
+/// The header with an upload's expected hash.
+pub const HASH_HEADER: HeaderName = HeaderName::from_static("x-rhio-hash");
+
+type Shared = State<Arc<Overview>>;
+
+/// The routes.
+pub fn routes() -> Router<Arc<Overview>> {
+    Router::new()
+        .route("/api/v1/catalog", get(catalog))
+        .route("/api/v1/content/{hash}", get(content_by_hash))
+        .route("/api/v1/content/{node}/{bucket}/{*key}", get(content_by_path))
+        .route("/api/v1/objects", put(upload_by_query))
+        .route("/api/v1/objects/{bucket}/{*key}", put(upload_by_path))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Listing {
+    node: Option<String>,
+    bucket: Option<String>,
+    #[serde(default)]
+    prefix: String,
+    glob: Option<String>,
+    delimiter: Option<String>,
+    cursor: Option<String>,
+    limit: Option<usize>,
+}
+
+async fn catalog(
+    State(overview): Shared,
+    query: Result<Query<Listing>, QueryRejection>,
+) -> Result<Json<model::CatalogPage>, ErrorResponse> {
+    let Query(query) = query?;
+    let Listing { node, bucket, prefix, glob, delimiter, cursor, .. } = query;
+    let query = CatalogQuery { node, bucket, prefix, glob, delimiter, cursor, limit: limit(query.limit)? };
+    let page = command::router(&overview)?.catalog(query).await?;
+    let mut objects: Vec<_> = page.objects.into_iter().map(describe).collect();
+    votes::add_verdicts(&overview, &mut objects).await;
+    let catalogs = page.catalogs.into_iter();
+    Ok(Json(model::CatalogPage {
+        objects,
+        prefixes: page.prefixes,
+        catalogs: catalogs
+            .map(|one| model::Catalog { node: one.node, author: one.author.to_string(), bucket: one.bucket })
+            .collect(),
+        next: page.next,
+    }))
+}
+
+fn describe(object: CatalogObject) -> model::CatalogObject {
+    model::CatalogObject {
+        node: object.node,
+        author: object.author.to_string(),
+        bucket: object.bucket,
+        key: object.key.as_str().to_owned(),
+        size: object.size,
+        hash: object.hash.map(|hash| hash.to_string()),
+        modified: rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(object.modified)),
+        local: object.is_local,
+        content_type: object.content_type,
+        verdict: None,
+    }
+}
+
+fn parse_hash(text: &str, error: &str) -> Result<BlobHash, CommandError> {
+    text.to_ascii_lowercase().parse().map_err(|_| CommandError::new(400, error))
+}
+
+async fn content_by_hash(
+    _: Authorized,
+    State(overview): Shared,
+    path: Result<Path<String>, PathRejection>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Response, ErrorResponse> {
+    let hash = parse_hash(&path?.0, "expected a hash of 64 hex digits, or NODE/BUCKET/KEY")?;
+    Ok(content(&overview, ObjectRef::Hash(hash), &method, &headers).await?)
+}
+
+async fn content_by_path(
+    _: Authorized,
+    State(overview): Shared,
+    path: Result<Path<(String, String, String)>, PathRejection>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Response, ErrorResponse> {
+    let Path((node, bucket, key)) = path?;
+    Ok(content(&overview, ObjectRef::Path { node, bucket, key }, &method, &headers).await?)
+}
+
+async fn content(
+    overview: &Overview,
+    reference: ObjectRef,
+    method: &Method,
+    headers: &HeaderMap,
+) -> Result<Response, CommandError> {
+    let router = command::router(overview)?;
+    let object = router.stat(reference).await?;
+    let unreadable = || CommandError::new(409, "the author cannot read this object, so it has no content");
+    let (etag, size) = (format!("\"{}\"", object.hash.ok_or_else(unreadable)?), object.size);
+    let selection = preconditions::select(method, headers, &etag, size);
+    let validators = [(header::ETAG, etag), (header::ACCEPT_RANGES, "bytes".to_owned())];
+    let (status, content_range, range) = match selection {
+        Selection::Whole => (StatusCode::OK, None, 0..size),
+        Selection::Part(range) => {
+            let content_range = [(header::CONTENT_RANGE, format!("bytes {}-{}/{size}", range.start, range.end - 1))];
+            (StatusCode::PARTIAL_CONTENT, Some(content_range), range)
+        }
+        Selection::NotModified => {
+            // Without it, the framework would state the length of the empty body.
+            let length = [(header::CONTENT_LENGTH, size.to_string())];
+            return Ok((StatusCode::NOT_MODIFIED, validators, length).into_response());
+        }
+        Selection::PreconditionFailed => {
+            let error = CommandError::new(412, "the object's hash is not the one in If-Match");
+            return Ok((validators, refusal(error)).into_response());
+        }
+        Selection::BadRange(reason) => {
+            let content_range = [(header::CONTENT_RANGE, format!("bytes */{size}"))];
+            return Ok((validators, content_range, refusal(CommandError::new(416, reason))).into_response());
+        }
+    };
+    // The content is a peer's, and shares an origin with the dashboard's token: a browser must only ever save it.
+    let representation = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_DISPOSITION, attachment(object.key.as_str())),
+        (header::CONTENT_SECURITY_POLICY, "default-src 'none'; sandbox".to_owned()),
+        (header::CONTENT_LENGTH, (range.end - range.start).to_string()),
+    ];
+    let body = if method == Method::HEAD {
+        Body::empty()
+    } else {
+        // An error aborts the connection short of Content-Length.
+        Body::from_stream(router.read(&object, range).await?.map_err(|error| {
+            debug!(status = error.code, error = error.reason, "aborted a download");
+            io::Error::other(error.reason)
+        }))
+    };
+    Ok((status, validators, content_range, representation, body).into_response())
+}
+
+/// `Content-Disposition` with the key's last segment as the file name (RFC 6266).
+fn attachment(key: &str) -> String {
+    let name = key.rsplit(['/', '\\']).next().unwrap_or_default().trim_start_matches('.');
+    let is_bidi = |c| matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let name: String = name.chars().take(255).map(|c| if c.is_control() || is_bidi(c) { '_' } else { c }).collect();
+    let name = if name.is_empty() { "object" } else { &name };
+    let ascii = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_. ".contains(c), "_");
+    format!("attachment; filename=\"{ascii}\"; filename*=UTF-8''{}", encoded(name))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Destination {
+    bucket: Option<String>,
+    key: String,
+}
+
+async fn upload_by_path(
+    _: Authorized,
+    State(overview): Shared,
+    path: Result<Path<Destination>, PathRejection>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<model::StoredObject>, ErrorResponse> {
+    Ok(Json(upload(&overview, path?.0, &headers, body).await?))
+}
+
+async fn upload_by_query(
+    _: Authorized,
+    State(overview): Shared,
+    query: Result<Query<Destination>, QueryRejection>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<model::StoredObject>, ErrorResponse> {
+    Ok(Json(upload(&overview, query?.0, &headers, body).await?))
+}
+
+async fn upload(
+    overview: &Overview,
+    Destination { bucket, key }: Destination,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<model::StoredObject, CommandError> {
+    // Ignoring one of these would overwrite what the client means to keep.
+    let unsupported = [header::CONTENT_RANGE, header::IF_MATCH, header::IF_NONE_MATCH];
+    if let Some(name) = unsupported.iter().find(|name| headers.contains_key(*name)) {
+        return Err(CommandError::new(
+            400,
+            format!("an upload replaces the whole object, and does not support {name}"),
+        ));
+    }
+    let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+    let hash = text(HASH_HEADER).map(|hash| parse_hash(&hash, "X-Rhio-Hash must be 64 hex digits")).transpose()?;
+    let (size, content_type) = (body.size_hint().exact(), text(header::CONTENT_TYPE));
+    let request = PutRequest { bucket: bucket.filter(|name| !name.is_empty()), key, size, content_type, hash };
+    // The first read of the body sends `100 Continue`, so the router can refuse before the client sends anything.
+    let chunks = body.into_data_stream().map_err(|error| io::Error::other(cause(&error))).boxed();
+    let stored = command::router(overview)?.put(request, chunks).await?;
+    Ok(model::StoredObject { bucket: stored.bucket, key: stored.key, hash: stored.hash.to_string(), size: stored.size })
+}

@@ -1,0 +1,269 @@
+//! What each path answers.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Query, Request, State};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use rhio_api::model;
+use rhio_core::id::{LogId, OpSeq};
+use rhio_router::CommandError;
+use serde::{Deserialize, Serialize};
+
+use crate::config::HealthFormat;
+use crate::server::request::encoded;
+use crate::status::overview::Overview;
+use crate::status::{health, metrics, original_health};
+
+/// Objects or operations in one answer, unless asked otherwise, and at most.
+const PAGE: (usize, usize) = (1000, 10_000);
+
+type Shared = State<Arc<Overview>>;
+
+/// A request that can't be fulfilled.
+pub struct ErrorResponse(StatusCode, String);
+
+impl ErrorResponse {
+    fn wrong(reason: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_REQUEST, reason.into())
+    }
+
+    fn unavailable(reason: impl Into<String>) -> Self {
+        Self(StatusCode::SERVICE_UNAVAILABLE, reason.into())
+    }
+}
+
+impl IntoResponse for ErrorResponse {
+    fn into_response(self) -> Response {
+        (self.0, Json(model::Failure { error: self.1 })).into_response()
+    }
+}
+
+impl From<CommandError> for ErrorResponse {
+    fn from(CommandError { code, reason }: CommandError) -> Self {
+        Self(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), reason)
+    }
+}
+
+impl From<PathRejection> for ErrorResponse {
+    fn from(_: PathRejection) -> Self {
+        Self::wrong("the path is not percent-encoded UTF-8")
+    }
+}
+
+impl From<QueryRejection> for ErrorResponse {
+    fn from(rejection: QueryRejection) -> Self {
+        Self::wrong(rejection.body_text())
+    }
+}
+
+/// The process works.
+pub async fn livez() -> &'static str {
+    "ok\n"
+}
+
+/// Whether the node can do its work.
+pub async fn readyz(State(overview): Shared) -> Response {
+    let revision = overview.reload.revision();
+    let readiness = health::readiness(&overview.health(), revision);
+    let status = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(readiness)).into_response()
+}
+
+/// Other parameters are ignored, because probes add their own.
+#[derive(Deserialize)]
+struct HealthQuery {
+    format: Option<HealthFormat>,
+}
+
+/// The format that a request for `/health` asks for, else the configured one.
+pub fn health_format(overview: &Overview, uri: &Uri) -> Result<HealthFormat, ErrorResponse> {
+    let Query(HealthQuery { format }) = Query::try_from_uri(uri)?;
+    Ok(format.unwrap_or_else(|| overview.health_format()))
+}
+
+/// How the node is.
+pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, ErrorResponse> {
+    let format = health_format(&overview, &uri)?;
+    let (publications, subscriptions) = (overview.publications(), overview.subscriptions());
+    let health = overview.judge(&publications, &subscriptions, &overview.peers());
+    Ok(match format {
+        HealthFormat::Rhio => Json(health).into_response(),
+        HealthFormat::Original => {
+            Json(original_health::translate(&health, &publications, &subscriptions)).into_response()
+        }
+    })
+}
+
+/// For Prometheus.
+pub async fn metrics(State(overview): Shared) -> Result<Response, ErrorResponse> {
+    let page = metrics::render(&overview);
+    let page = page.map_err(|error| ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response())
+}
+
+/// Everything.
+pub async fn status(State(overview): Shared) -> Json<model::NodeStatus> {
+    Json(overview.status().await)
+}
+
+/// Known nodes.
+pub async fn peers(State(overview): Shared) -> Json<Vec<model::Peer>> {
+    Json(overview.peers())
+}
+
+/// How many there are.
+pub async fn peer_count(State(overview): Shared) -> Json<model::PeerCount> {
+    let peers = overview.peers();
+    let connected = peers.iter().filter(|peer| peer.connected).count() as u64;
+    Json(model::PeerCount { count: peers.len() as u64, connected })
+}
+
+/// What the node offers.
+pub async fn publications(State(overview): Shared) -> Json<Vec<model::Publication>> {
+    Json(overview.publications())
+}
+
+/// What the node wants.
+pub async fn subscriptions(State(overview): Shared) -> Json<Vec<model::Subscription>> {
+    Json(overview.subscriptions())
+}
+
+/// Proofs that authors have signed two versions of a log.
+pub async fn forks(State(overview): Shared) -> Json<Vec<model::Fork>> {
+    Json(overview.forks())
+}
+
+/// Content on its way.
+pub async fn transfers(State(overview): Shared) -> Json<Vec<model::Transfer>> {
+    Json(overview.transfers())
+}
+
+/// The last minutes.
+pub async fn history(State(overview): Shared) -> Json<model::History> {
+    Json(overview.recorder.history())
+}
+
+/// How many operations the node holds.
+pub async fn operation_count(State(overview): Shared) -> Json<model::OperationCount> {
+    Json(overview.operation_count().await)
+}
+
+/// What may be asked of operations.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OperationQuery {
+    log: Option<String>,
+    after: Option<u64>,
+    limit: Option<usize>,
+}
+
+/// A log's operations; without a log the first ones of every log.
+pub async fn operations(
+    State(overview): Shared,
+    query: Result<Query<OperationQuery>, QueryRejection>,
+) -> Result<Response, ErrorResponse> {
+    let Query(query) = query?;
+    let limit = limit(query.limit)?;
+    let unavailable = || ErrorResponse::unavailable("the state stream is unavailable; see /health");
+    let Some(log) = query.log else {
+        if query.after.is_some() {
+            return Err(ErrorResponse::wrong("parameter 'after' requires parameter 'log'"));
+        }
+        return Ok(Json(overview.first_operations(limit).await.ok_or_else(unavailable)?).into_response());
+    };
+    let id: LogId =
+        log.parse().map_err(|_| ErrorResponse::wrong(format!("'log' must be 64 hex digits, not '{log}'")))?;
+    let found = overview.operations(id, query.after.map(OpSeq), limit).await.ok_or_else(unavailable)?;
+    let next = found.last().filter(|_| found.len() == limit).map(|last| last.operation);
+    let link = next.map(|after| format!("/api/v1/operations?log={id}&after={after}&limit={limit}"));
+    Ok(paged(found, link))
+}
+
+/// What may be asked of objects.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BlobQuery {
+    bucket: Option<String>,
+    cursor: Option<String>,
+    limit: Option<usize>,
+}
+
+/// The objects that are known.
+pub async fn blobs(
+    State(overview): Shared,
+    query: Result<Query<BlobQuery>, QueryRejection>,
+) -> Result<Response, ErrorResponse> {
+    let Query(query) = query?;
+    let limit = limit(query.limit)?;
+    let page = overview.blobs(query.bucket.as_deref(), query.cursor.as_deref(), limit).await;
+    let page = page.ok_or_else(|| {
+        ErrorResponse::unavailable(
+            "cannot list objects: 'cursor' is invalid, or a subscription is not ready; try again",
+        )
+    })?;
+    let bucket = query.bucket.map(|bucket| format!("&bucket={}", encoded(&bucket))).unwrap_or_default();
+    let link = page.next.map(|cursor| format!("/api/v1/blobs?cursor={cursor}&limit={limit}{bucket}"));
+    Ok(paged(page.blobs, link))
+}
+
+/// What may be asked of objects that do not come.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ObstacleQuery {
+    id: Option<String>,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+/// The objects of a bucket that do not come, each with its reason.
+pub async fn obstacles(
+    State(overview): Shared,
+    query: Result<Query<ObstacleQuery>, QueryRejection>,
+) -> Result<Response, ErrorResponse> {
+    let Query(query) = query?;
+    let limit = limit(query.limit)?;
+    let id =
+        query.id.ok_or_else(|| ErrorResponse::wrong("parameter 'id' is required; /api/v1/status lists the ids"))?;
+    let found = overview.obstacles(&id, query.after.as_deref(), limit);
+    let found = found.ok_or_else(|| {
+        let words = format!("no bucket publication or subscription has id '{id}'; /api/v1/status lists the ids");
+        ErrorResponse(StatusCode::NOT_FOUND, words)
+    })?;
+    let next = found.last().filter(|_| found.len() == limit).map(|last| encoded(&last.name));
+    let link = next.map(|after| format!("/api/v1/obstacles?id={}&after={after}&limit={limit}", encoded(&id)));
+    Ok(paged(found, link))
+}
+
+/// The size of a page.
+pub fn limit(wanted: Option<usize>) -> Result<usize, ErrorResponse> {
+    match wanted {
+        None => Ok(PAGE.0),
+        Some(limit) if (1..=PAGE.1).contains(&limit) => Ok(limit),
+        Some(_) => Err(ErrorResponse::wrong(format!("'limit' must be 1 to {}", PAGE.1))),
+    }
+}
+
+/// One page, with the address of the next one as a `Link` header.
+fn paged<T: Serialize>(page: Vec<T>, next: Option<String>) -> Response {
+    let mut answer = Json(page).into_response();
+    let link = next.and_then(|next| HeaderValue::from_str(&format!("<{next}>; rel=\"next\"")).ok());
+    if let Some(link) = link {
+        answer.headers_mut().insert(header::LINK, link);
+    }
+    answer
+}
+
+/// No such path.
+pub async fn not_found(request: Request) -> ErrorResponse {
+    let path = request.uri().path();
+    ErrorResponse(StatusCode::NOT_FOUND, format!("{path} not found; /api/v1/openapi.json lists the routes"))
+}
+
+/// The path exists, but not with this method.
+pub async fn wrong_method(request: Request) -> ErrorResponse {
+    let reason = format!("method {} is not allowed; /api/v1/openapi.json lists the routes", request.method());
+    ErrorResponse(StatusCode::METHOD_NOT_ALLOWED, reason)
+}

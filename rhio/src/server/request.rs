@@ -1,0 +1,265 @@
+//! The commands that operators can give, and how NATS and HTTP carry them. No IO.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use rhio_api::model::{InviteRequest, JoinRequest, Ttl};
+use rhio_router::settings::check_name;
+use rhio_router::{Command, CommandError};
+
+use crate::config::{NodeEndpoint, parse_node_endpoint};
+
+/// Longest request payload or body.
+pub const MAX_REQUEST_LEN: usize = 64 * 1024;
+/// Longest name or id of a subscription or peer. Errors quote it.
+const MAX_NAME_LEN: usize = 4096;
+
+/// A kind of command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    /// Pauses subscriptions.
+    Pause,
+    /// Resumes them.
+    Resume,
+    /// Re-fetches what their destination lacks.
+    Resync,
+    /// Applies held deletes.
+    ConfirmDeletes,
+    /// Keeps a prefix of an on-demand subscription replicated.
+    Pin,
+    /// Removes a pin.
+    Unpin,
+    /// Creates an invite.
+    Invite,
+    /// Redeems an invite.
+    Join,
+    /// Removes a joined peer, or revokes an invite.
+    RemovePeer,
+    /// Copies the joined peers of this node's previous key.
+    InheritPeers,
+}
+
+impl Verb {
+    /// All of them.
+    pub const ALL: [Self; 10] = [
+        Self::Pause,
+        Self::Resume,
+        Self::Resync,
+        Self::ConfirmDeletes,
+        Self::Pin,
+        Self::Unpin,
+        Self::Invite,
+        Self::Join,
+        Self::RemovePeer,
+        Self::InheritPeers,
+    ];
+
+    /// The last token of its NATS subjects.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Resync => "resync",
+            Self::ConfirmDeletes => "deletes",
+            Self::Pin => "pin",
+            Self::Unpin => "unpin",
+            Self::Invite => "invite",
+            Self::Join => "join",
+            Self::RemovePeer => "remove-peer",
+            Self::InheritPeers => "inherit-peers",
+        }
+    }
+
+    /// The subject that any node of the account serves.
+    pub fn shared_subject(self) -> String {
+        format!("rhio.{}", self.name())
+    }
+
+    /// Whether all versions serve its shared subject, so that existing NATS permissions cover it.
+    pub fn is_original(self) -> bool {
+        matches!(self, Self::Resync | Self::ConfirmDeletes)
+    }
+
+    /// Its HTTP method and path. Without `{name}` in the path, the request is a JSON body.
+    pub fn route(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Pause => ("POST", "/api/v1/subscriptions/{name}/pause"),
+            Self::Resume => ("POST", "/api/v1/subscriptions/{name}/resume"),
+            Self::Resync => ("POST", "/api/v1/subscriptions/{name}/resync"),
+            Self::ConfirmDeletes => ("POST", "/api/v1/subscriptions/{name}/confirm-deletes"),
+            Self::Pin => ("POST", "/api/v1/pins/{name}"),
+            Self::Unpin => ("DELETE", "/api/v1/pins/{name}"),
+            Self::Invite => ("POST", "/api/v1/invites"),
+            Self::Join => ("POST", "/api/v1/peers"),
+            Self::RemovePeer => ("DELETE", "/api/v1/peers/{name}"),
+            Self::InheritPeers => ("POST", "/api/v1/peers/{name}/inherit"),
+        }
+    }
+
+    /// Whether its payload is a name rather than JSON.
+    pub fn takes_name(self) -> bool {
+        !matches!(self, Self::Invite | Self::Join)
+    }
+}
+
+/// The subject that only the node with this public key serves.
+pub fn node_subject(public_key: &str, last: &str) -> String {
+    format!("rhio.node.{public_key}.{last}")
+}
+
+/// Percent-encodes a path segment or a query value.
+pub fn encoded(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// A command as every transport carries it. It is not `Debug`, because it can hold a token.
+#[derive(Clone)]
+pub struct Request {
+    /// Its kind.
+    pub verb: Verb,
+    /// A name, or JSON.
+    pub payload: Bytes,
+}
+
+impl Request {
+    /// A command that takes a name.
+    pub fn named(verb: Verb, name: &str) -> Self {
+        Self { verb, payload: Bytes::from(name.to_owned()) }
+    }
+
+    /// A command that takes JSON.
+    pub fn json(verb: Verb, body: &impl serde::Serialize) -> Self {
+        Self { verb, payload: serde_json::to_vec(body).unwrap_or_default().into() }
+    }
+
+    /// The router's command.
+    ///
+    /// # Errors
+    /// When the payload is invalid. The error does not quote it, because a token may be in the wrong place.
+    pub fn decode(&self) -> Result<Command, CommandError> {
+        let max = if self.verb.takes_name() { MAX_NAME_LEN } else { MAX_REQUEST_LEN };
+        if self.payload.len() > max {
+            return Err(CommandError::new(413, format!("the request is longer than {max} bytes")));
+        }
+        let text = String::from_utf8_lossy(&self.payload).trim().to_owned();
+        match self.verb {
+            Verb::Pause => Ok(Command::Pause(text)),
+            Verb::Resume => Ok(Command::Resume(text)),
+            Verb::Resync => Ok(Command::Resync(text)),
+            Verb::ConfirmDeletes => Ok(Command::ConfirmDeletes(text)),
+            Verb::Pin => Ok(Command::Pin(text)),
+            Verb::Unpin => Ok(Command::Unpin(text)),
+            Verb::RemovePeer => Ok(Command::RemovePeer(text)),
+            Verb::InheritPeers => text
+                .parse()
+                .map(Command::InheritPeers)
+                .map_err(|_| invalid("expected this node's previous public key, 64 hex digits".into())),
+            Verb::Invite => invite(text),
+            Verb::Join => {
+                let JoinRequest { token, name } = body(&text, r#"{"token": …, "name": …}"#)?;
+                Ok(Command::Join { token: token.trim().to_owned(), name: peer_name(name)? })
+            }
+        }
+    }
+}
+
+fn invalid(reason: String) -> CommandError {
+    CommandError::new(400, reason)
+}
+
+fn body<T: serde::de::DeserializeOwned>(text: &str, expected: &str) -> Result<T, CommandError> {
+    serde_json::from_str(text).map_err(|_| invalid(format!("invalid request; expected the JSON object {expected}")))
+}
+
+fn peer_name(name: String) -> Result<String, CommandError> {
+    check_name(&name).map_err(|problem| invalid(format!("the peer's name {problem}")))?;
+    Ok(name)
+}
+
+fn invite(text: String) -> Result<Command, CommandError> {
+    let InviteRequest { name, ttl, endpoints } = match text.starts_with('{') {
+        true => body(&text, r#"{"name": …}, optionally with "ttl" and "endpoints""#)?,
+        false => InviteRequest { name: text, ttl: None, endpoints: Vec::new() },
+    };
+    let ttl = ttl.map(|ttl| match ttl {
+        Ttl::Seconds(seconds) => Ok(Duration::from_secs(seconds)),
+        Ttl::Text(text) => parse_ttl(&text).map_err(|problem| invalid(format!("invalid 'ttl': {problem}"))),
+    });
+    let endpoint = |text: &String| parse_endpoint(text).map_err(|why| invalid(format!("invalid 'endpoints': {why}")));
+    let endpoints = endpoints.iter().map(endpoint).collect::<Result<_, _>>()?;
+    Ok(Command::Invite { name: peer_name(name)?, ttl: ttl.transpose()?, endpoints })
+}
+
+/// Reads the lifetime of an invite. A number alone is seconds.
+///
+/// # Errors
+/// Says what is expected.
+pub fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
+    let part = |part: &str| {
+        let number = part.trim_end_matches(['s', 'm', 'h', 'd']);
+        let unit = match part.strip_prefix(number)? {
+            "" if part == text => 1,
+            "s" => 1,
+            "m" => 60,
+            "h" => 3600,
+            "d" => 86_400,
+            _ => return None,
+        };
+        Some(u64::from(number.parse::<u32>().ok()?) * unit)
+    };
+    let seconds = text.split_inclusive(char::is_alphabetic).try_fold(0_u64, |sum, one| sum.checked_add(part(one)?));
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .map(Duration::from_secs)
+        .ok_or("expected a duration such as 90s, 15m or 1h30m")
+}
+
+/// Reads `host` or `host:port`.
+///
+/// # Errors
+/// Says what is expected.
+pub fn parse_endpoint(text: &str) -> Result<NodeEndpoint, &'static str> {
+    parse_node_endpoint(text).map_err(|_| "expected host or host:port, without a URL scheme")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetimes() {
+        let seconds = |text| parse_ttl(text).ok().map(|ttl| ttl.as_secs());
+        assert_eq!(["90", "2s", "1h30m", "7d"].map(seconds), [90, 2, 5400, 604_800].map(Some));
+        for wrong in ["", "0", "m", "5ms", "1h30", "-1s", "1.5h", "99999999999999999999d", "é"] {
+            assert_eq!(seconds(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_invite_is_a_name_or_json() {
+        let decode = |text| match Request::named(Verb::Invite, text).decode() {
+            Ok(Command::Invite { name, ttl, endpoints }) => Some((name, ttl, endpoints.len())),
+            _ => None,
+        };
+        assert_eq!(decode("b\n"), Some(("b".into(), None, 0)));
+        let full = r#"{"name": "b", "ttl": 60, "endpoints": ["h", "[::1]:1"]}"#;
+        assert_eq!(decode(full), Some(("b".into(), Some(Duration::from_secs(60)), 2)));
+        for wrong in ["", "a b", "{}", r#"{"name": "b", "ttl": "soon"}"#, r#"{"name": "b", "endpoints": ["udp://h"]}"#]
+        {
+            assert_eq!(decode(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_token_in_the_wrong_place_is_not_quoted() {
+        let token = "sesame".repeat(20);
+        for text in ["T", r#""T""#, r#"{"T": 1}"#, r#"{"token": "b", "name": "T"}"#, r#"{"name": "b", "ttl": "T"}"#] {
+            for verb in [Verb::Invite, Verb::Join] {
+                let refusal = Request::named(verb, &text.replace('T', &token)).decode().err().expect("it is invalid");
+                assert!(refusal.code == 400 && !refusal.reason.contains("sesame"), "{text}: {refusal:?}");
+            }
+        }
+    }
+}

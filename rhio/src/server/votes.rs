@@ -1,0 +1,154 @@
+//! Reads and casts validation votes, for the NATS service and HTTP alike.
+
+use std::time::Duration;
+
+use rhio_api::model::{self, ContentVerdict, VoteRequest, VoteVerdict};
+use rhio_collections::votes::{Ballot, Origin, Tally, Verdict, Votes};
+use rhio_core::id::BlobHash;
+use rhio_router::CommandError;
+use serde::Deserialize;
+use tokio::time::timeout;
+use tracing::{debug, info};
+
+use super::command;
+use super::request::MAX_REQUEST_LEN;
+use crate::status::overview::Overview;
+use crate::status::times::rfc3339;
+
+/// How long a listing waits for verdicts before it goes without them.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
+const VOTE_FIELDS: &str = r#""verdict": "valid" or "invalid", optionally with "reason""#;
+
+/// A request of the NATS service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoteVerb {
+    /// Casts this node's vote.
+    Vote,
+    /// Reads the votes.
+    Votes,
+}
+
+impl VoteVerb {
+    /// Both.
+    pub const ALL: [Self; 2] = [Self::Vote, Self::Votes];
+
+    /// The last token of its subjects.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Vote => "vote",
+            Self::Votes => "votes",
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NatsRequest {
+    hash: String,
+    verdict: Option<VoteVerdict>,
+    reason: Option<String>,
+}
+
+/// Runs a request of the NATS service.
+///
+/// # Errors
+/// When the payload is invalid, and as [`get`] and [`put`].
+pub async fn execute(overview: &Overview, verb: VoteVerb, payload: &[u8]) -> Result<model::Votes, CommandError> {
+    if payload.len() > MAX_REQUEST_LEN {
+        return Err(CommandError::new(413, format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
+    }
+    let text = String::from_utf8_lossy(payload);
+    match (verb, serde_json::from_str(&text).ok()) {
+        (VoteVerb::Vote, Some(NatsRequest { hash, verdict: Some(verdict), reason })) => {
+            cast(overview, parse_hash(&hash)?, VoteRequest { verdict, reason }, "nats").await
+        }
+        (VoteVerb::Vote, _) => Err(invalid_request(&format!(r#""hash" and {VOTE_FIELDS}"#))),
+        (VoteVerb::Votes, Some(NatsRequest { hash, verdict: None, reason: None })) => get(overview, &hash).await,
+        (VoteVerb::Votes, _) => get(overview, text.trim()).await,
+    }
+}
+
+/// The votes on a hash.
+///
+/// # Errors
+/// When the hash is invalid, or the votes are not configured or not available.
+pub async fn get(overview: &Overview, hash: &str) -> Result<model::Votes, CommandError> {
+    let hash = parse_hash(hash)?;
+    Ok(describe(hash, votes(overview)?.tally(hash).await.map_err(refusal)?))
+}
+
+/// Casts this node's vote from the body of an HTTP request, and returns all votes.
+///
+/// # Errors
+/// When the body is invalid, and as [`get`].
+pub async fn put(overview: &Overview, hash: &str, body: &[u8]) -> Result<model::Votes, CommandError> {
+    let hash = parse_hash(hash)?;
+    cast(overview, hash, serde_json::from_slice(body).map_err(|_| invalid_request(VOTE_FIELDS))?, "http").await
+}
+
+async fn cast(
+    overview: &Overview,
+    hash: BlobHash,
+    request: VoteRequest,
+    via: &'static str,
+) -> Result<model::Votes, CommandError> {
+    let valid = request.verdict == VoteVerdict::Valid;
+    let ballot = Ballot::new(valid, &request.reason.unwrap_or_default()).map_err(refusal)?;
+    let votes = votes(overview)?;
+    votes.cast(hash, &ballot, Origin::Manual).await.map_err(refusal)?;
+    info!(code = "vote_cast", %hash, valid, via, "recorded an operator's vote");
+    Ok(describe(hash, votes.tally(hash).await.map_err(refusal)?))
+}
+
+/// Sets the verdicts of a page of objects, unless the votes are not configured or not available.
+pub async fn add_verdicts(overview: &Overview, objects: &mut [model::CatalogObject]) {
+    let Some(votes) = votes(overview).ok().filter(Votes::is_ready) else { return };
+    let hashed =
+        objects.iter_mut().filter_map(|object| Some((object.hash.as_ref()?.parse::<BlobHash>().ok()?, object)));
+    let (hashes, objects): (Vec<_>, Vec<_>) = hashed.unzip();
+    match timeout(LISTING_TIMEOUT, votes.verdicts(&hashes)).await {
+        Ok(Ok(found)) => objects.into_iter().zip(found).for_each(|(object, one)| object.verdict = Some(verdict(one))),
+        Ok(Err(error)) => debug!(error = error.message, "listing objects without verdicts"),
+        Err(_) => debug!("verdict lookup timed out; listing objects without verdicts"),
+    }
+}
+
+fn votes(overview: &Overview) -> Result<Votes, CommandError> {
+    command::router(overview)?;
+    let running = overview.running().ok_or_else(|| CommandError::new(503, "the node is restarting; try again"))?;
+    let missing = || CommandError::new(409, "this node has no voters; add a 'validation' section to its configuration");
+    running.validation.votes().ok_or_else(missing)
+}
+
+fn parse_hash(text: &str) -> Result<BlobHash, CommandError> {
+    text.to_ascii_lowercase().parse().map_err(|_| CommandError::new(400, "expected a hash of 64 hex digits"))
+}
+
+fn invalid_request(fields: &str) -> CommandError {
+    CommandError::new(400, format!("invalid request; expected a JSON object with {fields}"))
+}
+
+fn refusal(error: rhio_collections::Error) -> CommandError {
+    CommandError::new(error.status, error.message)
+}
+
+fn verdict(verdict: Verdict) -> ContentVerdict {
+    match verdict {
+        Verdict::Valid => ContentVerdict::Valid,
+        Verdict::Invalid => ContentVerdict::Invalid,
+        Verdict::Undecided => ContentVerdict::Undecided,
+    }
+}
+
+fn describe(hash: BlobHash, tally: Tally) -> model::Votes {
+    let result = verdict(tally.verdict());
+    let votes = tally.votes.into_iter().map(|vote| model::Vote {
+        node: vote.node,
+        author: vote.author.to_string(),
+        verdict: if vote.ballot.is_valid() { VoteVerdict::Valid } else { VoteVerdict::Invalid },
+        reason: vote.ballot.reason().to_owned(),
+        time: rfc3339(vote.time),
+        manual: vote.origin == Origin::Manual,
+    });
+    model::Votes { hash: hash.to_string(), verdict: result, voters: tally.voters, votes: votes.collect() }
+}

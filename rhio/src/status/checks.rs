@@ -1,0 +1,287 @@
+//! Looks at what the node needs, all the time, so that an answer about its health costs nothing and is never old.
+//!
+//! S3 requests may be billed, so a healthy bucket's check reuses a recent listing until any request to that bucket fails.
+//! With many streams, a stream's check likewise reuses a recent poll.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::join_all;
+use parking_lot::RwLock;
+use rhio_api::model::{Check, CheckState};
+use rhio_core::objects::publisher::polling;
+use rhio_nats::client::Client;
+use rhio_nats::idle::idle_interval;
+use rhio_nats::state::StateStore;
+use rhio_nats::survey::Survey;
+use rhio_router::LastError;
+use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode};
+
+use super::s3_retries::RetryTracker;
+use super::times::rfc3339;
+
+/// Time between two looks.
+const PERIOD: Duration = Duration::from_secs(3);
+/// How long an answer may take.
+const DEADLINE: Duration = Duration::from_secs(3);
+/// A result that is older counts for nothing: whoever looks must be stuck.
+const STALE: Duration = Duration::from_secs(20);
+/// Requests under way at once to look at streams and buckets.
+const MAX_TOGETHER: usize = 32;
+
+/// What is looked at.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// The NATS server and its JetStream.
+    Nats,
+    /// rhio's own stream.
+    State,
+    /// The UDP port.
+    Network,
+    /// A stream that the configuration names.
+    Stream(String),
+    /// A bucket that the configuration names.
+    Bucket(String),
+}
+
+impl Subject {
+    /// What kind of thing it is, as metrics have it.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Nats => "nats",
+            Self::State => "state",
+            Self::Network => "network",
+            Self::Stream(_) => "stream",
+            Self::Bucket(_) => "bucket",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Probe {
+    ok: Option<bool>,
+    error: Option<LastError>,
+    at: Option<SystemTime>,
+    /// What a bucket is checked for.
+    uses: Vec<BucketUse>,
+    /// They have changed since the last check.
+    has_new_uses: bool,
+}
+
+/// The results. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Checks {
+    probes: Arc<RwLock<BTreeMap<Subject, Probe>>>,
+    names: Arc<RwLock<BTreeMap<Subject, String>>>,
+    s3_retries: Arc<RwLock<Option<Diagnostic>>>,
+}
+
+impl Checks {
+    /// What is to be looked at besides NATS, the state stream and the network. Results of the rest are dropped.
+    pub fn expect(&self, streams: BTreeSet<String>, buckets: BTreeMap<String, Vec<BucketUse>>) {
+        let mut probes = self.probes.write();
+        let streams = streams.into_iter().map(Subject::Stream);
+        let wanted: BTreeSet<Subject> = [Subject::Nats, Subject::State, Subject::Network]
+            .into_iter()
+            .chain(streams)
+            .chain(buckets.keys().cloned().map(Subject::Bucket))
+            .collect();
+        probes.retain(|subject, _| wanted.contains(subject));
+        for subject in wanted {
+            probes.entry(subject).or_default();
+        }
+        for (name, uses) in buckets {
+            let probe = probes.entry(Subject::Bucket(name)).or_default();
+            probe.has_new_uses |= probe.uses != uses;
+            probe.uses = uses;
+        }
+    }
+
+    /// Gives NATS, the state stream or the network a name.
+    pub fn name(&self, subject: Subject, name: String) {
+        self.names.write().insert(subject, name);
+    }
+
+    /// Notes what a look showed.
+    pub fn note(&self, subject: &Subject, result: Result<(), Diagnostic>) {
+        let mut probes = self.probes.write();
+        // What is not expected any more is not looked at.
+        let Some(probe) = probes.get_mut(subject) else { return };
+        let now = SystemTime::now();
+        probe.ok = Some(result.is_ok());
+        probe.at = Some(now);
+        if let Err(trouble) = result {
+            probe.error = Some(LastError { diagnostic: trouble, at: now });
+        }
+    }
+
+    /// All results.
+    pub fn list(&self) -> Vec<(Subject, Check)> {
+        let probes = self.probes.read();
+        let names = self.names.read();
+        let now = SystemTime::now();
+        let check = |(subject, probe): (&Subject, &Probe)| {
+            let name = match subject {
+                Subject::Stream(name) | Subject::Bucket(name) => name.clone(),
+                other => names.get(other).cloned().unwrap_or_else(|| other.kind().to_owned()),
+            };
+            let stale = probe.at.is_some_and(|at| now.duration_since(at).is_ok_and(|age| age > STALE));
+            let state = match probe.ok {
+                Some(true) if !stale => CheckState::Ok,
+                Some(false) if !stale => CheckState::Failing,
+                _ => CheckState::Unknown,
+            };
+            let check = Check {
+                name,
+                state,
+                last_error: probe.error.as_ref().map(|error| error.diagnostic.to_string()),
+                last_error_code: probe.error.as_ref().map(|error| error.diagnostic.code().to_owned()),
+                last_error_at: probe.error.as_ref().map(|error| rfc3339(error.at)),
+                last_checked: probe.at.map(rfc3339),
+            };
+            (subject.clone(), check)
+        };
+        probes.iter().map(check).collect()
+    }
+
+    /// The problem while the S3 client keeps retrying. A failing bucket check reports the same cause, and takes precedence.
+    pub fn s3_retries(&self) -> Option<Diagnostic> {
+        let probes = self.probes.read();
+        let is_failing = probes.values().any(|probe| !probe.uses.is_empty() && probe.ok == Some(false));
+        self.s3_retries.read().clone().filter(|_| !is_failing)
+    }
+
+    /// What to check a bucket for, and whether its last check passed for the same.
+    fn begin_bucket_check(&self, subject: &Subject) -> (Vec<BucketUse>, bool) {
+        let mut probes = self.probes.write();
+        let Some(probe) = probes.get_mut(subject) else { return Default::default() };
+        (probe.uses.clone(), !std::mem::take(&mut probe.has_new_uses) && probe.ok == Some(true))
+    }
+
+    fn subjects(&self) -> Vec<Subject> {
+        self.probes.read().keys().cloned().collect()
+    }
+}
+
+/// The clients through which a leader and a standby alike run the checks.
+pub struct Dependencies {
+    /// The local NATS.
+    pub client: Client,
+    /// The state stream.
+    pub state: Arc<StateStore>,
+    /// The local buckets.
+    pub buckets: Buckets,
+    /// `s3.poll_interval`.
+    pub poll_interval: Option<Duration>,
+}
+
+/// Runs the checks until dropped.
+pub async fn run(needed: Dependencies, checks: Checks) {
+    let mut tick = tokio::time::interval(PERIOD);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut retries = RetryTracker::default();
+    loop {
+        let problem = needed.buckets.stats().and_then(|stats| retries.sample(&stats, tokio::time::Instant::now()));
+        *checks.s3_retries.write() = problem;
+        tick.tick().await;
+        look(&needed, &checks).await;
+    }
+}
+
+async fn look(needed: &Dependencies, checks: &Checks) {
+    let subjects = checks.subjects();
+    // A standby has no pollers, so the streams count too.
+    let streams = subjects.iter().filter(|subject| matches!(subject, Subject::Stream(_))).count();
+    let interval = idle_interval(streams).max(needed.client.idle_interval());
+    let stream_max_age = if interval.is_zero() { interval } else { interval + PERIOD };
+    for some in subjects.chunks(MAX_TOGETHER) {
+        join_all(some.iter().map(|subject| async {
+            let probe = tokio::time::timeout(DEADLINE, probe(needed, checks, subject, stream_max_age));
+            let result = probe.await.unwrap_or_else(|_| Err(silent(needed, subject)));
+            checks.note(subject, result);
+        }))
+        .await;
+    }
+}
+
+fn silent(needed: &Dependencies, subject: &Subject) -> Diagnostic {
+    let cause = match subject {
+        Subject::Nats | Subject::State | Subject::Stream(_) => ErrorCode::NatsSilent,
+        Subject::Bucket(_) => ErrorCode::BucketUnavailable,
+        Subject::Network => ErrorCode::NoSocket,
+    };
+    let retry = needed
+        .buckets
+        .stats()
+        .and_then(|stats| stats.last_retry)
+        .filter(|(at, _)| matches!(subject, Subject::Bucket(_)) && at.elapsed().is_ok_and(|age| age <= DEADLINE));
+    let retry = retry.map(|(_, error)| format!("; last error: {error}")).unwrap_or_default();
+    Diagnostic::new(cause, format!("health check timed out after {} s{retry}", DEADLINE.as_secs()))
+}
+
+async fn probe(
+    needed: &Dependencies,
+    checks: &Checks,
+    subject: &Subject,
+    stream_max_age: Duration,
+) -> Result<(), Diagnostic> {
+    match subject {
+        // Whether JetStream answers, the state stream shows.
+        Subject::Nats => connected(needed),
+        Subject::State => {
+            connected(needed)?;
+            let result = needed.state.look().await;
+            if result.is_err() {
+                // On an idle node nothing else recreates a deleted stream. The next check reports what still fails.
+                let _ = Box::pin(needed.state.ensure()).await;
+            }
+            result.map_err(|error| (&error).into())
+        }
+        Subject::Network => Ok(()),
+        Subject::Stream(name) => {
+            connected(needed)?;
+            let found = Survey::new(&needed.client, DEADLINE).check_stream(name, stream_max_age).await;
+            found.map_err(|error| (&error).into())
+        }
+        Subject::Bucket(name) => {
+            let (uses, has_passed) = checks.begin_bucket_check(subject);
+            let max_age = has_passed.then(|| polling::max_check_age(needed.poll_interval));
+            needed.buckets.check(name, &uses, max_age).await
+        }
+    }
+}
+
+/// A client without a connection waits for one, so nothing is asked of it.
+fn connected(needed: &Dependencies) -> Result<(), Diagnostic> {
+    if needed.client.is_connected() {
+        return Ok(());
+    }
+    Err(match needed.client.refusal() {
+        Some(words) => Diagnostic::new(ErrorCode::NatsCredentials, words),
+        None => Diagnostic::new(ErrorCode::NatsLost, "not connected to NATS"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_is_kept_while_it_is_expected() {
+        let checks = Checks::default();
+        let stream = Subject::Stream("s".to_owned());
+        checks.note(&stream, Ok(()));
+        assert!(checks.list().is_empty(), "nobody expects it");
+        checks.expect(["s".to_owned()].into(), BTreeMap::new());
+        let state = |checks: &Checks| checks.list().into_iter().find(|(s, _)| *s == stream).map(|(_, c)| c.state);
+        assert_eq!(state(&checks), Some(CheckState::Unknown));
+        checks.note(&stream, Err(Diagnostic::new(ErrorCode::StreamMissing, "gone")));
+        assert_eq!(state(&checks), Some(CheckState::Failing));
+        checks.note(&stream, Ok(()));
+        let (_, check) = checks.list().into_iter().find(|(s, _)| *s == stream).unwrap();
+        assert_eq!((check.state, check.last_error.as_deref()), (CheckState::Ok, Some("gone")));
+        checks.expect(BTreeSet::new(), BTreeMap::new());
+        assert_eq!(state(&checks), None);
+    }
+}

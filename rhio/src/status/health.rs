@@ -1,0 +1,349 @@
+//! The verdict on the node, and what is wrong in words: pure.
+
+use std::sync::Arc;
+
+use rhio_api::model::{
+    Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
+};
+use rhio_collections::store::deltas_stream;
+use rhio_core::log::fork::{Contradiction, Fork};
+use rhio_router::ErrorCode;
+
+use super::checks::Subject;
+use super::conditions::Condition;
+
+/// The code of what was not looked at yet.
+const NOT_KNOWN: &str = "not-known-yet";
+/// Addresses that are listed for an unreachable peer.
+const MAX_ADDRESSES: usize = 4;
+
+/// Everything that a verdict rests on.
+#[derive(Debug)]
+pub struct Evidence<'a> {
+    /// Results of looking.
+    pub checks: &'a [(Subject, Check)],
+    /// What the node offers.
+    pub publications: &'a [Publication],
+    /// What it wants.
+    pub subscriptions: &'a [Subscription],
+    /// Known nodes.
+    pub peers: &'a [Peer],
+    /// Proofs that authors have signed two versions of a log, found lately.
+    pub forks: &'a [Arc<Fork>],
+    /// What else needs an operator, or has lost data.
+    pub conditions: &'a [Condition],
+}
+
+/// Judges.
+pub fn judge(evidence: &Evidence) -> Health {
+    let find = |wanted: &Subject| {
+        let found = evidence.checks.iter().find(|(subject, _)| subject == wanted);
+        found.map_or_else(|| unknown(wanted.kind()), |(_, check)| check.clone())
+    };
+    let all = |wanted: fn(&Subject) -> bool| {
+        evidence.checks.iter().filter(|(subject, _)| wanted(subject)).map(|(_, check)| check.clone()).collect()
+    };
+    let (nats, state, network) = (find(&Subject::Nats), find(&Subject::State), find(&Subject::Network));
+    let streams: Vec<Check> = all(|subject| matches!(subject, Subject::Stream(_)));
+    let buckets: Vec<Check> = all(|subject| matches!(subject, Subject::Bucket(_)));
+
+    let mut problems = Vec::new();
+    problems.extend(failing("NATS", &nats));
+    if nats.state == CheckState::Ok {
+        problems.extend(failing("state stream", &state));
+        for stream in &streams {
+            problems.extend(failing("stream", stream));
+        }
+    }
+    problems.extend(failing("UDP port", &network));
+    problems.extend(evidence.forks.iter().map(|fork| forked(fork, evidence.peers)));
+    for bucket in &buckets {
+        problems.extend(failing("bucket", bucket));
+    }
+    let dead = [&nats, &state, &network].iter().any(|check| check.state != CheckState::Ok);
+    let works = |check: &Check| check.state == CheckState::Ok;
+    let ready = !dead && streams.iter().chain(&buckets).all(works);
+
+    let away: Vec<&Peer> = evidence.peers.iter().filter(|peer| peer.wanted && !peer.connected).collect();
+    if nats.state == CheckState::Ok {
+        problems.extend(away.iter().map(|peer| not_connected(peer)));
+        let is_away = |author: &str| away.iter().any(|peer| peer.public_key == author);
+        let broken = |local: Option<&String>, checks: &[Check]| {
+            local.is_some_and(|local| checks.iter().any(|check| check.name == *local && !works(check)))
+        };
+        for entry in evidence.subscriptions {
+            let told = is_away(&entry.author)
+                || broken(entry.stream.as_ref(), &streams)
+                || broken(entry.bucket.as_ref(), &buckets);
+            let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
+            let what = format!("subscription{label} to '{}' of {}", entry.name, entry.author_title());
+            problems
+                .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
+        }
+        for entry in evidence.publications {
+            let told = broken(entry.stream.as_ref(), &streams) || broken(entry.bucket.as_ref(), &buckets);
+            let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
+            let what = format!("publication{label} of '{}'", entry.name);
+            problems
+                .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
+        }
+    }
+    problems.extend(evidence.conditions.iter().map(degrading));
+    let status = match (dead, problems.is_empty() && ready) {
+        (true, _) => Verdict::Error,
+        (false, true) => Verdict::Running,
+        (false, false) => Verdict::Degraded,
+    };
+    Health { status, ready, problems, nats, state, network, streams, buckets }
+}
+
+/// The part of it that `/readyz` tells.
+pub fn readiness(health: &Health, config_revision: Option<String>) -> Readiness {
+    let reasons = health.problems.iter().filter(|problem| problem.blocks_readiness).cloned().collect();
+    Readiness { ready: health.ready, reasons, config_revision }
+}
+
+fn unknown(name: &str) -> Check {
+    Check {
+        name: name.to_owned(),
+        state: CheckState::Unknown,
+        last_error: None,
+        last_error_code: None,
+        last_error_at: None,
+        last_checked: None,
+    }
+}
+
+fn failing(kind: &str, check: &Check) -> Option<Problem> {
+    let what = format!("{kind} '{}'", check.name);
+    match check.state {
+        CheckState::Ok => None,
+        CheckState::Unknown => Some(Problem {
+            what,
+            problem: "no recent health check result".to_owned(),
+            code: NOT_KNOWN.to_owned(),
+            remedy: "wait a few seconds; rhio is starting or busy".to_owned(),
+            blocks_readiness: true,
+        }),
+        CheckState::Failing => {
+            let problem = check.last_error.clone().unwrap_or_else(|| "not responding".to_owned());
+            let cause = cause(check.last_error_code.as_ref());
+            let remedy = match cause {
+                cause if kind == "stream" && check.name.starts_with(&deltas_stream("")) => {
+                    cause.collection_remedy().to_owned()
+                }
+                ErrorCode::StreamMissing => {
+                    format!("create it: nats stream add {} --subjects …; rhio resumes automatically", check.name)
+                }
+                cause => cause.remedy().to_owned(),
+            };
+            let code = cause.code().to_owned();
+            Some(Problem { what, problem, code, remedy, blocks_readiness: true })
+        }
+    }
+}
+
+/// What is behind a trouble that is known by its code; a newer program may have codes that this one has not.
+fn cause(code: Option<&String>) -> ErrorCode {
+    code.and_then(|code| ErrorCode::find(code)).unwrap_or(ErrorCode::Internal)
+}
+
+fn degrading(Condition { what, trouble }: &Condition) -> Problem {
+    Problem {
+        what: what.clone(),
+        problem: trouble.to_string(),
+        code: trouble.code().to_owned(),
+        remedy: trouble.remedy().to_owned(),
+        blocks_readiness: false,
+    }
+}
+
+fn not_connected(peer: &Peer) -> Problem {
+    let cause = peer.code.as_ref().map_or(ErrorCode::NotConnected, |code| cause(Some(code)));
+    let problem = match (cause, &peer.last_error) {
+        (ErrorCode::RefusesUs, _) => {
+            "connection refused by the peer: this node's public key is not in its 'nodes'".to_owned()
+        }
+        (ErrorCode::NoAddress, _) => "not connected: no address is known for this peer".to_owned(),
+        (_, Some(error)) => format!("not connected: {error}"),
+        (_, None) => "not connected".to_owned(),
+    };
+    let tried: Vec<_> =
+        peer.dial_addresses().filter(|address| !problem.contains(address)).take(MAX_ADDRESSES).collect();
+    let problem = if tried.is_empty() { problem } else { format!("{problem} (dialled {})", tried.join(", ")) };
+    Problem {
+        what: about_node(peer.title()),
+        problem,
+        code: cause.code().to_owned(),
+        remedy: cause.remedy().to_owned(),
+        blocks_readiness: false,
+    }
+}
+
+fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
+    let key = fork.first().author().to_string();
+    let name = peers.iter().find(|peer| peer.public_key == key).and_then(|peer| peer.name.as_deref());
+    let (first, second) = (fork.first(), fork.second());
+    let problem = match fork.contradiction() {
+        Contradiction::SameNumber => {
+            format!(
+                "forked log: the author signed two operations with number {} of log {}: {} and {}",
+                first.seq().0,
+                first.log().short(),
+                first.hash(),
+                second.hash()
+            )
+        }
+        Contradiction::BrokenChain => format!(
+            "forked log: the author signed operation {} of log {}, {}, which does not follow operation {}, {}",
+            second.seq().0,
+            second.log().short(),
+            second.hash(),
+            first.seq().0,
+            first.hash()
+        ),
+    };
+    Problem {
+        what: about_node(title(name, &key)),
+        problem,
+        code: ErrorCode::Forked.code().to_owned(),
+        remedy: ErrorCode::Forked.remedy().to_owned(),
+        blocks_readiness: false,
+    }
+}
+
+type Reason<'a> = (&'a Option<String>, &'a Option<String>, &'a Option<String>);
+
+fn waiting(what: String, state: EntryState, (reason, code, remedy): Reason) -> Option<Problem> {
+    let problem = reason.clone().filter(|_| state == EntryState::Waiting)?;
+    let cause = cause(code.as_ref());
+    let remedy = remedy.clone().unwrap_or_else(|| cause.remedy().to_owned());
+    Some(Problem { what, problem, code: cause.code().to_owned(), remedy, blocks_readiness: false })
+}
+
+/// The `what` of a problem with a peer.
+pub fn about_node(title: &str) -> String {
+    format!("node {title}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(name: &str, state: CheckState, error: Option<(&str, ErrorCode)>) -> Check {
+        let last_error_code = error.map(|(_, cause)| cause.code().to_owned());
+        Check { state, last_error: error.map(|(words, _)| words.to_owned()), last_error_code, ..unknown(name) }
+    }
+
+    fn checks(nats: CheckState, stream: CheckState) -> Vec<(Subject, Check)> {
+        vec![
+            (Subject::Nats, check("localhost:4222", nats, Some(("no connection", ErrorCode::NatsLost)))),
+            (Subject::State, check("RHIO", nats, None)),
+            (Subject::Network, check("0.0.0.0:9102", CheckState::Ok, None)),
+            (
+                Subject::Stream("s".to_owned()),
+                check("s", stream, Some(("it does not exist", ErrorCode::StreamMissing))),
+            ),
+        ]
+    }
+
+    fn peer(connected: bool) -> Peer {
+        Peer {
+            public_key: "ab".repeat(32),
+            name: None,
+            joined: false,
+            configured: true,
+            addresses: vec!["b:9102".to_owned()],
+            learnt_addresses: Vec::new(),
+            holds: Vec::new(),
+            connected,
+            wanted: true,
+            remote_address: None,
+            direction: None,
+            connected_since: None,
+            protocol_version: None,
+            capabilities: None,
+            path: None,
+            round_trip_seconds: None,
+            loss: None,
+            path_bytes_per_second: None,
+            received_bytes: 0,
+            sent_bytes: 0,
+            saved_bytes: Default::default(),
+            connects: 0,
+            last_error: None,
+            code: (!connected).then(|| ErrorCode::NotConnected.code().to_owned()),
+        }
+    }
+
+    fn judged(checks: &[(Subject, Check)], peers: &[Peer]) -> Health {
+        judge(&Evidence { checks, publications: &[], subscriptions: &[], peers, forks: &[], conditions: &[] })
+    }
+
+    #[test]
+    fn everything_works() {
+        let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[peer(true)]);
+        assert_eq!((health.status, health.ready, health.problems.len()), (Verdict::Running, true, 0));
+    }
+
+    #[test]
+    fn without_nats_nothing_works_and_the_rest_is_not_told() {
+        let health = judged(&checks(CheckState::Failing, CheckState::Failing), &[peer(false)]);
+        assert_eq!((health.status, health.ready), (Verdict::Error, false));
+        let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
+        assert!(problem.what.contains("localhost:4222") && problem.remedy.contains("nats.endpoint"), "{problem:?}");
+        assert_eq!(readiness(&health, None).reasons, health.problems);
+    }
+
+    #[test]
+    fn a_missing_stream_is_not_ready_and_names_the_command() {
+        let health = judged(&checks(CheckState::Ok, CheckState::Failing), &[]);
+        assert_eq!((health.status, health.ready), (Verdict::Degraded, false));
+        assert!(health.problems[0].remedy.contains("nats stream add s"), "{:?}", health.problems);
+    }
+
+    #[test]
+    fn a_peer_that_is_away_degrades_and_leaves_the_node_ready() {
+        let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[peer(false)]);
+        assert_eq!((health.status, health.ready, health.problems.len()), (Verdict::Degraded, true, 1));
+        assert!(readiness(&health, None).reasons.is_empty());
+        assert!(health.problems[0].remedy.contains("UDP"), "{:?}", health.problems);
+        let named =
+            judged(&checks(CheckState::Ok, CheckState::Ok), &[Peer { name: Some("hamburg".into()), ..peer(false) }]);
+        let Problem { what, problem, .. } = &named.problems[0];
+        assert_eq!((what.as_str(), problem.as_str()), ("node hamburg", "not connected (dialled b:9102)"));
+    }
+
+    #[test]
+    fn a_node_that_refuses_us_is_not_taken_for_a_firewall() {
+        let code = Some(ErrorCode::RefusesUs.code().to_owned());
+        let refused = Peer { last_error: Some("closed by the peer: access refused".to_owned()), code, ..peer(false) };
+        let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[refused]);
+        assert!(health.problems[0].problem.contains("refused by the peer"), "{:?}", health.problems);
+        assert!(health.problems[0].remedy.contains("rhio id"), "{:?}", health.problems);
+    }
+
+    #[test]
+    fn a_wrong_key_is_not_taken_for_a_missing_bucket() {
+        let words = "bucket 'b' refuses access: The access key Id you provided does not exist in our records.";
+        let mut checks = checks(CheckState::Ok, CheckState::Ok);
+        for (cause, answer) in
+            [(ErrorCode::S3Credentials, "s3.credentials"), (ErrorCode::BucketMissing, "create the bucket")]
+        {
+            let bucket = (Subject::Bucket("b".to_owned()), check("b", CheckState::Failing, Some((words, cause))));
+            checks.truncate(4);
+            checks.push(bucket);
+            let health = judged(&checks, &[]);
+            let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
+            assert_eq!(problem.code, cause.code());
+            assert!(problem.remedy.contains(answer), "{problem:?}");
+        }
+    }
+
+    #[test]
+    fn before_the_first_look_nothing_is_claimed() {
+        let health = judged(&[], &[]);
+        assert_eq!((health.status, health.ready), (Verdict::Error, false));
+        assert!(!health.problems.is_empty());
+    }
+}

@@ -1,0 +1,525 @@
+//! The answer of `/metrics`, in Prometheus's text format. `docs/reference/metrics.md` says what each one means.
+//!
+//! Counters and histograms of [`Metrics`](rhio_router::Metrics) are given out as they are. Everything that the status
+//! tells as well comes from there, read at the moment of asking, so that both say the same.
+
+use std::collections::BTreeMap;
+
+use prometheus::core::Collector;
+use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
+use rhio_api::model::{self, CheckState, CollectionState, EntryState, Kind, Verdict};
+use rhio_router::ErrorCode;
+use rhio_router::Rejection;
+
+use super::original_metrics;
+use super::overview::Overview;
+use super::role::{Role, RoleState};
+use super::times::{epoch_millis, epoch_seconds};
+
+/// The content type of the answer.
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const ENTRY: &[&str] = &["kind", "name", "local"];
+const SUBSCRIPTION: &[&str] = &["kind", "name", "local", "author"];
+
+/// Collects one answer.
+struct Page {
+    registry: Registry,
+}
+
+impl Page {
+    fn add<C: Collector + Clone + 'static>(&self, made: prometheus::Result<C>) -> prometheus::Result<C> {
+        let made = made?;
+        self.registry.register(Box::new(made.clone()))?;
+        Ok(made)
+    }
+
+    fn gauge(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<GaugeVec> {
+        self.add(GaugeVec::new(Opts::new(name, help), labels))
+    }
+
+    fn counter(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntCounterVec> {
+        self.add(IntCounterVec::new(Opts::new(name, help), labels))
+    }
+
+    fn single(&self, name: &str, help: &str, value: Option<f64>) -> prometheus::Result<()> {
+        if let Some(value) = value {
+            self.gauge(name, help, &[])?.with_label_values::<&str>(&[]).set(value);
+        }
+        Ok(())
+    }
+}
+
+/// Writes all metrics as they are now.
+///
+/// # Errors
+/// When two of them have one name.
+pub fn render(overview: &Overview) -> prometheus::Result<String> {
+    let page = Page { registry: Registry::new() };
+    let (publications, mut subscriptions) = (overview.publications(), overview.subscriptions());
+    let (known, state) = (overview.peers(), overview.role.get());
+    node(&page, overview, &overview.judge(&publications, &subscriptions, &known))?;
+    role(&page, &state)?;
+    process(&page)?;
+    // A standby replicates nothing. Zeros, or the counters of its last term, would be mistaken for the node's.
+    if state.role == Role::Standby {
+        return TextEncoder::new().encode_to_string(&page.registry.gather());
+    }
+    let forks = overview.told_forks().len() as f64;
+    page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", Some(forks))?;
+    // Subscriptions can share a bucket, so their `local` label includes the prefix.
+    // One without a bucket has only the prefix.
+    subscriptions.iter_mut().for_each(|entry| entry.bucket = entry.bucket_path().or_else(|| entry.prefix.clone()));
+    published(&page, &publications)?;
+    standing(&page, &subscriptions)?;
+    subscribed(&page, &subscriptions)?;
+    lost(&page, &publications, &subscriptions)?;
+    peers(&page, &known)?;
+    names(&page, &publications, &subscriptions, &known)?;
+    let snapshot = overview.snapshot();
+    objects(&page, &snapshot)?;
+    s3(&page, overview)?;
+    collections(&page, &overview.collections())?;
+    overview.validation().map_or(Ok(()), |status| validation(&page, &status))?;
+    let mut families = page.registry.gather();
+    families.extend(overview.metrics.registry.gather());
+    families.extend(original_metrics::gather(&snapshot)?);
+    families.sort_by(|a, b| a.name().cmp(b.name()));
+    TextEncoder::new().encode_to_string(&families)
+}
+
+fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus::Result<()> {
+    let build = page.gauge("rhio_build_info", "Always 1, labelled with the rhio version", &["version"])?;
+    build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
+    let info = page.gauge("rhio_node_info", "Always 1, labelled with the node's name", &["peer", "node_name"])?;
+    let key = overview.public_key().to_string();
+    info.with_label_values(&[model::title(None, &key), &overview.name().unwrap_or_default()]).set(1.0);
+    page.single("rhio_ready", "1 if the node is ready", Some(flag(health.ready)))?;
+    let verdict = page.gauge("rhio_health", "1 for the current health status, 0 for the others", &["status"])?;
+    for status in [Verdict::Running, Verdict::Degraded, Verdict::Error] {
+        verdict.with_label_values(&[&format!("{status:?}")]).set(flag(status == health.status));
+    }
+    let problems = page.gauge("rhio_problems", "Current health problems, by error code", &["code"])?;
+    // One series is always there, so that the metric is known before anything happened.
+    problems.with_label_values(&[ErrorCode::Internal.code()]).set(0.0);
+    for problem in &health.problems {
+        problems.with_label_values(&[&problem.code]).inc();
+    }
+    let checks = page.gauge("rhio_check_ok", "1 if the last health check passed", &["check", "name"])?;
+    for (subject, check) in overview.checks.list() {
+        checks.with_label_values(&[subject.kind(), &check.name]).set(flag(check.state == CheckState::Ok));
+    }
+    let nats = overview.nats().map(|client| (client.is_connected(), client.connects()));
+    let connected = nats.is_some_and(|(connected, _)| connected);
+    page.single("rhio_nats_connected", "1 while connected to NATS", Some(flag(connected)))?;
+    let connects = page.counter("rhio_nats_connects_total", "Connections established to NATS", &[])?;
+    connects.with_label_values::<&str>(&[]).inc_by(nats.map_or(0, |(_, connects)| connects));
+    let started = epoch_seconds(overview.started());
+    page.single("rhio_start_time_seconds", "Process start time, in Unix seconds", Some(started))
+}
+
+fn role(page: &Page, state: &RoleState) -> prometheus::Result<()> {
+    let is_active = flag(state.role == Role::Active);
+    page.single("rhio_ha_leader", "1 on the leader and without ha.enabled, 0 on a standby", Some(is_active))?;
+    page.single("rhio_ha_term", "Latest known term; each new leader increments it", Some(state.term as f64))?;
+    let takeovers = page.counter("rhio_ha_takeovers_total", "Times this process became the leader", &[])?;
+    takeovers.with_label_values::<&str>(&[]).inc_by(state.takeovers);
+    Ok(())
+}
+
+/// What the system says of the process; nothing where it says nothing.
+fn process(page: &Page) -> prometheus::Result<()> {
+    let Ok(me) = procfs::process::Process::myself() else { return Ok(()) };
+    if let Ok(stat) = me.stat() {
+        let resident = stat.rss * procfs::page_size();
+        page.single("rhio_process_resident_memory_bytes", "Resident memory in bytes", Some(resident as f64))?;
+        let ticks = (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64;
+        let opts = Opts::new("rhio_process_cpu_seconds_total", "User and system CPU time in seconds");
+        page.add(CounterVec::new(opts, &[]))?.with_label_values::<&str>(&[]).inc_by(ticks);
+    }
+    let open = me.fd_count().ok().map(|open| open as f64);
+    page.single("rhio_process_open_fds", "Open file descriptors", open)
+}
+
+fn kind(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Subject => "subject",
+        Kind::Bucket => "bucket",
+    }
+}
+
+fn flag(yes: bool) -> f64 {
+    if yes { 1.0 } else { 0.0 }
+}
+
+const STATES: [(EntryState, &str); 3] =
+    [(EntryState::Starting, "starting"), (EntryState::Active, "active"), (EntryState::Waiting, "waiting")];
+
+/// Troubles by code. One is always there, so that the metric is known before anything happened.
+fn met(troubles: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u64)> {
+    let met = troubles.iter().map(|(code, count)| (code.as_str(), *count));
+    [(ErrorCode::Internal.code(), 0)].into_iter().chain(met)
+}
+
+fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Result<()> {
+    let states = page.gauge(
+        "rhio_publication_state",
+        "1 for the current state of a publication, 0 for the others",
+        &["kind", "name", "local", "state"],
+    )?;
+    let sealed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", ENTRY)?;
+    let sealed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", ENTRY)?;
+    let operations = page.counter("rhio_sealed_operations_total", "Operations signed and stored", ENTRY)?;
+    let sent = page.counter("rhio_sent_messages_total", "Messages or catalog entries sent to peers", ENTRY)?;
+    let sent_bytes = page.counter("rhio_sent_bytes_total", "Bytes sent to peers", ENTRY)?;
+    let bad = page.counter("rhio_unreplicable_messages_total", "Messages that cannot be replicated", ENTRY)?;
+    let pending = page.gauge("rhio_publication_pending_messages", "Messages or objects not yet signed", ENTRY)?;
+    let readers = page.gauge("rhio_publication_readers", "Connected subscribers", ENTRY)?;
+    let troubles =
+        page.counter("rhio_publication_troubles_total", "Errors, by error code", &["kind", "name", "local", "code"])?;
+    let progress = page.gauge(
+        "rhio_publication_last_progress_timestamp_seconds",
+        "Time of the last signed operation, in Unix seconds",
+        ENTRY,
+    )?;
+    for publication in publications {
+        let local = publication.stream.as_ref().or(publication.bucket.as_ref()).map_or("", String::as_str);
+        let labels = [kind(publication.kind), publication.name.as_str(), local];
+        for (state, name) in STATES {
+            let labels = [labels[0], labels[1], labels[2], name];
+            states.with_label_values(&labels).set(flag(publication.state == state));
+        }
+        sealed.with_label_values(&labels).inc_by(publication.sealed.messages);
+        sealed_bytes.with_label_values(&labels).inc_by(publication.sealed.bytes);
+        operations.with_label_values(&labels).inc_by(publication.sealed_operations);
+        sent.with_label_values(&labels).inc_by(publication.sent.messages);
+        sent_bytes.with_label_values(&labels).inc_by(publication.sent.bytes);
+        if let Some(unreplicable) = publication.unreplicable {
+            bad.with_label_values(&labels).inc_by(unreplicable);
+        }
+        if let Some(waiting) = publication.lag.messages.or(publication.lag.objects) {
+            pending.with_label_values(&labels).set(waiting as f64);
+        }
+        let with = |code| [labels[0], labels[1], labels[2], code];
+        for (code, count) in met(&publication.troubles) {
+            troubles.with_label_values(&with(code)).inc_by(count);
+        }
+        readers.with_label_values(&labels).set(publication.readers.len() as f64);
+        set_time(&progress, &labels, publication.last_progress.as_deref());
+    }
+    Ok(())
+}
+
+/// What does not come. A reason whose number is not known is absent; the bound is there all the same.
+fn lost(
+    page: &Page,
+    publications: &[model::Publication],
+    subscriptions: &[model::Subscription],
+) -> prometheus::Result<()> {
+    let by_reason = "Messages lost, by reason";
+    let at_most = "Upper bound on messages lost for any reason";
+    let split = |name: &str, labels: &[&str]| page.counter(name, by_reason, labels);
+    let lost = split("rhio_publication_lost_messages_total", &["kind", "name", "local", "reason"])?;
+    let bound = page.gauge("rhio_publication_lost_messages_at_most", at_most, ENTRY)?;
+    for publication in publications {
+        let local = publication.stream.as_ref().or(publication.bucket.as_ref()).map_or("", String::as_str);
+        let labels = [kind(publication.kind), publication.name.as_str(), local];
+        bound.with_label_values(&labels).set(publication.losses.at_most as f64);
+        for (reason, count) in reasons(publication.losses) {
+            lost.with_label_values(&[labels[0], labels[1], labels[2], reason]).inc_by(count);
+        }
+    }
+    let lost = split("rhio_subscription_lost_messages_total", &["kind", "name", "local", "author", "reason"])?;
+    let bound = page.gauge("rhio_subscription_lost_messages_at_most", at_most, SUBSCRIPTION)?;
+    for subscription in subscriptions {
+        let labels = labels(subscription);
+        bound.with_label_values(&labels).set(subscription.losses.at_most as f64);
+        for (reason, count) in reasons(subscription.losses) {
+            lost.with_label_values(&with(labels, reason)).inc_by(count);
+        }
+    }
+    Ok(())
+}
+
+fn reasons(losses: model::Losses) -> impl Iterator<Item = (&'static str, u64)> {
+    let all = [
+        ("gone-before-signing", losses.gone_before_signing),
+        ("gone-before-fetching", losses.gone_before_fetching),
+        ("not-replicable", losses.not_replicable),
+    ];
+    all.into_iter().filter_map(|(reason, count)| Some((reason, count?)))
+}
+
+/// What names a subscription in metrics: its kind, name, local stream or bucket, and author.
+fn labels(subscription: &model::Subscription) -> [&str; 4] {
+    let local = subscription.stream.as_ref().or(subscription.bucket.as_ref()).map_or("", String::as_str);
+    // An author that has not joined has no key yet, and its name keeps the series apart.
+    let author = subscription.author.get(..10).unwrap_or_else(|| subscription.author_title());
+    [kind(subscription.kind), subscription.name.as_str(), local, author]
+}
+
+fn with<'a>([kind, name, local, author]: [&'a str; 4], last: &'a str) -> [&'a str; 5] {
+    [kind, name, local, author, last]
+}
+
+/// How subscriptions are, and how far behind.
+fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+    let states = page.gauge(
+        "rhio_subscription_state",
+        "1 for the current state of a subscription, 0 for the others",
+        &["kind", "name", "local", "author", "state"],
+    )?;
+    let paused = page.gauge("rhio_subscription_paused", "1 while an operator has paused it", SUBSCRIPTION)?;
+    let known = page.gauge("rhio_subscription_lag_known", "1 if the lag is known", SUBSCRIPTION)?;
+    let messages = page.gauge("rhio_subscription_lag_messages", "Messages not yet replicated", SUBSCRIPTION)?;
+    let objects = page.gauge("rhio_subscription_lag_objects", "Object changes not yet replicated", SUBSCRIPTION)?;
+    let bytes = page.gauge("rhio_subscription_lag_bytes", "Bytes not yet replicated", SUBSCRIPTION)?;
+    let seconds = page.gauge(
+        "rhio_subscription_lag_seconds",
+        "Upper bound on the age of the oldest unreplicated item",
+        SUBSCRIPTION,
+    )?;
+    let held =
+        page.gauge("rhio_subscription_held_deletes", "1 while a mass delete waits to be confirmed", SUBSCRIPTION)?;
+    let held_back = page.gauge(
+        "rhio_subscription_held_back_objects",
+        "Objects that are held back for lack of a valid verdict",
+        &["kind", "name", "local", "author", "verdict"],
+    )?;
+    let progress = page.gauge(
+        "rhio_subscription_last_progress_timestamp_seconds",
+        "Time of the last write, in Unix seconds",
+        SUBSCRIPTION,
+    )?;
+    for subscription in subscriptions {
+        let labels = labels(subscription);
+        for (state, name) in STATES.into_iter().chain([(EntryState::Paused, "paused")]) {
+            states.with_label_values(&with(labels, name)).set(flag(subscription.state == state));
+        }
+        paused.with_label_values(&labels).set(flag(subscription.state == EntryState::Paused));
+        let lag = &subscription.lag;
+        known.with_label_values(&labels).set(flag(lag.messages.or(lag.objects).is_some()));
+        let values = [
+            (&messages, lag.messages.map(|n| n as f64)),
+            (&objects, lag.objects.map(|n| n as f64)),
+            (&bytes, lag.bytes.map(|n| n as f64)),
+            (&seconds, lag.seconds),
+        ];
+        for (gauge, value) in values {
+            if let Some(value) = value {
+                gauge.with_label_values(&labels).set(value);
+            }
+        }
+        held.with_label_values(&labels).set(flag(subscription.held_deletes));
+        if subscription.kind == Kind::Bucket {
+            let held = subscription.held_back.unwrap_or_default();
+            held_back.with_label_values(&with(labels, "undecided")).set(held.undecided as f64);
+            held_back.with_label_values(&with(labels, "invalid")).set(held.invalid as f64);
+        }
+        set_time(&progress, &labels, subscription.last_progress.as_deref());
+    }
+    Ok(())
+}
+
+/// What subscriptions have done, and what went wrong.
+fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+    let counter = |name: &str, help: &str| page.counter(name, help, SUBSCRIPTION);
+    let verified = counter("rhio_verified_messages_total", "Messages or catalog entries verified")?;
+    let verified_bytes = counter("rhio_verified_bytes_total", "Bytes verified")?;
+    let applied = counter("rhio_applied_messages_total", "Messages or objects durably stored")?;
+    let applied_bytes = counter("rhio_applied_bytes_total", "Bytes durably stored")?;
+    let gone = counter("rhio_gone_messages_total", "Messages discarded by the source stream before replication")?;
+    let restarts = counter("rhio_subscription_restarts_total", "Restarts of a stalled subscription")?;
+    let split =
+        |name: &str, help: &str, by: &'static str| page.counter(name, help, &["kind", "name", "local", "author", by]);
+    let refused = split("rhio_refused_total", "Rejections of data from the publisher, by reason", "reason")?;
+    let troubles = split("rhio_subscription_troubles_total", "Errors, by error code", "code")?;
+    for subscription in subscriptions {
+        let labels = labels(subscription);
+        let counts = [
+            (&verified, subscription.verified.messages),
+            (&verified_bytes, subscription.verified.bytes),
+            (&applied, subscription.applied.messages),
+            (&applied_bytes, subscription.applied.bytes),
+            (&restarts, subscription.restarts),
+        ];
+        for (counter, value) in counts {
+            counter.with_label_values(&labels).inc_by(value);
+        }
+        if let Some(count) = subscription.gone {
+            gone.with_label_values(&labels).inc_by(count);
+        }
+        for (_, reason) in Rejection::ALL {
+            let count = subscription.refused_by_reason.get(reason).copied().unwrap_or_default();
+            refused.with_label_values(&with(labels, reason)).inc_by(count);
+        }
+        for (code, count) in met(&subscription.troubles) {
+            troubles.with_label_values(&with(labels, code)).inc_by(count);
+        }
+    }
+    Ok(())
+}
+
+fn peers(page: &Page, peers: &[model::Peer]) -> prometheus::Result<()> {
+    let known = peers.iter().filter(|peer| peer.configured);
+    page.single("rhio_peers_known", "Configured peers", Some(known.count() as f64))?;
+    let connected = peers.iter().filter(|peer| peer.connected).count() as f64;
+    page.single("rhio_peers_connected", "Connected peers", Some(connected))?;
+    let is_connected = page.gauge("rhio_peer_connected", "1 while connected to the peer", &["peer"])?;
+    let wanted = page.gauge("rhio_peer_wanted", "1 if this node maintains a connection to the peer", &["peer"])?;
+    let rtt = page.gauge("rhio_peer_round_trip_seconds", "Round-trip time of the current connection", &["peer"])?;
+    let relayed = page.gauge("rhio_peer_relayed", "1 while the connection is relayed", &["peer"])?;
+    let loss = page.gauge("rhio_peer_loss_ratio", "Fraction of packets sent to the peer that were lost", &["peer"])?;
+    let path = page.gauge("rhio_peer_path_bytes_per_second", "Estimated bandwidth to the peer", &["peer"])?;
+    let received =
+        page.counter("rhio_peer_received_bytes_total", "UDP payload bytes received from the peer", &["peer"])?;
+    let sent = page.counter("rhio_peer_sent_bytes_total", "UDP payload bytes sent to the peer", &["peer"])?;
+    let saved =
+        page.counter("rhio_peer_saved_bytes_total", "Bytes that the peer did not have to send", &["peer", "method"])?;
+    let connects = page.counter("rhio_peer_connects_total", "Connections established with the peer", &["peer"])?;
+    // Strangers of an open network can make any number of keys.
+    for peer in peers.iter().filter(|peer| peer.configured) {
+        let label = [peer.public_key.get(..10).unwrap_or_default()];
+        is_connected.with_label_values(&label).set(flag(peer.connected));
+        wanted.with_label_values(&label).set(flag(peer.wanted));
+        if let Some(seconds) = peer.round_trip_seconds {
+            rtt.with_label_values(&label).set(seconds);
+        }
+        if let Some(way) = peer.path {
+            relayed.with_label_values(&label).set(flag(way == model::Way::Relayed));
+        }
+        if let Some(share) = peer.loss {
+            loss.with_label_values(&label).set(share);
+        }
+        if let Some(rate) = peer.path_bytes_per_second {
+            path.with_label_values(&label).set(rate as f64);
+        }
+        received.with_label_values(&label).inc_by(peer.received_bytes);
+        sent.with_label_values(&label).inc_by(peer.sent_bytes);
+        for (method, bytes) in peer.saved_bytes.by_method() {
+            saved.with_label_values(&[label[0], method]).inc_by(bytes);
+        }
+        connects.with_label_values(&label).inc_by(peer.connects);
+    }
+    Ok(())
+}
+
+/// Info metrics, which add names to the other series by a join. A missing name is empty.
+fn names(
+    page: &Page,
+    publications: &[model::Publication],
+    subscriptions: &[model::Subscription],
+    peers: &[model::Peer],
+) -> prometheus::Result<()> {
+    let info = |name: &str, labels: &[&str], names: &[&str]| {
+        page.gauge(name, "Always 1, labelled with the configured names", &[labels, names].concat())
+    };
+    let gauge = info("rhio_publication_info", ENTRY, &["label"])?;
+    for entry in publications {
+        let local = entry.stream.as_ref().or(entry.bucket.as_ref()).map_or("", String::as_str);
+        gauge
+            .with_label_values(&[kind(entry.kind), &entry.name, local, entry.label.as_deref().unwrap_or_default()])
+            .set(1.0);
+    }
+    let gauge = info("rhio_subscription_info", SUBSCRIPTION, &["label", "author_name"])?;
+    for entry in subscriptions {
+        let names = [&entry.label, &entry.author_name].map(|name| name.as_deref().unwrap_or_default());
+        gauge.with_label_values(&[&labels(entry)[..], &names].concat()).set(1.0);
+    }
+    let gauge = info("rhio_peer_info", &["peer"], &["peer_name"])?;
+    for peer in peers.iter().filter(|peer| peer.configured) {
+        gauge
+            .with_label_values(&[model::title(None, &peer.public_key), peer.name.as_deref().unwrap_or_default()])
+            .set(1.0);
+    }
+    Ok(())
+}
+
+fn objects(page: &Page, status: &rhio_router::Status) -> prometheus::Result<()> {
+    let objects = page.gauge("rhio_bucket_objects", "Objects of a published bucket with a known hash", &["local"])?;
+    let bytes = page.gauge("rhio_bucket_bytes", "Total size of a published bucket's hashed objects", &["local"])?;
+    let running = page.gauge("rhio_transfers_running", "Object transfers in progress", &["direction"])?;
+    for direction in ["import", "send", "receive"] {
+        running.with_label_values(&[direction]).set(0.0);
+    }
+    for publication in status.publications.iter().filter(|entry| entry.kind == rhio_router::Kind::Objects) {
+        let name = &publication.local;
+        objects.with_label_values(&[name]).set(publication.objects.messages as f64);
+        bytes.with_label_values(&[name]).set(publication.objects.bytes as f64);
+    }
+    for transfer in &status.transfers {
+        running.with_label_values(&[transfer.direction.name()]).inc();
+    }
+    Ok(())
+}
+
+/// Absent without an S3 server.
+fn s3(page: &Page, overview: &Overview) -> prometheus::Result<()> {
+    let Some(stats) = overview.running().and_then(|running| running.router.s3_stats()) else { return Ok(()) };
+    let requests = page.counter("rhio_s3_requests_total", "S3 requests sent, retries included", &["operation"])?;
+    for (operation, count) in &stats.requests {
+        requests.with_label_values(&[operation]).inc_by(*count);
+    }
+    let counts = [
+        ("rhio_s3_retries_total", "S3 requests repeated after a transient error", stats.retries),
+        ("rhio_s3_throttled_total", "S3 responses that asked for a lower request rate", stats.throttled),
+    ];
+    for (name, help, count) in counts {
+        page.counter(name, help, &[])?.with_label_values::<&str>(&[]).inc_by(count);
+    }
+    let limit = Some(stats.concurrency_limit as f64);
+    page.single("rhio_s3_concurrency_limit", "S3 requests allowed in flight; throttling lowers it", limit)
+}
+
+fn collections(page: &Page, collections: &[model::CollectionStatus]) -> prometheus::Result<()> {
+    let gauge = |name: &str, help: &str| page.gauge(name, help, &["collection"]);
+    let counter = |name: &str, help: &str| page.counter(name, help, &["collection"]);
+    let per_member = |name: &str, help: &str| page.gauge(name, help, &["collection", "peer"]);
+    let states = page.gauge(
+        "rhio_collection_state",
+        "1 for the current state of a collection, 0 for the others",
+        &["collection", "state"],
+    )?;
+    let entities = gauge("rhio_collection_entities", "Entities that exist")?;
+    let deltas = gauge("rhio_collection_deltas", "Distinct deltas that count")?;
+    let rejected = gauge("rhio_collection_rejected_deltas", "Stored deltas that do not count")?;
+    let writes = counter("rhio_collection_writes_total", "Local writes")?;
+    let rebuilds = counter("rhio_collection_rebuilds_total", "Rebuilds of the view")?;
+    let mismatch = per_member("rhio_collection_member_mismatch", "1 while the member's definition differs")?;
+    let missing = per_member("rhio_collection_member_missing_deltas", "Deltas that only the member has")?;
+    for collection in collections {
+        let name = collection.name.as_str();
+        for state in CollectionState::ALL {
+            states.with_label_values(&[name, state.name()]).set(flag(collection.state == state));
+        }
+        entities.with_label_values(&[name]).set(collection.entities as f64);
+        deltas.with_label_values(&[name]).set(collection.deltas as f64);
+        rejected.with_label_values(&[name]).set(collection.rejected as f64);
+        writes.with_label_values(&[name]).inc_by(collection.writes);
+        rebuilds.with_label_values(&[name]).inc_by(collection.rebuilds);
+        for member in &collection.members {
+            let labels = [name, member.public_key.as_ref().map_or(member.name.as_str(), |key| model::title(None, key))];
+            let differs = member.code.as_deref() == Some(ErrorCode::CollectionMismatch.code());
+            mismatch.with_label_values(&labels).set(flag(differs));
+            missing.with_label_values(&labels).set(member.missing as f64);
+        }
+    }
+    Ok(())
+}
+
+fn validation(page: &Page, status: &model::ValidationStatus) -> prometheus::Result<()> {
+    let counts = [
+        ("rhio_validation_votes_total", "Validator replies recorded as votes", status.recorded),
+        ("rhio_validation_failures_total", "Validator requests that gave no vote", status.failures),
+    ];
+    for (name, help, count) in counts {
+        page.counter(name, help, &[])?.with_label_values::<&str>(&[]).inc_by(count);
+    }
+    page.single("rhio_validation_pending_objects", "Objects that wait for the validator", Some(status.pending as f64))
+}
+
+fn set_time(gauge: &GaugeVec, labels: &[&str], at: Option<&str>) {
+    if let Some(millis) = at.and_then(epoch_millis) {
+        gauge.with_label_values(labels).set(millis as f64 / 1e3);
+    }
+}

@@ -1,0 +1,22 @@
+//! Builds the node's status, health and metrics.
+//!
+//! [`checks`] probes the node's dependencies. [`overview`] combines the results with the router's reports into the types of
+//! [`rhio_api::model`]. [`health`] derives problems and readiness from them, and [`metrics`] renders them for Prometheus.
+
+pub mod checks;
+pub(crate) mod collection_status;
+pub mod conditions;
+pub mod describe;
+pub mod health;
+pub mod history;
+pub mod metrics;
+pub(crate) mod original_health;
+mod original_metrics;
+pub mod overview;
+pub mod progress;
+pub(crate) mod redundancy;
+pub mod role;
+pub mod running;
+mod s3_retries;
+pub(crate) mod standby;
+pub mod times;

@@ -1,0 +1,441 @@
+//! Assembles the node's status.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use p2panda_core::SigningKey;
+use parking_lot::RwLock;
+use rhio_api::model;
+use rhio_core::id::{LogId, OpSeq, PublicKey};
+use rhio_core::log::fork::Fork;
+use rhio_nats::client::Client;
+use rhio_nats::state::StateError;
+use rhio_router::{Diagnostic, ErrorCode, Metrics, Status};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::checks::Checks;
+use super::collection_status;
+use super::conditions::{self, ReloadStatus};
+use super::describe::{self, Names};
+use super::health::{self, Evidence};
+use super::history::{INTERVAL, Recorder, Sample};
+use super::progress::Progress;
+use super::redundancy::Redundancy;
+use super::role::{Role, RoleStatus};
+use super::running::Running;
+use super::times::rfc3339;
+use crate::config::{Config, HealthFormat, PeerRef, Secret, SubscribeSubject};
+use crate::validation;
+
+/// How long the state stream may take to answer what an answer needs.
+const DEADLINE: Duration = Duration::from_secs(2);
+/// Operations are counted again after this long: it costs two requests for each log.
+const COUNT_AGAIN: Duration = Duration::from_secs(2);
+/// Commands that run at once; more are refused.
+pub const MAX_COMMANDS: usize = 16;
+
+/// Where everything about the node can be asked, from the process's first moment on.
+pub struct Overview {
+    me: PublicKey,
+    network_id: String,
+    listens: Vec<String>,
+    started: SystemTime,
+    /// What the node needs, and how that is.
+    pub checks: Checks,
+    /// The outcome of the last reload.
+    pub reload: ReloadStatus,
+    /// Whether this replica leads.
+    pub role: RoleStatus,
+    /// The last minutes.
+    pub recorder: Recorder,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+    /// A permit for each command that may run.
+    pub commands: Arc<Semaphore>,
+    denied_subjects: RwLock<Vec<String>>,
+    running: RwLock<Option<Running>>,
+    standby: RwLock<Option<(Client, SigningKey)>>,
+    configured: RwLock<Arc<Configured>>,
+    counted: Mutex<Option<(Instant, Option<u64>)>>,
+}
+
+/// The settings that a reload can change.
+#[derive(Default)]
+struct Configured {
+    name: Option<String>,
+    api_token: Option<Secret>,
+    health_format: HealthFormat,
+    /// The subscriptions that have a `local_subject`.
+    mapped: Vec<SubscribeSubject>,
+    redundancy: Redundancy,
+}
+
+impl Configured {
+    fn local_subject(&self, entry: &model::Subscription) -> Option<String> {
+        let found = self.mapped.iter().find(|one| {
+            let is_author = match &one.author {
+                PeerRef::Key(key) => key.to_string() == entry.author,
+                PeerRef::Name(name) => Some(name) == entry.author_name.as_ref(),
+            };
+            is_author && Some(&one.stream) == entry.stream.as_ref() && one.subject.to_string() == entry.name
+        });
+        found.map(|one| one.local_subject().to_string())
+    }
+}
+
+/// A page of objects, and where the next one begins.
+pub struct BlobPage {
+    /// The objects.
+    pub blobs: Vec<model::Blob>,
+    /// The next page's cursor; `None` at the end.
+    pub next: Option<String>,
+}
+
+impl Overview {
+    /// An overview of a node that has not begun.
+    pub fn new(me: PublicKey, network_id: String, listens: Vec<String>, metrics: Arc<Metrics>) -> Self {
+        Self {
+            me,
+            network_id,
+            listens,
+            started: SystemTime::now(),
+            checks: Checks::default(),
+            reload: ReloadStatus::default(),
+            role: RoleStatus::default(),
+            recorder: Recorder::default(),
+            metrics,
+            commands: Arc::new(Semaphore::new(MAX_COMMANDS)),
+            denied_subjects: RwLock::default(),
+            running: RwLock::default(),
+            standby: RwLock::default(),
+            configured: RwLock::default(),
+            counted: Mutex::default(),
+        }
+    }
+
+    /// Applies the node's name and HTTP settings, at startup and after each reload.
+    pub fn configure(&self, config: &Config) {
+        let subjects = config.subscribe.nats_subjects.iter();
+        let mapped = subjects.filter(|entry| entry.local_subject() != entry.subject).cloned().collect();
+        let configured = Configured {
+            name: config.name.clone(),
+            api_token: config.api_token.clone(),
+            health_format: config.health_format,
+            mapped,
+            redundancy: Redundancy::new(config),
+        };
+        *self.configured.write() = Arc::new(configured);
+    }
+
+    fn configured(&self) -> Arc<Configured> {
+        Arc::clone(&self.configured.read())
+    }
+
+    /// The node's configured name.
+    pub fn name(&self) -> Option<String> {
+        self.configured().name.clone()
+    }
+
+    /// The bearer token of the HTTP routes for commands; without one they are disabled.
+    pub fn api_token(&self) -> Option<Secret> {
+        self.configured().api_token.clone()
+    }
+
+    /// The format of `/health` for a request that names none.
+    pub fn health_format(&self) -> HealthFormat {
+        self.configured().health_format
+    }
+
+    /// Records the subjects for commands that the NATS user may not subscribe to.
+    pub fn set_denied_subjects(&self, subjects: Vec<String>) {
+        *self.denied_subjects.write() = subjects;
+    }
+
+    /// Sets the router that requests go to, replacing the previous one. `None` while it restarts.
+    pub fn set_running(&self, running: impl Into<Option<Running>>) {
+        *self.running.write() = running.into();
+    }
+
+    /// The current router; `None` until the node has reached NATS, and while the router restarts.
+    pub fn running(&self) -> Option<Running> {
+        self.running.read().clone()
+    }
+
+    /// Sets what a standby needs to reach the leader. `None` on the leader.
+    pub fn set_standby(&self, standby: Option<(Client, SigningKey)>) {
+        *self.standby.write() = standby;
+    }
+
+    /// A standby's NATS client and the node's key.
+    pub(crate) fn standby(&self) -> Option<(Client, SigningKey)> {
+        self.standby.read().clone()
+    }
+
+    /// The NATS client, in either role.
+    pub fn nats(&self) -> Option<Client> {
+        self.running().map(|running| running.client).or_else(|| Some(self.standby()?.0))
+    }
+
+    /// Whether this replica may act for the node: it holds the lease, or `ha` is off.
+    pub fn is_active(&self) -> bool {
+        self.role.get().role == Role::Active
+    }
+
+    /// Whether it is active and has a router.
+    pub fn is_serving(&self) -> bool {
+        self.is_active() && self.running().is_some()
+    }
+
+    /// When the process started.
+    pub fn started(&self) -> SystemTime {
+        self.started
+    }
+
+    /// The node's public key.
+    pub fn public_key(&self) -> PublicKey {
+        self.me
+    }
+
+    /// The router's state; empty until it has started, and on a standby.
+    pub fn snapshot(&self) -> Status {
+        self.running().filter(|_| self.is_active()).map(|running| running.router.status()).unwrap_or_default()
+    }
+
+    /// Known nodes.
+    pub fn peers(&self) -> Vec<model::Peer> {
+        self.snapshot().peers.into_iter().map(describe::peer).collect()
+    }
+
+    /// The publications.
+    pub fn publications(&self) -> Vec<model::Publication> {
+        let Status { peers, publications, .. } = self.snapshot();
+        let names = Names::new(&peers);
+        publications.into_iter().map(|entry| describe::publication(entry, &names)).collect()
+    }
+
+    /// The subscriptions.
+    pub fn subscriptions(&self) -> Vec<model::Subscription> {
+        self.progress(self.snapshot()).into_iter().map(|(entry, _)| entry).collect()
+    }
+
+    /// The subscriptions, each with its backlog while it is active.
+    fn progress(&self, status: Status) -> Vec<(model::Subscription, Option<u64>)> {
+        let Status { peers, subscriptions, transfers, .. } = status;
+        let (names, configured, now) = (Names::new(&peers), self.configured(), SystemTime::now());
+        let transfers: Vec<_> = transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect();
+        let described = subscriptions.into_iter().map(|entry| {
+            let stored = entry.objects.bytes.saturating_add(entry.objects.messages);
+            let mut entry = describe::subscription(entry, &names);
+            let progress = Progress::of(&entry, stored, &transfers);
+            let moving = progress.filter(|_| entry.state == model::EntryState::Active);
+            entry.local_subject = configured.local_subject(&entry);
+            entry.percent_complete = progress.map(Progress::percent);
+            entry.seconds_remaining =
+                moving.and_then(|moving| moving.seconds_remaining(self.recorder.earlier_backlog(&entry.id, now)));
+            (entry, moving.map(|moving| moving.backlog))
+        });
+        described.collect()
+    }
+
+    /// The collections; empty until they have started, and on a standby.
+    pub fn collections(&self) -> Vec<model::CollectionStatus> {
+        let running = self.running().filter(|_| self.is_active());
+        running.iter().flat_map(|running| running.collections.status()).map(collection_status::describe).collect()
+    }
+
+    /// The voters and the validator; `None` without a `validation` section, and on a standby.
+    pub fn validation(&self) -> Option<model::ValidationStatus> {
+        let status = self.running().filter(|_| self.is_active())?.validation.status()?;
+        let validation::Status { voters, subject, pending, in_flight, recorded, failures, error } = status;
+        Some(model::ValidationStatus { voters, subject, pending, in_flight, recorded, failures, error })
+    }
+
+    /// The failed objects of a bucket entry, by key, after `after`. `None` when no entry has this id.
+    pub fn obstacles(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<model::Obstacle>> {
+        Some(describe::obstacles(self.running()?.router.object_failures(id, after, max)?))
+    }
+
+    /// Transfers in flight.
+    pub fn transfers(&self) -> Vec<model::Transfer> {
+        let Status { peers, transfers, .. } = self.snapshot();
+        let names = Names::new(&peers);
+        transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect()
+    }
+
+    /// Proofs that authors have signed two versions of a log.
+    pub fn forks(&self) -> Vec<model::Fork> {
+        self.snapshot().forks.iter().map(|fork| describe::fork(fork)).collect()
+    }
+
+    /// The recent ones, of authors that the configuration names.
+    pub fn told_forks(&self) -> Vec<Arc<Fork>> {
+        self.snapshot().recent_forks
+    }
+
+    /// How the node is.
+    pub fn health(&self) -> model::Health {
+        let (publications, subscriptions) = (self.publications(), self.subscriptions());
+        self.judge(&publications, &subscriptions, &self.peers())
+    }
+
+    /// The verdict on what was asked for already.
+    pub fn judge(
+        &self,
+        publications: &[model::Publication],
+        subscriptions: &[model::Subscription],
+        peers: &[model::Peer],
+    ) -> model::Health {
+        let checks = self.checks.list();
+        let mut status = self.snapshot();
+        status.conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
+        // Without NATS every collection fails, and that is reported once.
+        if self.nats().is_some_and(|client| client.is_connected()) {
+            status.conditions.extend(self.collections().iter().flat_map(collection_status::conditions));
+            let error = self.validation().and_then(|validation| validation.error);
+            let failure = error.map(|error| Diagnostic::new(ErrorCode::ValidatorFailed, error));
+            status.conditions.extend(failure.map(|failure| ("validator".to_owned(), failure)));
+        }
+        let conditions = &conditions::collect(&self.reload, &status.conditions);
+        health::judge(&Evidence {
+            checks: &checks,
+            publications,
+            subscriptions,
+            peers,
+            forks: &status.recent_forks,
+            conditions,
+        })
+    }
+
+    /// Everything.
+    pub async fn status(&self) -> model::NodeStatus {
+        let configured = self.configured();
+        let (operations, under_replicated) =
+            tokio::join!(self.operation_count(), configured.redundancy.status(self.nats()));
+        let revision = self.reload.revision().filter(|_| self.is_serving());
+        let (publications, subscriptions) = (self.publications(), self.subscriptions());
+        // The lists are empty if the router has stopped in between.
+        let config_revision = revision.filter(|_| self.is_serving());
+        let Status { peers, invites, .. } = self.snapshot();
+        let peers: Vec<_> = peers.into_iter().map(describe::peer).collect();
+        let now = SystemTime::now();
+        let invite = |(name, expires)| model::OpenInvite { name, expires: rfc3339(expires) };
+        let role = self.role.get();
+        let ha = model::Ha { replica: role.replica, leader: role.leader.map(|leader| leader.replica), term: role.term };
+        model::NodeStatus {
+            role: if role.role == Role::Active { model::Role::Active } else { model::Role::Standby },
+            ha: role.enabled.then_some(ha),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            name: configured.name.clone(),
+            public_key: self.me.to_string(),
+            network_id: self.network_id.clone(),
+            config_revision,
+            time: rfc3339(now),
+            started: rfc3339(self.started),
+            uptime_seconds: now.duration_since(self.started).unwrap_or_default().as_secs_f64(),
+            listens: self.listens.clone(),
+            commands_enabled: configured.api_token.is_some(),
+            denied_subjects: self.denied_subjects.read().clone(),
+            under_replicated,
+            health: self.judge(&publications, &subscriptions, &peers),
+            peers,
+            invites: invites.into_iter().map(invite).collect(),
+            publications,
+            subscriptions,
+            collections: self.collections(),
+            validation: self.validation(),
+            transfers: self.transfers(),
+            operations,
+            blobs: self.blob_totals(),
+        }
+    }
+
+    /// How many operations the node holds.
+    pub async fn operation_count(&self) -> model::OperationCount {
+        // Whoever asks meanwhile waits for the same answer.
+        let mut counted = self.counted.lock().await;
+        if let Some((at, count)) = *counted
+            && at.elapsed() < COUNT_AGAIN
+        {
+            return model::OperationCount { count };
+        }
+        let count = match self.running() {
+            Some(running) => tokio::time::timeout(DEADLINE, running.state.count_operations()).await,
+            None => return model::OperationCount { count: None },
+        };
+        let count = count.ok().and_then(Result::ok);
+        *counted = Some((Instant::now(), count));
+        model::OperationCount { count }
+    }
+
+    /// Operations of a log behind operation `after`. `None` while the state stream does not answer.
+    pub async fn operations(&self, log: LogId, after: Option<OpSeq>, max: usize) -> Option<Vec<model::Operation>> {
+        let state = self.running()?.state;
+        let held = tokio::time::timeout(DEADLINE, state.operations(log, after, max)).await.ok()?.ok()?;
+        Some(held.iter().map(describe::operation).collect())
+    }
+
+    /// The first operations that are held of every log, at most `max` in all. `None` while the state stream does not
+    /// answer.
+    pub async fn first_operations(&self, max: usize) -> Option<Vec<model::Operation>> {
+        let state = self.running()?.state;
+        let read = async {
+            let mut held = Vec::new();
+            for log in state.logs().await? {
+                if held.len() >= max {
+                    break;
+                }
+                held.extend(state.operations(log, None, max - held.len()).await?);
+            }
+            Ok::<_, StateError>(held)
+        };
+        let held = tokio::time::timeout(DEADLINE, read).await.ok()?.ok()?;
+        Some(held.iter().map(describe::operation).collect())
+    }
+
+    /// All objects that are known.
+    pub fn blob_totals(&self) -> model::BlobTotals {
+        let Status { publications, subscriptions, .. } = self.snapshot();
+        let all = publications.iter().map(|entry| entry.objects).chain(subscriptions.iter().map(|entry| entry.objects));
+        all.fold(model::BlobTotals::default(), |total, objects| model::BlobTotals {
+            count: total.count + objects.messages,
+            bytes: total.bytes + objects.bytes,
+        })
+    }
+
+    /// A page of the known objects: see [`Router::objects`](rhio_router::Router::objects).
+    pub async fn blobs(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<BlobPage> {
+        let Some(running) = self.running() else { return Some(BlobPage { blobs: Vec::new(), next: None }) };
+        let page = running.router.objects(bucket, cursor, max).await?;
+        Some(BlobPage { blobs: page.objects.into_iter().map(describe::blob).collect(), next: page.next })
+    }
+}
+
+/// Keeps the last minutes, until stopped.
+pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
+    let mut tick = tokio::time::interval(INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = tick.tick() => {}
+        }
+        let sample = |done: model::Totals, lag: model::Lag, backlog| Sample {
+            messages: done.messages,
+            bytes: done.bytes,
+            lag: lag.messages.or(lag.objects),
+            lag_seconds: lag.seconds,
+            backlog,
+        };
+        let running = overview.running().filter(|_| overview.is_active());
+        let (mut status, names) =
+            (running.map(|running| running.router.progress()).unwrap_or_default(), Names::new(&[]));
+        let publications = std::mem::take(&mut status.publications).into_iter();
+        let publications =
+            publications.map(|p| describe::publication(p, &names)).map(|p| (p.id, sample(p.sealed, p.lag, None)));
+        let subscriptions =
+            overview.progress(status).into_iter().map(|(s, backlog)| (s.id, sample(s.applied, s.lag, backlog)));
+        overview.recorder.record(SystemTime::now(), publications.chain(subscriptions));
+    }
+}
