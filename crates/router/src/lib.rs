@@ -39,6 +39,5 @@ pub use router::{
 };
 pub use router::{PeerHandler, PeerRequestError, PeerRequests};
 pub use runtime::supervisor::backoff;
-pub use status::command_error::CommandError;
 pub use status::diagnostic::{Diagnostic, ErrorCode};
 pub use status::{Count, Lag, LastError, LogEnd, Rejection, Report, State, metrics::Metrics, traces};

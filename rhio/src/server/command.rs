@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::{CommandResult, Invite, JoinedPeer, Outcome};
+use rhio_api::{CommandError, ErrorKind};
 use rhio_key::redact::REDACTED;
-use rhio_router::{Command, CommandError, Reply, Router};
+use rhio_router::{Command, Reply, Router};
 use tracing::{debug, info};
 
 use super::request::Request;
@@ -26,7 +27,7 @@ pub const NOT_LEADER: &str = "this replica is not the leader; try again";
 /// # Errors
 /// When this replica is a standby.
 pub fn require_leader(overview: &Overview) -> Result<(), CommandError> {
-    if overview.is_active() { Ok(()) } else { Err(CommandError::new(503, NOT_LEADER)) }
+    if overview.is_active() { Ok(()) } else { Err(CommandError::unavailable(NOT_LEADER)) }
 }
 
 /// The router that serves requests.
@@ -44,7 +45,7 @@ pub fn router(overview: &Overview) -> Result<Arc<Router>, CommandError> {
 pub fn running(overview: &Overview) -> Result<Running, CommandError> {
     require_leader(overview)?;
     let starting =
-        || CommandError::new(503, "the node is starting or waiting for NATS; see `rhio status` and try again");
+        || CommandError::unavailable("the node is starting or waiting for NATS; see `rhio status` and try again");
     overview.running().ok_or_else(starting)
 }
 
@@ -55,27 +56,31 @@ pub fn running(overview: &Overview) -> Result<Running, CommandError> {
 pub async fn execute(overview: &Overview, request: &Request, via: &'static str) -> Result<Outcome, CommandError> {
     let command = request.decode()?;
     let router = router(overview)?;
-    let busy = |_| CommandError::new(503, format!("{MAX_COMMANDS} commands are already running; try again later"));
+    let busy = |_| CommandError::unavailable(format!("{MAX_COMMANDS} commands are already running; try again later"));
     let permit = Arc::clone(&overview.commands).try_acquire_owned().map_err(busy)?;
     let (verb, name) = (request.verb.name(), target(&command).to_owned());
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let timed_out =
-            |_| Err(CommandError::new(504, "the command timed out; `rhio status` shows whether it took effect"));
+        let timed_out = |_| {
+            Err(CommandError::new(
+                ErrorKind::Timeout,
+                "the command timed out; `rhio status` shows whether it took effect",
+            ))
+        };
         match tokio::time::timeout(TIMEOUT, router.command(command)).await.unwrap_or_else(timed_out) {
             Ok(reply) => {
                 info!(code = "command_completed", command = verb, name, via, "ran an operator's command");
                 Ok(outcome(reply, name))
             }
-            Err(CommandError { code, reason }) => {
+            Err(CommandError { kind, reason }) => {
                 // An unknown name may be a token in the wrong place, so it is not logged, and not quoted if it looks like one.
-                debug!(command = verb, via, status = code, "command failed");
+                debug!(command = verb, via, status = kind.status(), "command failed");
                 let is_token = name.len() > 64 && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
-                Err(CommandError::new(code, if is_token { reason.replace(&name, REDACTED) } else { reason }))
+                Err(CommandError::new(kind, if is_token { reason.replace(&name, REDACTED) } else { reason }))
             }
         }
     });
-    task.await.unwrap_or_else(|_| Err(CommandError::new(503, "the node is shutting down")))
+    task.await.unwrap_or_else(|_| Err(CommandError::unavailable("the node is shutting down")))
 }
 
 /// The subscription or peer that a command is about.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rhio_api::model::{InviteRequest, JoinRequest, Ttl};
+use rhio_api::{CommandError, ErrorKind};
+use rhio_router::Command;
 use rhio_router::settings::check_name;
-use rhio_router::{Command, CommandError};
 
 use crate::config::{NodeEndpoint, parse_node_endpoint};
 
@@ -141,7 +142,7 @@ impl Request {
     pub fn decode(&self) -> Result<Command, CommandError> {
         let max = if self.verb.takes_name() { MAX_NAME_LEN } else { MAX_REQUEST_LEN };
         if self.payload.len() > max {
-            return Err(CommandError::new(413, format!("the request is longer than {max} bytes")));
+            return Err(CommandError::new(ErrorKind::TooLarge, format!("the request is longer than {max} bytes")));
         }
         let text = String::from_utf8_lossy(&self.payload).trim().to_owned();
         match self.verb {
@@ -166,7 +167,7 @@ impl Request {
 }
 
 fn invalid(reason: String) -> CommandError {
-    CommandError::new(400, reason)
+    CommandError::invalid(reason)
 }
 
 fn body<T: serde::de::DeserializeOwned>(text: &str, expected: &str) -> Result<T, CommandError> {
@@ -258,7 +259,10 @@ mod tests {
         for text in ["T", r#""T""#, r#"{"T": 1}"#, r#"{"token": "b", "name": "T"}"#, r#"{"name": "b", "ttl": "T"}"#] {
             for verb in [Verb::Invite, Verb::Join] {
                 let refusal = Request::named(verb, &text.replace('T', &token)).decode().err().expect("it is invalid");
-                assert!(refusal.code == 400 && !refusal.reason.contains("sesame"), "{text}: {refusal:?}");
+                assert!(
+                    refusal.kind == ErrorKind::InvalidRequest && !refusal.reason.contains("sesame"),
+                    "{text}: {refusal:?}"
+                );
             }
         }
     }

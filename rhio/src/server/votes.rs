@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use rhio_api::model::{self, ContentVerdict, VoteRequest, VoteVerdict};
+use rhio_api::{CommandError, ErrorKind};
 use rhio_collections::votes::{Ballot, Origin, Tally, Verdict, Votes};
 use rhio_core::id::BlobHash;
-use rhio_router::CommandError;
 use serde::Deserialize;
 use tokio::time::timeout;
 use tracing::{debug, info};
@@ -55,7 +55,10 @@ struct NatsRequest {
 /// When the payload is invalid, and as [`get`] and [`put`].
 pub async fn execute(overview: &Overview, verb: VoteVerb, payload: &[u8]) -> Result<model::Votes, CommandError> {
     if payload.len() > MAX_REQUEST_LEN {
-        return Err(CommandError::new(413, format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
+        return Err(CommandError::new(
+            ErrorKind::TooLarge,
+            format!("the request is longer than {MAX_REQUEST_LEN} bytes"),
+        ));
     }
     let text = String::from_utf8_lossy(payload);
     match (verb, serde_json::from_str(&text).ok()) {
@@ -115,21 +118,21 @@ pub async fn add_verdicts(overview: &Overview, objects: &mut [model::CatalogObje
 
 fn votes(overview: &Overview) -> Result<Votes, CommandError> {
     command::router(overview)?;
-    let running = overview.running().ok_or_else(|| CommandError::new(503, "the node is restarting; try again"))?;
-    let missing = || CommandError::new(409, "this node has no voters; add a 'validation' section to its configuration");
+    let running = overview.running().ok_or_else(|| CommandError::unavailable("the node is restarting; try again"))?;
+    let missing = || CommandError::conflict("this node has no voters; add a 'validation' section to its configuration");
     running.validation.votes().ok_or_else(missing)
 }
 
 fn parse_hash(text: &str) -> Result<BlobHash, CommandError> {
-    text.to_ascii_lowercase().parse().map_err(|_| CommandError::new(400, "expected a hash of 64 hex digits"))
+    text.to_ascii_lowercase().parse().map_err(|_| CommandError::invalid("expected a hash of 64 hex digits"))
 }
 
 fn invalid_request(fields: &str) -> CommandError {
-    CommandError::new(400, format!("invalid request; expected a JSON object with {fields}"))
+    CommandError::invalid(format!("invalid request; expected a JSON object with {fields}"))
 }
 
 fn refusal(error: rhio_collections::Error) -> CommandError {
-    CommandError::new(error.status, error.message)
+    CommandError::new(ErrorKind::from_status(error.status).unwrap_or(ErrorKind::Internal), error.message)
 }
 
 fn verdict(verdict: Verdict) -> ContentVerdict {

@@ -33,7 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-net", &["rhio-core"]),
     ("rhio-blobs", &["rhio-core"]),
     ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-failpoint", "rhio-nats"]),
-    ("rhio-router", &["rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net"]),
+    ("rhio-router", &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net"]),
     (
         "rhio",
         &[

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::Known;
@@ -17,7 +18,6 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::Entry;
 use crate::status::State;
-use crate::status::command_error::CommandError;
 use crate::status::diagnostic::ErrorCode;
 
 /// How long a subscription may take to load its catalog.
@@ -122,9 +122,12 @@ impl CatalogInfo {
             && let State::Waiting(reason) = subscription.status.report().state
             && matches!(reason.cause(), ErrorCode::NotPublished | ErrorCode::RefusesUs)
         {
-            return CommandError::new(403, format!("'{node}' does not publish bucket '{bucket}' to this node"));
+            return CommandError::new(
+                ErrorKind::Forbidden,
+                format!("'{node}' does not publish bucket '{bucket}' to this node"),
+            );
         }
-        CommandError::new(503, format!("the catalog of '{node}/{bucket}' {why}; see `rhio status`"))
+        CommandError::unavailable(format!("the catalog of '{node}/{bucket}' {why}; see `rhio status`"))
     }
 }
 
@@ -246,11 +249,10 @@ impl Router {
         known.retain(|peer| prefix.len() >= MIN_KEY_PREFIX && peer.to_string().starts_with(&prefix));
         match (known.pop_first(), known.is_empty()) {
             (Some(only), true) => Ok(only),
-            (Some(_), false) => Err(CommandError::new(400, format!("several nodes' keys start with '{node}'"))),
-            (None, _) => Err(CommandError::new(
-                404,
-                format!("unknown node '{node}'; give a name or public key from `rhio peers`, or 'self'"),
-            )),
+            (Some(_), false) => Err(CommandError::invalid(format!("several nodes' keys start with '{node}'"))),
+            (None, _) => Err(CommandError::not_found(format!(
+                "unknown node '{node}'; give a name or public key from `rhio peers`, or 'self'"
+            ))),
         }
     }
 
@@ -284,10 +286,9 @@ impl Router {
         if found.is_empty() && (node.is_some() || bucket.is_some()) {
             let bucket = bucket.map(|bucket| format!(" '{bucket}'")).unwrap_or_default();
             let node = node.map(|node| format!(" of node '{node}'")).unwrap_or_default();
-            return Err(CommandError::new(
-                404,
-                format!("this node publishes or subscribes to no bucket{bucket}{node}"),
-            ));
+            return Err(CommandError::not_found(format!(
+                "this node publishes or subscribes to no bucket{bucket}{node}"
+            )));
         }
         let info = |((author, bucket), sources): ((PublicKey, String), _)| {
             (CatalogInfo { author, node: self.node_name(author), bucket }, sources)
@@ -305,9 +306,9 @@ impl Router {
         let [node, bucket, glob, delimiter, after] =
             [query.node, query.bucket, query.glob, query.delimiter, query.cursor].map(given);
         let glob = glob.map(|glob| KeyPatterns::new(&[glob])).transpose();
-        let glob = glob.map_err(|error| CommandError::new(400, format!("the glob {error}")))?;
+        let glob = glob.map_err(|error| CommandError::invalid(format!("the glob {error}")))?;
         let after =
-            after.map(|cursor| parse_cursor(&cursor).ok_or_else(|| CommandError::new(400, "the cursor is invalid")));
+            after.map(|cursor| parse_cursor(&cursor).ok_or_else(|| CommandError::invalid("the cursor is invalid")));
         let (after, filter) = (after.transpose()?, Filter { prefix: query.prefix, glob, delimiter, after: None });
         let catalogs = self.catalogs(node.as_deref(), bucket.as_deref())?;
         let mut result =
@@ -358,7 +359,7 @@ impl Router {
                 let (catalogs, unknown) =
                     (self.catalogs(Some(&node), Some(&bucket))?, format!("'{node}/{bucket}' has no object '{key}'"));
                 let key =
-                    ObjectKey::new(key).map_err(|error| CommandError::new(400, format!("invalid key: {error}")))?;
+                    ObjectKey::new(key).map_err(|error| CommandError::invalid(format!("invalid key: {error}")))?;
                 (catalogs, Wanted::Key(key), unknown)
             }
         };
@@ -367,7 +368,7 @@ impl Router {
             Wanted::Hash(_) => true,
         };
         let sources = catalogs.iter().flat_map(|(info, sources)| sources.iter().map(move |source| (info, source)));
-        let (mut remote, mut failure) = (None, CommandError::new(404, unknown));
+        let (mut remote, mut failure) = (None, CommandError::not_found(unknown));
         for (info, source) in sources.filter(|(_, source)| covers(source)).collect::<Vec<_>>() {
             match source.get(wanted.clone()).await {
                 Ok(Some(entry)) if entry.is_stored => return Ok(info.object(entry)),

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use rhio_api::CommandError;
 use rhio_core::id::PublicKey;
 use rhio_net::settings::NodeEndpoint;
 
 use super::reply::Reply;
 use super::{Router, pin_commands, subscription_commands};
 use crate::objects::import::file::{self, FileImport};
-use crate::status::command_error::CommandError;
 
 /// Callers wait 20 s for a reply.
 const TIMEOUT: Duration = Duration::from_secs(19);
@@ -75,6 +75,7 @@ pub async fn run(router: &Router, command: Command) -> Result<Reply, CommandErro
 }
 
 async fn in_time<T>(command: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
-    let late = |_| Err(CommandError::new(503, "the command timed out and may have taken effect; it is safe to repeat"));
+    let late =
+        |_| Err(CommandError::unavailable("the command timed out and may have taken effect; it is safe to repeat"));
     tokio::time::timeout(TIMEOUT, command).await.unwrap_or_else(late)
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
@@ -21,7 +22,6 @@ use super::roster_store::RosterStore;
 use crate::replication::context::Context;
 use crate::runtime::clock::now_millis;
 use crate::settings::{Node, Settings, check_name};
-use crate::status::command_error::CommandError;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(15 * 60);
 const MAX_TTL: Duration = Duration::from_secs(7 * 86_400);
@@ -40,7 +40,7 @@ pub struct Membership {
 }
 
 fn invalid(reason: String) -> CommandError {
-    CommandError::new(400, reason)
+    CommandError::invalid(reason)
 }
 
 fn valid_name(name: &str) -> Result<(), CommandError> {
@@ -48,14 +48,14 @@ fn valid_name(name: &str) -> Result<(), CommandError> {
 }
 
 fn state_failed(error: StateError) -> CommandError {
-    CommandError::new(503, format!("failed to access the joined peers: {error}; try again"))
+    CommandError::unavailable(format!("failed to access the joined peers: {error}; try again"))
 }
 
 fn check_size(roster: &Roster) -> Result<(), CommandError> {
     if serde_json::to_vec(roster).is_ok_and(|json| json.len() <= MAX_ROSTER_BYTES) {
         return Ok(());
     }
-    Err(CommandError::new(409, "too many joined peers; remove one, or list the new peer in 'nodes'"))
+    Err(CommandError::conflict("too many joined peers; remove one, or list the new peer in 'nodes'"))
 }
 
 impl Membership {
@@ -95,7 +95,7 @@ impl Membership {
             network: self.network,
             expires: now_millis() + ttl.as_millis() as u64,
             secret: Token::random_secret()
-                .ok_or_else(|| CommandError::new(500, "failed to generate a random secret"))?,
+                .ok_or_else(|| CommandError::new(ErrorKind::Internal, "failed to generate a random secret"))?,
             endpoints: endpoints.unwrap_or_else(|| self.cx.links.own_endpoints()),
             relays: self.cx.links.relays().into_iter().take(Token::MAX_ADDRESSES).collect(),
         };
@@ -156,7 +156,7 @@ impl Membership {
                 )
             }
         };
-        CommandError::new(503, reason)
+        CommandError::unavailable(reason)
     }
 
     pub async fn remove(&self, target: &str) -> Result<Reply, CommandError> {
@@ -179,7 +179,7 @@ impl Membership {
     /// Only ever on request: nothing in a state stream tells a node's previous key from another node that shares the stream.
     pub async fn inherit(&self, previous: PublicKey) -> Result<Reply, CommandError> {
         let stored = self.cx.state.record_of::<Roster>(previous, &StateSubject::Peers).await.map_err(state_failed)?;
-        let missing = || CommandError::new(404, format!("the state stream has no joined peers under key {previous}"));
+        let missing = || CommandError::not_found(format!("the state stream has no joined peers under key {previous}"));
         let from = stored.ok_or_else(missing)?;
         let inherit = |roster: &mut Roster, nodes: &[Node]| {
             let names = roster.inherit(nodes, self.cx.me, &from);
@@ -234,22 +234,25 @@ impl Inviter for Membership {
 }
 
 fn expired() -> CommandError {
-    CommandError::new(403, "the token has expired; create a new one with `rhio invite`")
+    CommandError::new(ErrorKind::Forbidden, "the token has expired; create a new one with `rhio invite`")
 }
 
 fn accepted(verdict: Verdict, token: &Token) -> Result<(), CommandError> {
-    let (code, reason) = match verdict {
+    let (kind, reason) = match verdict {
         Verdict::Accepted => return Ok(()),
         // The inviter's clock decides. This node's only picks the message.
         Verdict::Invalid if token.expires <= now_millis() => return Err(expired()),
         Verdict::Invalid => (
-            403,
+            ErrorKind::Forbidden,
             "the inviter refused the token: it is used, expired, revoked or altered; create a new one with `rhio invite`",
         ),
-        Verdict::Conflict => {
-            (409, "the inviter knows this node by another name, or the invite's name is taken; see `rhio peers` there")
+        Verdict::Conflict => (
+            ErrorKind::Conflict,
+            "the inviter knows this node by another name, or the invite's name is taken; see `rhio peers` there",
+        ),
+        Verdict::Unavailable => {
+            (ErrorKind::Unavailable, "the inviter cannot accept a join now; check its log, and repeat the join")
         }
-        Verdict::Unavailable => (503, "the inviter cannot accept a join now; check its log, and repeat the join"),
     };
-    Err(CommandError::new(code, reason))
+    Err(CommandError::new(kind, reason))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use p2panda_core::SigningKey;
+use rhio_api::CommandError;
 use rhio_blobs::bucket::s3::S3Stats;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
@@ -28,7 +29,6 @@ use crate::replication::receipts::uplink;
 use crate::replication::server;
 use crate::runtime::clock::now_millis;
 use crate::settings::{Desired, S3, Settings};
-use crate::status::command_error::CommandError;
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
 use crate::{messages, objects, replication};

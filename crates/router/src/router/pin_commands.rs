@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rhio_api::CommandError;
 use rhio_core::object::MAX_KEY_LEN;
 use rhio_core::objects::subscriber::slots::overlap;
 
@@ -10,25 +11,23 @@ use super::subscription_commands::not_stored;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_room};
 use crate::settings::Fetch;
-use crate::status::command_error::CommandError;
 
 /// The subscriptions that list keys under `NODE/BUCKET/PREFIX`, and the prefix.
 fn find<'a>(router: &Router, path: &'a str) -> Result<(Vec<Arc<BucketSubscription>>, &'a str), CommandError> {
     let mut parts = path.splitn(3, '/');
     let (Some(node), Some(bucket), prefix) = (parts.next(), parts.next(), parts.next().unwrap_or_default()) else {
-        return Err(CommandError::new(400, "expected NODE/BUCKET/PREFIX, or NODE/BUCKET for the whole bucket"));
+        return Err(CommandError::invalid("expected NODE/BUCKET/PREFIX, or NODE/BUCKET for the whole bucket"));
     };
     if prefix.len() > MAX_KEY_LEN {
-        return Err(CommandError::new(400, format!("the prefix is longer than {MAX_KEY_LEN} bytes")));
+        return Err(CommandError::invalid(format!("the prefix is longer than {MAX_KEY_LEN} bytes")));
     }
     let author = router.resolve_node(node)?;
     let mut found = router.layers.objects.registry.subscriptions();
     found.retain(|entry| entry.author == author && entry.remote == bucket && overlap(&entry.keys.prefix, prefix));
     if found.is_empty() {
-        return Err(CommandError::new(
-            404,
-            format!("no subscription covers '{path}'; add one to 'subscribe.s3_buckets'"),
-        ));
+        return Err(CommandError::not_found(format!(
+            "no subscription covers '{path}'; add one to 'subscribe.s3_buckets'"
+        )));
     }
     Ok((found, prefix))
 }
@@ -46,7 +45,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
                  shorter prefix instead",
                 MAX_PINS_LEN / 1024
             );
-            return Err(CommandError::new(409, reason));
+            return Err(CommandError::conflict(reason));
         }
         failpoint::hit("pin-stored");
         let when = subscription.control.starts_when();
@@ -62,7 +61,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
         true => "its subscription is sharded; pins need 'fetch: on_demand'",
         false => "its subscription has no local bucket; set 'local_bucket' and the 's3' section",
     };
-    Err(CommandError::new(409, format!("cannot pin '{path}': {reason}")))
+    Err(CommandError::conflict(format!("cannot pin '{path}': {reason}")))
 }
 
 pub async fn unpin(router: &Router, path: &str) -> Result<String, CommandError> {
@@ -77,9 +76,9 @@ pub async fn unpin(router: &Router, path: &str) -> Result<String, CommandError> 
     match (was_pinned, covering) {
         (true, None) => Ok(format!("unpinned '{path}'; the objects that are already stored stay")),
         (true, Some(pin)) => Ok(format!("unpinned '{path}'; the pin of prefix '{pin}' still covers it")),
-        (false, None) => Err(CommandError::new(404, format!("'{path}' is not pinned; `rhio status` lists the pins"))),
+        (false, None) => Err(CommandError::not_found(format!("'{path}' is not pinned; `rhio status` lists the pins"))),
         (false, Some(pin)) => {
-            Err(CommandError::new(409, format!("'{path}' is part of the pin of prefix '{pin}'; unpin that instead")))
+            Err(CommandError::conflict(format!("'{path}' is part of the pin of prefix '{pin}'; unpin that instead")))
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::codec::decimal;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::catalog::CatalogEntry;
@@ -17,7 +18,6 @@ use crate::messages::publication::Publication;
 use crate::replication::log_search::{self, Found, Missing};
 use crate::replication::replica::LogReplicas;
 use crate::runtime::clock::now_millis;
-use crate::status::command_error::CommandError;
 
 /// The search of a large catalog reads all of it in the worst case.
 const TIMEOUT: Duration = Duration::from_secs(50);
@@ -44,20 +44,20 @@ impl Router {
     /// A proof for an item, with the receipts that this node has for it.
     ///
     /// # Errors
-    /// 404 for an unknown or unpublished item, 410 for one that has left the log, and 409 for an ambiguous name or a message
-    /// that is not signed yet.
+    /// `NotFound` for an unknown or unpublished item, `Gone` for one that has left the log, and `Conflict` for an ambiguous name
+    /// or a message that is not signed yet.
     pub async fn proof(&self, request: ProofRequest) -> Result<Proof, CommandError> {
         // Right after a start, the proof would lack signers.
         let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.layers.replication.receipts.loaded()).await;
-        loaded.map_err(|_| CommandError::new(503, "the stored receipts are not loaded yet; try again"))?;
-        let timed_out = |_| CommandError::new(504, "timed out searching the log for the item");
+        loaded.map_err(|_| CommandError::unavailable("the stored receipts are not loaded yet; try again"))?;
+        let timed_out = |_| CommandError::new(ErrorKind::Timeout, "timed out searching the log for the item");
         tokio::time::timeout(TIMEOUT, self.prove(request)).await.map_err(timed_out)?
     }
 
     async fn prove(&self, ProofRequest { item, node, kind }: ProofRequest) -> Result<Proof, CommandError> {
         let Some((name, rest)) = item.split_once('/').filter(|(name, rest)| !name.is_empty() && !rest.is_empty())
         else {
-            return Err(CommandError::new(400, format!("'{item}' is not BUCKET/KEY or STREAM/SEQUENCE")));
+            return Err(CommandError::invalid(format!("'{item}' is not BUCKET/KEY or STREAM/SEQUENCE")));
         };
         let (me, node) = (self.layers.replication.me, node.map(|node| self.resolve_node(&node)).transpose()?);
         let sequence = decimal(rest.as_bytes()).map(SourceSeq);
@@ -73,19 +73,19 @@ impl Router {
             let reason = format!(
                 "'{name}' is not a bucket or stream that this node publishes or has replicated; use the author's name for it"
             );
-            return Err(CommandError::new(404, reason));
+            return Err(CommandError::not_found(reason));
         };
         if origins.iter().any(|other| other.0 != author) {
-            return Err(CommandError::new(409, format!("several peers publish '{name}'; choose one with --node")));
+            return Err(CommandError::conflict(format!("several peers publish '{name}'; choose one with --node")));
         }
         if origins.iter().any(|other| other.1 != kind) {
-            return Err(CommandError::new(409, format!("'{name}' is both a bucket and a stream; choose with --kind")));
+            return Err(CommandError::conflict(format!("'{name}' is both a bucket and a stream; choose with --kind")));
         }
         if kind == Kind::Objects {
-            let key = ObjectKey::new(rest).map_err(|error| CommandError::new(400, error.to_string()))?;
+            let key = ObjectKey::new(rest).map_err(|error| CommandError::invalid(error.to_string()))?;
             return self.prove_object(author, name, &key).await;
         }
-        let invalid = || CommandError::new(400, format!("'{rest}' is not a sequence number of stream '{name}'"));
+        let invalid = || CommandError::invalid(format!("'{rest}' is not a sequence number of stream '{name}'"));
         self.prove_message(author, name, sequence.filter(|sequence| sequence.0 > 0).ok_or_else(invalid)?).await
     }
 
@@ -114,7 +114,7 @@ impl Router {
             return match found.operation.entries().get(found.index) {
                 Some(CatalogEntry::Put(_)) => self.assemble(&log, &found, None).await,
                 Some(CatalogEntry::Unread(_)) => Err(unreadable(bucket, key)),
-                _ => Err(CommandError::new(410, format!("the author has deleted '{bucket}/{key}'"))),
+                _ => Err(CommandError::new(ErrorKind::Gone, format!("the author has deleted '{bucket}/{key}'"))),
             };
         }
         Err(not_in_catalog(bucket, key))
@@ -126,7 +126,7 @@ impl Router {
         if let Some(publication) = cx.registry.publication(bucket).filter(|_| author == cx.me) {
             if !publication.filter.admits(key.as_str()) {
                 let reason = format!("'{bucket}/{key}' is not published: 'prefix' or 'exclude' leaves it out");
-                return Err(CommandError::new(404, reason));
+                return Err(CommandError::not_found(reason));
             }
             let view = publication.view().borrow().clone().ok_or_else(|| not_ready(bucket))?;
             let inventory = publication.inventory();
@@ -140,7 +140,7 @@ impl Router {
         let mut subscriptions = cx.registry.subscriptions();
         subscriptions.retain(|of| of.author == author && of.remote == bucket && of.keys.wants(key));
         if subscriptions.is_empty() {
-            return Err(CommandError::new(404, format!("'{bucket}/{key}' is outside the subscribed prefix")));
+            return Err(CommandError::not_found(format!("'{bucket}/{key}' is outside the subscribed prefix")));
         }
         let mut logs: Vec<_> = subscriptions.iter().flat_map(|of| copies(&of.held)).collect();
         // The first release's operations cannot be verified in the current format.
@@ -164,7 +164,7 @@ impl Router {
 
         let live: Vec<_> = publications.iter().filter_map(|of| of.logs().borrow().live.clone()).collect();
         let message = match live.first() {
-            Some(live) => live.source.message(sequence).await.map_err(|e| CommandError::new(503, e.to_string()))?,
+            Some(live) => live.source.message(sequence).await.map_err(|e| CommandError::unavailable(e.to_string()))?,
             None => None,
         };
         // Several logs may list the message, each with receipts of its own. The newest says which message is meant.
@@ -189,17 +189,24 @@ impl Router {
         }
         let is_published =
             |message: &SourceRecord| publications.iter().any(|of| of.filter.matches(message.record.subject()));
-        let (code, reason) = match (best, &message) {
+        let (kind, reason) = match (best, &message) {
             (Some(proof), _) => return Ok(proof),
             (None, Some(message)) if !is_published(message) => {
-                (404, "is not published: no publication matches its subject")
+                (ErrorKind::NotFound, "is not published: no publication matches its subject")
             }
             _ if live.len() < publications.len() => return Err(not_ready(stream)),
-            (None, Some(_)) => (409, "is not signed: it is still waiting, or the publication rejected it"),
-            _ if is_pruned => (410, "has been pruned from the log; export proofs before messages leave the stream"),
-            _ => (404, "is not in the log: it does not exist, was never published, or has not arrived yet"),
+            (None, Some(_)) => {
+                (ErrorKind::Conflict, "is not signed: it is still waiting, or the publication rejected it")
+            }
+            _ if is_pruned => {
+                (ErrorKind::Gone, "has been pruned from the log; export proofs before messages leave the stream")
+            }
+            _ => (
+                ErrorKind::NotFound,
+                "is not in the log: it does not exist, was never published, or has not arrived yet",
+            ),
         };
-        Err(CommandError::new(code, format!("message {sequence} of stream '{stream}' {reason}")))
+        Err(CommandError::new(kind, format!("message {sequence} of stream '{stream}' {reason}")))
     }
 
     async fn assemble(
@@ -216,7 +223,9 @@ impl Router {
         let subject = record.map(|record| (record.subject().to_vec().into(), record.proof()));
         let selector = Selector { index: found.index, subject };
         Proof::export(&cx.key, now_millis(), &log.descriptor, &found.operation, &selector, &following, &receipts)
-            .map_err(|error| CommandError::new(500, format!("the stored log yields no valid proof: {error}")))
+            .map_err(|error| {
+                CommandError::new(ErrorKind::Internal, format!("the stored log yields no valid proof: {error}"))
+            })
     }
 }
 
@@ -231,19 +240,19 @@ fn descriptors(publication: &Publication) -> Vec<LogDescriptor> {
 }
 
 fn unavailable(error: StateError) -> CommandError {
-    CommandError::new(503, error.to_string())
+    CommandError::unavailable(error.to_string())
 }
 
 fn not_ready(name: &str) -> CommandError {
-    CommandError::new(503, format!("the log of '{name}' is not available yet; see `rhio status`"))
+    CommandError::unavailable(format!("the log of '{name}' is not available yet; see `rhio status`"))
 }
 
 fn not_in_catalog(bucket: &str, key: &ObjectKey) -> CommandError {
     let reason =
         format!("'{bucket}/{key}' is not in the catalog: it does not exist, was deleted, or is not listed yet");
-    CommandError::new(404, reason)
+    CommandError::not_found(reason)
 }
 
 fn unreadable(bucket: &str, key: &ObjectKey) -> CommandError {
-    CommandError::new(409, format!("'{bucket}/{key}' has no signed hash, because its author cannot read it"))
+    CommandError::conflict(format!("'{bucket}/{key}' has no signed hash, because its author cannot read it"))
 }

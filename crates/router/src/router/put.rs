@@ -4,10 +4,10 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use rhio_api::CommandError;
 
 use super::Router;
 use crate::objects::import::put::{self, PutRequest, Stored};
-use crate::status::command_error::CommandError;
 
 impl Router {
     /// Streams content into a published bucket, and returns once the object is in the catalog.

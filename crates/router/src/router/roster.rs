@@ -1,12 +1,12 @@
 //! The joined peers and the invites, and the rules for changing them. No IO.
 
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
 use rhio_net::protocol::join::Verdict;
 use rhio_net::settings::NodeEndpoint;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Node;
-use crate::status::command_error::CommandError;
 
 /// Unused invites at once.
 const MAX_OPEN_INVITES: usize = 64;
@@ -67,7 +67,7 @@ impl Peer {
 }
 
 fn conflict(reason: String) -> CommandError {
-    CommandError::new(409, reason)
+    CommandError::conflict(reason)
 }
 
 fn name_taken(name: &str) -> CommandError {
@@ -139,7 +139,7 @@ impl Roster {
                 "{MAX_OPEN_INVITES} invites are open; wait until one is used or expires, or revoke one with `rhio peers \
                  remove NAME`"
             );
-            return Err(CommandError::new(429, reason));
+            return Err(CommandError::new(ErrorKind::LimitExceeded, reason));
         }
         self.invites.push(Invite { name: name.to_owned(), digest, expires, used_by: None });
         Ok(())
@@ -214,7 +214,8 @@ impl Roster {
             )));
         }
         let open = self.invites.iter().position(|invite| invite.name == target && invite.used_by.is_none());
-        let unknown = || CommandError::new(404, format!("no peer or open invite matches '{target}'; see `rhio peers`"));
+        let unknown =
+            || CommandError::not_found(format!("no peer or open invite matches '{target}'; see `rhio peers`"));
         self.invites.remove(open.ok_or_else(unknown)?);
         Ok(None)
     }
@@ -271,9 +272,9 @@ mod tests {
     #[test]
     fn invites_are_bounded_replaced_by_name_and_survive_a_conflict() {
         let mut roster = joined();
-        assert_eq!(roster.invite(&[], "edge", "u".into(), 10).unwrap_err().code, 409);
+        assert_eq!(roster.invite(&[], "edge", "u".into(), 10).unwrap_err().kind, ErrorKind::Conflict);
         (0..MAX_OPEN_INVITES).for_each(|n| roster.invite(&[], &format!("n{n}"), format!("t{n}"), 10).unwrap());
-        assert_eq!(roster.invite(&[], "more", "u".into(), 10).unwrap_err().code, 429);
+        assert_eq!(roster.invite(&[], "more", "u".into(), 10).unwrap_err().kind, ErrorKind::LimitExceeded);
         roster.invite(&[], "n0", "u".into(), 10).unwrap();
         assert_eq!(roster.redeem(&[], key(2), "t0"), Err(Verdict::Invalid));
         assert_eq!(roster.redeem(&[], key(1), "u"), Err(Verdict::Conflict));
@@ -294,7 +295,7 @@ mod tests {
         let exported = [node(Some("renamed"), 1)];
         roster.tidy(&exported, 0);
         assert_eq!(roster.nodes(&exported), exported);
-        assert_eq!(roster.remove(&exported, "renamed").unwrap_err().code, 409);
+        assert_eq!(roster.remove(&exported, "renamed").unwrap_err().kind, ErrorKind::Conflict);
         assert_eq!(roster.nodes(&[]), []);
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use rhio_api::CommandError;
 use rhio_nats::state::StateError;
 use rhio_nats::survey::{Retention, Survey};
 use tokio::time::timeout;
@@ -14,7 +15,6 @@ use crate::objects::subscription::BucketSubscription;
 use crate::replication::control::{Control, DRAIN_TIMEOUT};
 use crate::runtime::clock::now_nanos;
 use crate::status::EntryStatus;
-use crate::status::command_error::CommandError;
 
 /// How long a resync is awaited for its result. It continues after that.
 const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,14 +58,14 @@ fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
             "no running subscription matches '{name}'; give its name or id, or its destination stream or bucket, as \
              `rhio status` shows them; one that waits for its peer to join is not running yet"
         );
-        return Err(CommandError::new(404, reason));
+        return Err(CommandError::not_found(reason));
     };
     all.retain(|target| rank(target) == Some(best));
     Ok(all)
 }
 
 pub(super) fn not_stored(error: StateError) -> CommandError {
-    CommandError::new(503, format!("failed to store the request in the state stream: {error}"))
+    CommandError::unavailable(format!("failed to store the request in the state stream: {error}"))
 }
 
 /// Replies once nothing more is written to the destination.
@@ -99,7 +99,7 @@ pub async fn resume(layers: &Layers, name: &str) -> Result<String, CommandError>
     if refused.is_empty() {
         return Ok(resumed.join("\n"));
     }
-    Err(CommandError::new(409, refused.iter().map(refuse).chain(resumed).collect::<Vec<_>>().join("; ")))
+    Err(CommandError::conflict(refused.iter().map(refuse).chain(resumed).collect::<Vec<_>>().join("; ")))
 }
 
 pub async fn resync(layers: &Layers, name: &str) -> Result<String, CommandError> {
@@ -118,7 +118,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
             "cannot resync stream '{stream}': it deletes consumed messages, so they would be delivered again; to replay \
              the source into it, delete and re-create it"
         );
-        return Err(CommandError::new(409, reason));
+        return Err(CommandError::conflict(reason));
     }
     let (id, mut results) = (now_nanos(), resynced.subscribe());
     control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(not_stored)?;
@@ -131,7 +131,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
         Some((_, Ok(0))) => Ok(format!("{title} is up to date; no messages are missing")),
         Some((_, Ok(1))) => Ok(format!("restored 1 missing message of {title}")),
         Some((_, Ok(count))) => Ok(format!("restored {count} missing messages of {title}")),
-        Some((_, Err(failure))) => Err(CommandError::new(503, format!("resync of {title} failed: {failure}"))),
+        Some((_, Err(failure))) => Err(CommandError::unavailable(format!("resync of {title} failed: {failure}"))),
     }
 }
 
@@ -167,14 +167,14 @@ pub fn confirm_deletes(layers: &Layers, name: &str) -> Result<String, CommandErr
         [] => {
             let reason =
                 format!("no subscription writes to bucket '{name}'; give the name of a local destination bucket");
-            return Err(CommandError::new(404, reason));
+            return Err(CommandError::not_found(reason));
         }
         [only] => only.destination(),
         _ => name.to_owned(),
     };
     found.retain(|entry| entry.holds_deletes());
     match &found[..] {
-        [] => Err(CommandError::new(409, format!("no deletes are held for bucket '{bucket}'"))),
+        [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
         [only] => {
             only.confirmed.notify_one();
             Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
@@ -182,7 +182,7 @@ pub fn confirm_deletes(layers: &Layers, name: &str) -> Result<String, CommandErr
         several => {
             let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.destination())).collect();
             let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
-            Err(CommandError::new(409, reason))
+            Err(CommandError::conflict(reason))
         }
     }
 }

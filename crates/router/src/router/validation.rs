@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_api::CommandError;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
@@ -10,7 +11,6 @@ use tokio::sync::broadcast;
 
 use super::Router;
 use crate::objects::validation::{Candidate, Verdicts};
-use crate::status::command_error::CommandError;
 
 /// How long a subscription may take to respond. One that is loading reports a change when it has finished.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +56,8 @@ impl Router {
                     found = Ok(Some(subscription.candidate(&put, false)));
                 }
                 None if matches!(found, Ok(None)) => {
-                    found = Err(CommandError::new(503, format!("the catalog of '{}' is loading", subscription.remote)));
+                    found =
+                        Err(CommandError::unavailable(format!("the catalog of '{}' is loading", subscription.remote)));
                 }
                 _ => {}
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::missing::{Missing, Tally};
 use rhio_core::receipts::objects::MAX_NODES;
@@ -22,7 +23,6 @@ use crate::messages::receipts::wait::{Snapshot, StreamWait};
 use crate::objects::receipts::wait::{BucketWait, MAX_OBJECTS};
 use crate::replication::receipts::audit::{self, Auditor, Audits, Progress};
 use crate::runtime::clock::now_millis;
-use crate::status::command_error::CommandError;
 
 const MAX_WAITS: usize = 256;
 /// A wait that nobody polls for this long is dropped.
@@ -124,7 +124,7 @@ struct Target {
 struct State {
     snapshot: Option<Snapshot>,
     progress: WaitProgress,
-    refusal: Option<(u16, String)>,
+    refusal: Option<CommandError>,
 }
 
 type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
@@ -156,14 +156,14 @@ impl Router {
     /// When the target or a node is unknown, a node cannot sign for the target, or a limit is reached.
     pub async fn wait(&self, request: WaitRequest) -> Result<WaitProgress, CommandError> {
         let is_starting = now_millis().saturating_sub(self.layers.objects.started) < STARTUP_MILLIS;
-        let target = self.wait_target(&request).map_err(|error| match error.code {
-            404 if is_starting && request.token.is_some() => CommandError::new(503, error.reason),
+        let target = self.wait_target(&request).map_err(|error| match error.kind {
+            ErrorKind::NotFound if is_starting && request.token.is_some() => CommandError::unavailable(error.reason),
             _ => error,
         })?;
         let (id, snapshot) = match &request.token {
             Some(token) => {
                 let decoded = hex::decode(token).ok().and_then(|json| serde_json::from_slice(&json).ok());
-                decoded.ok_or_else(|| CommandError::new(400, "the token is not one that a wait returned"))?
+                decoded.ok_or_else(|| CommandError::invalid("the token is not one that a wait returned"))?
             }
             None => (fastrand::u64(..), None),
         };
@@ -171,8 +171,8 @@ impl Router {
         let is_over = |state: &State| state.progress.verdict.is_some() || state.refusal.is_some();
         let _ = timeout(request.timeout, state.wait_for(is_over)).await;
         let State { snapshot, progress, refusal } = state.borrow().clone();
-        if let Some((code, reason)) = refusal {
-            return Err(CommandError::new(code, reason));
+        if let Some(error) = refusal {
+            return Err(error);
         }
         let nodes = target.nodes.iter().map(|node| (*node, self.layers.replication.links.name(node))).collect();
         Ok(WaitProgress {
@@ -190,11 +190,11 @@ impl Router {
     ) -> Result<watch::Receiver<State>, CommandError> {
         let mut running = self.waits.running.lock();
         if let Some((known, state)) = running.get(&id) {
-            let mismatch = || CommandError::new(400, "the token belongs to a wait for another target or other nodes");
+            let mismatch = || CommandError::invalid("the token belongs to a wait for another target or other nodes");
             return (known == target).then(|| state.subscribe()).ok_or_else(mismatch);
         }
         if running.len() >= MAX_WAITS {
-            return Err(CommandError::new(503, format!("{MAX_WAITS} waits are running; try again")));
+            return Err(CommandError::unavailable(format!("{MAX_WAITS} waits are running; try again")));
         }
         let (sender, state) = watch::channel(State { snapshot, ..State::default() });
         running.insert(id, (target.clone(), sender.clone()));
@@ -217,39 +217,39 @@ impl Router {
         streams.retain(|publication| publication.stream == request.target);
         let bucket = objects.registry.publication(name);
         if streams.is_empty() && bucket.is_none() {
-            return Err(CommandError::new(404, format!("this node publishes no bucket or stream '{name:.200}'")));
+            return Err(CommandError::not_found(format!("this node publishes no bucket or stream '{name:.200}'")));
         }
         if let Some(published) = bucket.as_ref().map(|publication| &publication.filter.prefix) {
             if !prefix.starts_with(published) && !published.starts_with(prefix) {
-                return Err(CommandError::new(404, format!("bucket '{name}' is published only under '{published}'")));
+                return Err(CommandError::not_found(format!("bucket '{name}' is published only under '{published}'")));
             }
-            objects.store.buckets().find_in(name, prefix).map_err(|error| CommandError::new(400, error.to_string()))?;
+            objects.store.buckets().find_in(name, prefix).map_err(|error| CommandError::invalid(error.to_string()))?;
         }
         if !(1..=MAX_NODES).contains(&request.nodes.len()) {
-            return Err(CommandError::new(400, format!("a wait needs 1 to {MAX_NODES} nodes")));
+            return Err(CommandError::invalid(format!("a wait needs 1 to {MAX_NODES} nodes")));
         }
         let mut nodes = Vec::new();
         for name in &request.nodes {
             let node = self.resolve_node(name)?;
-            let refuse = |code, problem: &str| Err(CommandError::new(code, format!("node '{name:.200}' {problem}")));
+            let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
             let mut readerships = streams.iter().map(|of| &of.readership).chain(bucket.iter().map(|of| &of.readership));
             let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
                 || replication.links.known().contains(&node)
                 || replication.links.get(&node).is_some()
                 || replication.receipts.has_signer(&node);
             if node == replication.me {
-                return refuse(400, "is this node; name a subscriber");
+                return refuse(ErrorKind::InvalidRequest, "is this node; name a subscriber");
             }
             if !is_known {
-                return refuse(404, "is unknown");
+                return refuse(ErrorKind::NotFound, "is unknown");
             }
             if !streams.is_empty() && !streams.iter().any(|of| of.readership.admits(&node))
                 || bucket.as_ref().is_some_and(|of| !of.readership.admits(&node))
             {
-                return refuse(404, "is not allowed to read this target");
+                return refuse(ErrorKind::NotFound, "is not allowed to read this target");
             }
             if is_unsupported(&self.layers, &node) {
-                return refuse(409, "runs an older release: receipts not supported");
+                return refuse(ErrorKind::Conflict, "runs an older release: receipts not supported");
             }
             if !nodes.contains(&node) {
                 nodes.push(node);
@@ -257,13 +257,13 @@ impl Router {
         }
         let copies = request.copies.unwrap_or(nodes.len());
         if !(1..=nodes.len()).contains(&copies) {
-            return Err(CommandError::new(
-                400,
-                format!("copies must be 1 to {}, the number of different nodes", nodes.len()),
-            ));
+            return Err(CommandError::invalid(format!(
+                "copies must be 1 to {}, the number of different nodes",
+                nodes.len()
+            )));
         }
         if copies < nodes.len() && !streams.is_empty() {
-            return Err(CommandError::new(400, "copies applies only to buckets"));
+            return Err(CommandError::invalid("copies applies only to buckets"));
         }
         let stream = (!streams.is_empty()).then(|| request.target.clone());
         Ok(Target { stream, bucket: bucket.map(|_| (name.to_owned(), prefix.to_owned())), nodes, copies })
@@ -327,7 +327,7 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
                 }
                 (progress.parts, progress.error) = (parts, None);
             }
-            Ok(Err(error)) => *refusal = Some((error.code, error.reason)),
+            Ok(Err(error)) => *refusal = Some(error),
             Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
         });
         let is_over = state.borrow().progress.verdict.is_some() || state.borrow().refusal.is_some();

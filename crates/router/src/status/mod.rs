@@ -1,6 +1,5 @@
 //! What operators see: the state of each entry, diagnostics with error codes, metrics and traces.
 
-pub mod command_error;
 mod conditions;
 pub mod diagnostic;
 mod entry;

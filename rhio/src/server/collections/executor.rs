@@ -70,7 +70,8 @@ impl Executor {
     }
 
     fn collection(&self, name: &str) -> Result<Collection, Error> {
-        let running = command::running(&self.overview).map_err(|error| Error::new(error.code, error.reason))?;
+        let running =
+            command::running(&self.overview).map_err(|error| Error::new(error.kind.status(), error.reason))?;
         // Built-in collections have routes of their own.
         let found = running.collections.get(name).filter(|_| !name.starts_with('_'));
         let advice = match name {

@@ -76,7 +76,7 @@ async fn serve(executor: &Executor, operation: Operation, request: HttpRequest) 
     }
     let body = match read_body_up_to(body, MAX_REQUEST_LEN).await {
         Ok(body) => body,
-        Err(error) => return failure(&Error::new(error.code, error.reason)),
+        Err(error) => return failure(&Error::new(error.kind.status(), error.reason)),
     };
     let outcome = async {
         let target = Path::<Target>::from_request_parts(&mut parts, &()).await;

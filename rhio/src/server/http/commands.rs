@@ -8,7 +8,7 @@ use axum::extract::{FromRequestParts, Path, Request as HttpRequest, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, post};
 use axum::{Json, Router};
-use rhio_router::CommandError;
+use rhio_api::{CommandError, ErrorKind};
 
 use super::authorized::Authorized;
 use super::status::ErrorResponse;
@@ -48,7 +48,7 @@ async fn read(verb: Verb, request: HttpRequest) -> Result<Request, CommandError>
     if verb.takes_name() {
         let name = Path::<String>::from_request_parts(&mut parts, &()).await;
         let Path(name) =
-            name.map_err(|_| CommandError::new(400, "the name in the path is not percent-encoded UTF-8"))?;
+            name.map_err(|_| CommandError::invalid("the name in the path is not percent-encoded UTF-8"))?;
         return Ok(Request::named(verb, &name));
     }
     Ok(Request { verb, payload: read_body(body).await? })
@@ -63,8 +63,11 @@ pub async fn read_body(body: Body) -> Result<Bytes, CommandError> {
 pub async fn read_body_up_to(body: Body, max_len: usize) -> Result<Bytes, CommandError> {
     match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, max_len)).await {
         Ok(Ok(payload)) => Ok(payload),
-        Ok(Err(_)) => Err(CommandError::new(413, format!("the body is incomplete or longer than {max_len} bytes"))),
-        Err(_) => Err(CommandError::new(408, "timed out reading the request body")),
+        Ok(Err(_)) => Err(CommandError::new(
+            ErrorKind::TooLarge,
+            format!("the body is incomplete or longer than {max_len} bytes"),
+        )),
+        Err(_) => Err(CommandError::new(ErrorKind::RequestTimeout, "timed out reading the request body")),
     }
 }
 

@@ -12,7 +12,7 @@ use axum::{Extension, Json};
 use futures_util::future::OptionFuture;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use rhio_api::model::NodeStatus;
-use rhio_router::CommandError;
+use rhio_api::{CommandError, ErrorKind};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
@@ -191,7 +191,7 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
         {
             forwarding.combine(report, response.body()).await.unwrap_or_else(|| match report {
                 Report::Health(HealthFormat::Original) => {
-                    refusal(CommandError::new(502, "failed to decode the leader's status"))
+                    refusal(CommandError::new(ErrorKind::BadUpstream, "failed to decode the leader's status"))
                 }
                 _ => response.map(Body::from),
             })
@@ -201,7 +201,7 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
         (Outcome::Failed(_), Some(report)) => forwarding.without_leader(report).await,
         (Outcome::Failed(failure), None) if path != OPENAPI => refusal(forwarding.explain(failure, class, is_command)),
         (Outcome::Busy, _) => {
-            refusal(CommandError::new(503, "too many requests are waiting for the leader; try again later"))
+            refusal(CommandError::unavailable("too many requests are waiting for the leader; try again later"))
         }
         (Outcome::Local | Outcome::Failed(_), _) => next.run(Request::from_parts(parts, payload.take())).await,
     }
@@ -291,24 +291,28 @@ impl Forwarding {
 
     fn explain(&self, failure: Failure, class: Class, is_command: bool) -> CommandError {
         let effect = if is_command { "the command has not run; " } else { "" };
-        let (status, reason) = match failure {
-            Failure::NotRun => (503, format!("{}; {effect}try again shortly", self.no_leader())),
-            Failure::Lost if !is_command => (503, "no response from the leader; try again".to_owned()),
+        let (kind, reason) = match failure {
+            Failure::NotRun => (ErrorKind::Unavailable, format!("{}; {effect}try again shortly", self.no_leader())),
+            Failure::Lost if !is_command => {
+                (ErrorKind::Unavailable, "no response from the leader; try again".to_owned())
+            }
             Failure::Lost if class == Class::Collection => {
-                (504, format!("no response from the leader; {}", collections::UNKNOWN_OUTCOME))
+                (ErrorKind::Timeout, format!("no response from the leader; {}", collections::UNKNOWN_OUTCOME))
             }
-            Failure::Lost if class == Class::Transfer => {
-                (504, "no response from the leader; `rhio ls` shows whether the object was stored".to_owned())
-            }
-            Failure::Lost => {
-                (504, "no response from the leader; `rhio status` shows whether the command took effect".to_owned())
-            }
+            Failure::Lost if class == Class::Transfer => (
+                ErrorKind::Timeout,
+                "no response from the leader; `rhio ls` shows whether the object was stored".to_owned(),
+            ),
+            Failure::Lost => (
+                ErrorKind::Timeout,
+                "no response from the leader; `rhio status` shows whether the command took effect".to_owned(),
+            ),
             Failure::TooLarge => (
-                502,
+                ErrorKind::BadUpstream,
                 format!("the response exceeds {MAX_RESPONSE_LEN} bytes; request less, or use the leader's HTTP port"),
             ),
         };
-        CommandError::new(status, reason)
+        CommandError::new(kind, reason)
     }
 }
 

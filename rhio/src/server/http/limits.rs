@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt;
-use rhio_router::CommandError;
+use rhio_api::CommandError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -100,7 +100,7 @@ impl Limits {
 
 async fn within(extra: Duration, request: Request, next: Next) -> Response {
     let response = timeout(DEADLINE + extra, next.run(request)).await;
-    response.unwrap_or_else(|_| refusal(CommandError::new(503, "request timed out; try again")))
+    response.unwrap_or_else(|_| refusal(CommandError::unavailable("request timed out; try again")))
 }
 
 /// Keeps the permit until the body is sent or dropped.
@@ -113,5 +113,5 @@ fn holding(body: Body, permit: OwnedSemaphorePermit) -> Body {
 
 fn busy(reason: &str) -> Response {
     let headers = [(header::RETRY_AFTER, "1"), (header::CONNECTION, "close")];
-    (headers, refusal(CommandError::new(503, format!("{reason}; try again later")))).into_response()
+    (headers, refusal(CommandError::unavailable(format!("{reason}; try again later")))).into_response()
 }

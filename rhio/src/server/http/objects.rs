@@ -13,8 +13,9 @@ use axum::routing::{get, put};
 use axum::{Json, Router};
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_api::model;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::BlobHash;
-use rhio_router::{CatalogObject, CatalogQuery, CommandError, ObjectRef, PutRequest};
+use rhio_router::{CatalogObject, CatalogQuery, ObjectRef, PutRequest};
 use serde::Deserialize;
 use tracing::debug;
 
@@ -93,7 +94,7 @@ fn describe(object: CatalogObject) -> model::CatalogObject {
 }
 
 fn parse_hash(text: &str, error: &str) -> Result<BlobHash, CommandError> {
-    text.to_ascii_lowercase().parse().map_err(|_| CommandError::new(400, error))
+    text.to_ascii_lowercase().parse().map_err(|_| CommandError::invalid(error))
 }
 
 async fn content_by_hash(
@@ -126,7 +127,7 @@ async fn content(
 ) -> Result<Response, CommandError> {
     let router = command::router(overview)?;
     let object = router.stat(reference).await?;
-    let unreadable = || CommandError::new(409, "the author cannot read this object, so it has no content");
+    let unreadable = || CommandError::conflict("the author cannot read this object, so it has no content");
     let (etag, size) = (format!("\"{}\"", object.hash.ok_or_else(unreadable)?), object.size);
     let selection = preconditions::select(method, headers, &etag, size);
     let validators = [(header::ETAG, etag), (header::ACCEPT_RANGES, "bytes".to_owned())];
@@ -142,12 +143,14 @@ async fn content(
             return Ok((StatusCode::NOT_MODIFIED, validators, length).into_response());
         }
         Selection::PreconditionFailed => {
-            let error = CommandError::new(412, "the object's hash is not the one in If-Match");
+            let error =
+                CommandError::new(ErrorKind::PreconditionFailed, "the object's hash is not the one in If-Match");
             return Ok((validators, refusal(error)).into_response());
         }
         Selection::BadRange(reason) => {
             let content_range = [(header::CONTENT_RANGE, format!("bytes */{size}"))];
-            return Ok((validators, content_range, refusal(CommandError::new(416, reason))).into_response());
+            return Ok((validators, content_range, refusal(CommandError::new(ErrorKind::InvalidRange, reason)))
+                .into_response());
         }
     };
     // The content is a peer's, and shares an origin with the dashboard's token: a browser must only ever save it.
@@ -162,7 +165,7 @@ async fn content(
     } else {
         // An error aborts the connection short of Content-Length.
         Body::from_stream(router.read(&object, range).await?.map_err(|error| {
-            debug!(status = error.code, error = error.reason, "aborted a download");
+            debug!(status = error.kind.status(), error = error.reason, "aborted a download");
             io::Error::other(error.reason)
         }))
     };
@@ -215,10 +218,7 @@ async fn upload(
     // Ignoring one of these would overwrite what the client means to keep.
     let unsupported = [header::CONTENT_RANGE, header::IF_MATCH, header::IF_NONE_MATCH];
     if let Some(name) = unsupported.iter().find(|name| headers.contains_key(*name)) {
-        return Err(CommandError::new(
-            400,
-            format!("an upload replaces the whole object, and does not support {name}"),
-        ));
+        return Err(CommandError::invalid(format!("an upload replaces the whole object, and does not support {name}")));
     }
     let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let hash = text(HASH_HEADER).map(|hash| parse_hash(&hash, "X-Rhio-Hash must be 64 hex digits")).transpose()?;

@@ -9,7 +9,8 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use rhio_api::model::Failure;
-use rhio_router::{CommandError, Kind, ProofRequest};
+use rhio_api::CommandError;
+use rhio_router::{Kind, ProofRequest};
 use schemars::SchemaGenerator;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -45,8 +46,7 @@ async fn export(
     query: Result<Query<Parameters>, QueryRejection>,
 ) -> Response {
     let proof = async {
-        let Query(Parameters { item, node, kind }) =
-            query.map_err(|error| CommandError::new(400, error.body_text()))?;
+        let Query(Parameters { item, node, kind }) = query.map_err(|error| CommandError::invalid(error.body_text()))?;
         let kind = kind.map(|kind| match kind {
             ItemKind::Object => Kind::Objects,
             ItemKind::Message => Kind::Messages,

@@ -8,8 +8,9 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use rhio_api::CommandError;
 use rhio_api::model::{self, MissingUnit, ReceiptState, WaitState};
-use rhio_router::{AuditState, CommandError, Kind, Missing, MissingReason, NodeAudit, ReaderReceipts, WaitRequest};
+use rhio_router::{AuditState, Kind, Missing, MissingReason, NodeAudit, ReaderReceipts, WaitRequest};
 use serde::Deserialize;
 
 use super::commands::refusal;
@@ -96,7 +97,7 @@ struct WaitQuery {
 
 async fn wait(State(overview): State<Arc<Overview>>, query: Result<Query<WaitQuery>, QueryRejection>) -> Response {
     let outcome = async {
-        let Query(query) = query.map_err(|rejection| CommandError::new(400, rejection.body_text()))?;
+        let Query(query) = query.map_err(|rejection| CommandError::invalid(rejection.body_text()))?;
         poll(&overview, query).await
     };
     outcome.await.map_or_else(refusal, |wait| Json(wait).into_response())
@@ -105,7 +106,7 @@ async fn wait(State(overview): State<Arc<Overview>>, query: Result<Query<WaitQue
 async fn poll(overview: &Overview, query: WaitQuery) -> Result<model::Wait, CommandError> {
     let WaitQuery { target, nodes, copies, token, wait } = query;
     let seconds = Some(wait.unwrap_or(DEFAULT_POLL)).filter(|seconds| (0.0..=MAX_POLL).contains(seconds));
-    let seconds = seconds.ok_or_else(|| CommandError::new(400, format!("wait must be 0 to {MAX_POLL} seconds")))?;
+    let seconds = seconds.ok_or_else(|| CommandError::invalid(format!("wait must be 0 to {MAX_POLL} seconds")))?;
     let nodes = nodes.split(',').map(ToOwned::to_owned).collect();
     let request =
         WaitRequest { target: target.clone(), nodes, copies, token, timeout: Duration::from_secs_f64(seconds) };

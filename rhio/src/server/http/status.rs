@@ -7,9 +7,9 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Query, Request, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use rhio_api::CommandError;
 use rhio_api::model;
 use rhio_core::id::{LogId, OpSeq};
-use rhio_router::CommandError;
 use serde::{Deserialize, Serialize};
 
 use crate::config::HealthFormat;
@@ -42,8 +42,8 @@ impl IntoResponse for ErrorResponse {
 }
 
 impl From<CommandError> for ErrorResponse {
-    fn from(CommandError { code, reason }: CommandError) -> Self {
-        Self(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), reason)
+    fn from(CommandError { kind, reason }: CommandError) -> Self {
+        Self(StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), reason)
     }
 }
 

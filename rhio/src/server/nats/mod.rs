@@ -12,9 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{SelectAll, unfold};
+use rhio_api::{CommandError, ErrorKind};
 use rhio_nats::client::ClientError;
 use rhio_nats::service::{Request, Requests, Service, denied_subjects};
-use rhio_router::{Command, CommandError, FileImport, Router};
+use rhio_router::{Command, FileImport, Router};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -115,7 +116,7 @@ async fn serve(
         // Imports can queue for hours, and must not lock operators out.
         let limit = if matches!(endpoint, Endpoint::Import) { MAX_REQUESTS } else { 2 * MAX_REQUESTS };
         if pending.len() >= limit {
-            let busy = CommandError::new(503, format!("{limit} requests are already pending; try again later"));
+            let busy = CommandError::unavailable(format!("{limit} requests are already pending; try again later"));
             answer(&request, Err(busy)).await;
             continue;
         }
@@ -159,7 +160,7 @@ async fn dispatch(request: &Request, overview: &Overview) {
         None => {
             let reason =
                 format!("unknown command; expected status, vote, votes, {}", Verb::ALL.map(Verb::name).join(", "));
-            answer(request, Err(CommandError::new(404, reason))).await;
+            answer(request, Err(CommandError::not_found(reason))).await;
         }
     }
 }
@@ -181,7 +182,7 @@ async fn run_vote(request: &Request, overview: &Overview, verb: VoteVerb) {
 async fn answer(request: &Request, outcome: Result<String, CommandError>) {
     let answered = match outcome {
         Ok(text) => request.answer("text/plain", Bytes::from(text)).await,
-        Err(failure) => request.refuse(failure.code, failure.reason).await,
+        Err(failure) => request.refuse(failure.kind.status(), failure.reason).await,
     };
     if let Err(error) = answered {
         debug!(%error, "failed to reply to a NATS request");
@@ -202,7 +203,7 @@ async fn tell(request: &Request, overview: &Overview) {
     status.subscriptions.iter_mut().for_each(|entry| entry.obstacles.clear());
     if !send(request, &status).await {
         let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
-        answer(request, Err(CommandError::new(413, reason))).await;
+        answer(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
     }
 }
 
@@ -228,7 +229,7 @@ async fn import_file(overview: &Overview, router: &Router, payload: &Bytes) -> R
             info!(
                 code = "import_failed",
                 path,
-                status = failure.code,
+                status = failure.kind.status(),
                 error = %failure.reason,
                 "file import failed; the error was returned to the requester"
             );
@@ -239,15 +240,14 @@ async fn import_file(overview: &Overview, router: &Router, payload: &Bytes) -> R
 
 fn read_wish(payload: &Bytes) -> Result<FileImport, CommandError> {
     if payload.len() > MAX_REQUEST_LEN {
-        return Err(CommandError::new(400, format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
+        return Err(CommandError::invalid(format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
     }
-    let text = std::str::from_utf8(payload).map_err(|_| CommandError::new(400, "the request is not UTF-8"))?.trim();
+    let text = std::str::from_utf8(payload).map_err(|_| CommandError::invalid("the request is not UTF-8"))?.trim();
     if text.starts_with('{') {
         let request: ImportRequest = serde_json::from_str(text).map_err(|error| {
-            CommandError::new(
-                400,
-                format!("invalid import request, expected {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"),
-            )
+            CommandError::invalid(format!(
+                "invalid import request, expected {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"
+            ))
         })?;
         return Ok(FileImport { path: request.path, bucket: request.bucket, key: request.key });
     }
@@ -265,6 +265,6 @@ mod tests {
         assert_eq!((plain.path.as_str(), plain.bucket, plain.key), ("/import/a b.txt", None, None));
         let full = wish(r#"{"path": "/import/x", "bucket": "b", "key": "k"}"#).unwrap();
         assert_eq!((full.bucket.as_deref(), full.key.as_deref()), (Some("b"), Some("k")));
-        assert_eq!(wish(r#"{"file": "/import/x"}"#).unwrap_err().code, 400);
+        assert_eq!(wish(r#"{"file": "/import/x"}"#).unwrap_err().kind, ErrorKind::InvalidRequest);
     }
 }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use rhio_api::CommandError;
 use rhio_blobs::fetch::{Fetch, FetchError, fetch, fetch_whole};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_net::connection::Connection;
@@ -13,7 +14,6 @@ use super::source::Source;
 use crate::objects::context::Context;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::{content_stream, download};
-use crate::status::command_error::CommandError;
 
 /// Pieces that wait to be stored.
 const AHEAD: usize = 16;
@@ -139,7 +139,7 @@ async fn open(cx: &Context, peer: PublicKey, hash: BlobHash) -> Result<(Connecti
 /// The content for an upload, and the channel that [`Arrival::feed`] fills it through.
 pub(super) fn source(hash: BlobHash, size: u64) -> (mpsc::Sender<Result<Bytes, String>>, Source) {
     let (sender, mut pieces) = mpsc::channel::<Result<Bytes, String>>(AHEAD);
-    let body = stream::poll_fn(move |cx| pieces.poll_recv(cx)).map_err(|reason| CommandError::new(503, reason)).boxed();
-    let wrong_size = CommandError::new(503, "the transfer ended early");
+    let body = stream::poll_fn(move |cx| pieces.poll_recv(cx)).map_err(CommandError::unavailable).boxed();
+    let wrong_size = CommandError::unavailable("the transfer ended early");
     (sender, Source { body, size: Some(size), hash: Some(hash), wrong_size })
 }

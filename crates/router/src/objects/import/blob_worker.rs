@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{Condition, Labels};
 use rhio_core::object::{Attributes, ObjectKey};
 use serde::Serialize;
@@ -22,7 +23,6 @@ use crate::objects::writer::inspect::has_content;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{Job, MAX_BACKOFF, retry};
 use crate::settings::Import;
-use crate::status::command_error::CommandError;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The subject of the event.
@@ -94,7 +94,8 @@ async fn attend(cx: &Context, import: &Import, request: BlobRequest) {
     let place = place(cx, import);
     let brought = match &place {
         Ok(place) => bring(cx, place, &request).await.map_err(|failure| {
-            let cause = if failure.code == 409 { ErrorCode::BlobRefused } else { ErrorCode::BlobUnavailable };
+            let cause =
+                if failure.kind == ErrorKind::Conflict { ErrorCode::BlobRefused } else { ErrorCode::BlobUnavailable };
             Diagnostic::new(cause, failure.reason)
         }),
         Err(diagnostic) => Err(diagnostic.clone()),
@@ -173,12 +174,12 @@ fn place(cx: &Context, import: &Import) -> Result<Place, Diagnostic> {
 }
 
 async fn bring(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Here, CommandError> {
-    let key = ObjectKey::new(request.hash.to_string()).map_err(|error| CommandError::new(500, error.to_string()))?;
+    let key = ObjectKey::new(request.hash.to_string())
+        .map_err(|error| CommandError::new(ErrorKind::Internal, error.to_string()))?;
     if let Some(here) = find(place, request, &key).await? {
         return Ok(here);
     }
-    let arrival =
-        Arrival::begin(cx, request.hash, request.author).await.map_err(|reason| CommandError::new(503, reason))?;
+    let arrival = Arrival::begin(cx, request.hash, request.author).await.map_err(CommandError::unavailable)?;
     let (size, peer) = (arrival.size, Some(arrival.peer));
     let progress = cx.store.transfers.begin(Direction::Receive, place.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
@@ -188,8 +189,8 @@ async fn bring(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Her
     let keeping = place::keep(cx, place, &key, source, (&labels, &condition), &progress);
     match tokio::join!(keeping, arrival.feed(to)) {
         (Ok(put), _) if put.hash == request.hash => Ok(Here { key, size }),
-        (Ok(_), _) => Err(CommandError::new(503, "another client overwrote the object during the transfer")),
-        (Err(_), Err(reason)) => Err(CommandError::new(503, reason)),
+        (Ok(_), _) => Err(CommandError::unavailable("another client overwrote the object during the transfer")),
+        (Err(_), Err(reason)) => Err(CommandError::unavailable(reason)),
         (Err(failure), Ok(())) => Err(failure),
     }
 }
@@ -199,17 +200,17 @@ async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<O
     if let Some(location) = place.publication.as_ref().and_then(|publication| publication.locate(&request.hash)) {
         return Ok(Some(Here { key: location.key, size: location.size }));
     }
-    let failed = |error: String| CommandError::new(503, error);
+    let failed = |error: String| CommandError::unavailable(error);
     let Some(object) = place.bucket.head(key).await.map_err(|error| failed(error.to_string()))? else {
         return Ok(None);
     };
     let same = has_content(&*place.bucket, key, &object, (&request.hash, object.size)).await;
     let same = same.map_err(|error| failed(error.to_string()))?;
     if !same {
-        return Err(CommandError::new(
-            409,
-            format!("key '{key}' in bucket '{}' already holds an object with different content", place.bucket.name()),
-        ));
+        return Err(CommandError::conflict(format!(
+            "key '{key}' in bucket '{}' already holds an object with different content",
+            place.bucket.name()
+        )));
     }
     Ok(Some(Here { key: key.clone(), size: object.size }))
 }

@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::stream;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::folder::mtime;
 use rhio_blobs::bucket::{Condition, Labels};
 use rhio_core::log::catalog::Put;
@@ -19,7 +20,6 @@ use super::source::Source;
 use crate::objects::context::Context;
 use crate::objects::transfers::{Direction, TransferMeter};
 use crate::settings::Import;
-use crate::status::command_error::CommandError;
 
 /// Bytes that are read at once.
 const PIECE: u64 = 1024 * 1024;
@@ -48,13 +48,13 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
     let (path, dirs) = (PathBuf::from(&request.path), config.dirs.clone());
     let opened = tokio::task::spawn_blocking(move || open(&path, &dirs)).await;
     let Opened { file, size, time, below } =
-        opened.map_err(|_| CommandError::new(500, "failed to open the file"))??;
+        opened.map_err(|_| CommandError::new(ErrorKind::Internal, "failed to open the file"))??;
     let key = match request.key {
         Some(key) => key,
         None => below
-            .ok_or_else(|| CommandError::new(400, "the file name is not valid UTF-8; set \"key\" in the request"))?,
+            .ok_or_else(|| CommandError::invalid("the file name is not valid UTF-8; set \"key\" in the request"))?,
     };
-    let key = ObjectKey::new(key).map_err(|error| CommandError::new(400, error.to_string()))?;
+    let key = ObjectKey::new(key).map_err(|error| CommandError::invalid(error.to_string()))?;
     let labels = Labels { attributes: attributes(&key, None, time), ..Labels::default() };
     let bucket = place.bucket.name();
     let progress = cx.store.transfers.begin(Direction::Import, bucket, &key, size, None);
@@ -84,23 +84,29 @@ struct Opened {
 /// Opens a file if it is really below one of the folders, whatever links lead there.
 fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     if dirs.is_empty() {
-        return Err(CommandError::new(403, "file import is disabled; set 'import.dirs' in the configuration"));
+        return Err(CommandError::new(
+            ErrorKind::Forbidden,
+            "file import is disabled; set 'import.dirs' in the configuration",
+        ));
     }
     if !path.is_absolute() {
-        return Err(CommandError::new(400, "the path must be absolute"));
+        return Err(CommandError::invalid("the path must be absolute"));
     }
     // Only what is below the folders is looked at further: nobody learns from here which other files there are.
     let outside = || {
         let names: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-        CommandError::new(403, format!("the file is outside the directories in 'import.dirs' ({})", names.join(", ")))
+        CommandError::new(
+            ErrorKind::Forbidden,
+            format!("the file is outside the directories in 'import.dirs' ({})", names.join(", ")),
+        )
     };
     let looks_inside = dirs.iter().any(|dir| path.starts_with(dir));
     let unreadable = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::NotFound if looks_inside => CommandError::new(404, "file not found"),
+        std::io::ErrorKind::NotFound if looks_inside => CommandError::not_found("file not found"),
         std::io::ErrorKind::PermissionDenied if looks_inside => {
-            CommandError::new(403, "failed to read the file: permission denied")
+            CommandError::new(ErrorKind::Forbidden, "failed to read the file: permission denied")
         }
-        _ if looks_inside => CommandError::new(500, format!("failed to read the file: {error}")),
+        _ if looks_inside => CommandError::new(ErrorKind::Internal, format!("failed to read the file: {error}")),
         _ => outside(),
     };
     let real = path.canonicalize().map_err(unreadable)?;
@@ -109,7 +115,7 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     };
     root(&real).ok_or_else(outside)?;
     if !real.metadata().map_err(unreadable)?.is_file() {
-        return Err(CommandError::new(400, "the path is not a regular file"));
+        return Err(CommandError::invalid("the path is not a regular file"));
     }
     let file = File::open(&real).map_err(unreadable)?;
     // Somebody may have put a link in its place since it was looked at: what counts is what was opened.
@@ -117,7 +123,7 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     let dir = root(&real).ok_or_else(outside)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err(CommandError::new(400, "the path is not a regular file"));
+        return Err(CommandError::invalid("the path is not a regular file"));
     }
     let below = requested_name(path, dirs).or_else(|| real.strip_prefix(&dir).ok().map(Path::to_owned));
     let below = below.and_then(|below| below.to_str().map(str::to_owned));
@@ -152,7 +158,7 @@ fn source(mut file: File, size: u64) -> Source {
             let piece = match file.by_ref().take(PIECE).read_to_end(&mut buffer) {
                 Ok(0) => return,
                 Ok(_) => Ok(buffer.into()),
-                Err(error) => Err(CommandError::new(500, format!("failed to read the file: {error}"))),
+                Err(error) => Err(CommandError::new(ErrorKind::Internal, format!("failed to read the file: {error}"))),
             };
             if sender.blocking_send(piece).is_err() {
                 return;
@@ -163,7 +169,7 @@ fn source(mut file: File, size: u64) -> Source {
         body: Box::pin(stream::poll_fn(move |cx| pieces.poll_recv(cx))),
         size: Some(size),
         hash: None,
-        wrong_size: CommandError::new(409, "the file changed during the import; retry when it is complete"),
+        wrong_size: CommandError::conflict("the file changed during the import; retry when it is complete"),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rhio_api::CommandError;
 use rhio_blobs::bucket::{Bucket, Condition, Labels};
 use rhio_blobs::hashing::Hashed;
 use rhio_core::log::catalog::Put;
@@ -14,7 +15,6 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
 use crate::objects::transfers::TransferMeter;
 use crate::settings::Import;
-use crate::status::command_error::CommandError;
 
 /// Where an imported file or a named blob goes.
 pub(crate) struct Place {
@@ -34,10 +34,12 @@ impl Place {
 pub(crate) fn find(cx: &Context, config: &Import, wanted: Option<&str>) -> Result<Place, CommandError> {
     let Some(name) = wanted.or(config.bucket.as_deref()) else {
         let first = cx.registry.publications().into_iter().next();
-        return first.map(Place::of).ok_or_else(|| CommandError::new(404, "this node publishes no bucket"));
+        return first.map(Place::of).ok_or_else(|| CommandError::not_found("this node publishes no bucket"));
     };
     cx.registry.publication(name).map(Place::of).ok_or_else(|| {
-        CommandError::new(404, format!("bucket '{name}' is not published by this node; import into a published bucket"))
+        CommandError::not_found(format!(
+            "bucket '{name}' is not published by this node; import into a published bucket"
+        ))
     })
 }
 
@@ -60,7 +62,7 @@ pub(crate) async fn keep(
             false => format!("is outside the published prefix '{}'", filter.prefix),
         };
         let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{}' publishes", bucket.name());
-        return Err(CommandError::new(400, message));
+        return Err(CommandError::invalid(message));
     }
     let hold = place.publication.as_ref().map(|publication| publication.hold(key));
     if matches!(hold, Some(None)) {
@@ -68,19 +70,19 @@ pub(crate) async fn keep(
             "another import to key '{key}' in bucket '{}' is in progress; retry when it has finished",
             bucket.name()
         );
-        return Err(CommandError::new(409, words));
+        return Err(CommandError::conflict(words));
     }
     let Hashed { hash, size, sink: draft } =
         upload::store(cx, bucket, key, source, (labels, condition), progress).await?;
     progress.done();
-    let failed = |reason: String| CommandError::new(503, reason);
+    let failed = |reason: String| CommandError::unavailable(reason);
     if catalog.is_some() {
         draft.keep(hash, size).map_err(cache_error)?;
     }
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
     let object = object.filter(|object| object.size == size);
     let object = object
-        .ok_or_else(|| CommandError::new(409, "another client overwrote or deleted the object during the import"))?;
+        .ok_or_else(|| CommandError::conflict("another client overwrote or deleted the object during the import"))?;
     if place.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
         // Without its mark the next listing would publish it.
         bucket.delete_version(key, &object.etag).await.map_err(|error| failed(error.to_string()))?;
@@ -89,7 +91,7 @@ pub(crate) async fn keep(
              'import.bucket' to a bucket that is not published",
             bucket.name()
         );
-        return Err(CommandError::new(409, words));
+        return Err(CommandError::conflict(words));
     }
     let put = hashing::put(key, &object, hash);
     failpoint::hit("import-stored");

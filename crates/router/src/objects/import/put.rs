@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use rhio_api::CommandError;
 use rhio_blobs::bucket::{Condition, Labels};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
@@ -19,7 +20,6 @@ use super::upload::write_error;
 use crate::objects::context::Context;
 use crate::objects::transfers::Direction;
 use crate::settings::Import;
-use crate::status::command_error::CommandError;
 
 /// Listings hide the names of probe objects, so an upload with one would leave the catalog again.
 const RESERVED_PREFIX: &str = ".rhio-probe";
@@ -62,11 +62,11 @@ pub async fn put(
     body: BoxStream<'static, io::Result<Bytes>>,
 ) -> Result<Stored, CommandError> {
     let place = place::find(cx, config, request.bucket.as_deref())?;
-    let key = ObjectKey::new(request.key).map_err(|error| CommandError::new(400, error.to_string()))?;
+    let key = ObjectKey::new(request.key).map_err(|error| CommandError::invalid(error.to_string()))?;
     if key.as_str().split('/').any(|name| name.starts_with(RESERVED_PREFIX)) {
-        return Err(CommandError::new(400, format!("names that start with '{RESERVED_PREFIX}' are reserved")));
+        return Err(CommandError::invalid(format!("names that start with '{RESERVED_PREFIX}' are reserved")));
     }
-    let busy = || CommandError::new(503, "too many uploads are in progress; retry later");
+    let busy = || CommandError::unavailable("too many uploads are in progress; retry later");
     let permit = tokio::time::timeout(QUEUE_TIMEOUT, cx.store.may_upload(request.size)).await;
     let permit = permit.ok().flatten().ok_or_else(busy)?;
     // Some servers would store these under another key, or hide an object that is there.
@@ -79,7 +79,7 @@ pub async fn put(
         body: cancellable(body, cancel),
         size: request.size,
         hash: request.hash,
-        wrong_size: CommandError::new(400, "the content does not have the announced size; nothing was stored"),
+        wrong_size: CommandError::invalid("the content does not have the announced size; nothing was stored"),
     };
     let labels = Labels { attributes: attributes(&key, request.content_type, None), ..Labels::default() };
     let (cx, size) = (Arc::clone(cx), request.size.unwrap_or(0));
@@ -95,7 +95,7 @@ pub async fn put(
 }
 
 fn interrupted() -> CommandError {
-    CommandError::new(503, "the upload was interrupted; retry it")
+    CommandError::unavailable("the upload was interrupted; retry it")
 }
 
 /// Fails once it is cancelled, so that a truncated body is never taken for a whole one.
@@ -103,7 +103,7 @@ fn cancellable(
     body: BoxStream<'static, io::Result<Bytes>>,
     cancel: CancellationToken,
 ) -> BoxStream<'static, Result<Bytes, CommandError>> {
-    let broken = |error| CommandError::new(400, format!("failed to read the upload: {error}; nothing was stored"));
+    let broken = |error| CommandError::invalid(format!("failed to read the upload: {error}; nothing was stored"));
     stream::try_unfold((body.map_err(broken), cancel), async |(mut body, cancel)| {
         let piece = cancel.run_until_cancelled(body.try_next()).await.ok_or_else(interrupted)??;
         Ok(piece.map(|piece| (piece, (body, cancel))))

@@ -6,11 +6,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::outboard::OutboardDraft;
 use rhio_core::id::BlobHash;
-
-use crate::status::command_error::CommandError;
 
 /// How long a source may send nothing. A pipe's producer can be slow to start.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -41,7 +40,12 @@ impl SourceReader {
     /// Whether any content is left. It is an error to have more or less than the announced size.
     pub async fn has_more(&mut self) -> Result<bool, CommandError> {
         while self.pending.is_empty() {
-            let idle = |_| CommandError::new(408, format!("no data arrived for {} s", IDLE_TIMEOUT.as_secs()));
+            let idle = |_| {
+                CommandError::new(
+                    ErrorKind::RequestTimeout,
+                    format!("no data arrived for {} s", IDLE_TIMEOUT.as_secs()),
+                )
+            };
             let piece = tokio::time::timeout(IDLE_TIMEOUT, self.source.body.next()).await.map_err(idle)?.transpose()?;
             let is_end = piece.is_none();
             self.pending = piece.unwrap_or_default();
@@ -79,7 +83,7 @@ impl SourceReader {
         match self.source.hash {
             Some(expected) if expected != hashed.hash => {
                 let message = format!("the content has the hash {}, not {expected}; nothing was stored", hashed.hash);
-                Err(CommandError::new(400, message))
+                Err(CommandError::invalid(message))
             }
             _ => Ok(hashed),
         }
@@ -87,5 +91,5 @@ impl SourceReader {
 }
 
 pub fn cache_error(error: io::Error) -> CommandError {
-    CommandError::new(503, format!("failed to write to 'blobs_dir': {error}"))
+    CommandError::unavailable(format!("failed to write to 'blobs_dir': {error}"))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Part, Upload, Written};
 use rhio_blobs::hashing::Hashed;
 use rhio_blobs::outboard::OutboardDraft;
@@ -18,7 +19,6 @@ use crate::objects::context::Context;
 use crate::objects::transfers::TransferMeter;
 use crate::objects::writer::inspect::has_content;
 use crate::objects::writer::multipart_checkpoint::CheckpointedUpload;
-use crate::status::command_error::CommandError;
 
 /// Parts in flight.
 const CONCURRENT_PARTS: usize = 3;
@@ -54,13 +54,13 @@ pub async fn store(
     }
     let mut upload = CheckpointedUpload::import(cx, &**bucket, key, size.unwrap_or(NOMINAL_SIZE), labels)
         .await
-        .map_err(|error| CommandError::new(503, error.to_string()))?;
+        .map_err(|error| CommandError::unavailable(error.to_string()))?;
     let outcome = async {
         let mut parts = Parts::new(bucket, upload.id(), progress);
         while reader.has_more().await? {
             if parts.count == capabilities.max_parts {
                 let message = format!("content of unknown size is limited to {} bytes; send its size", parts.offset);
-                return Err(CommandError::new(413, message));
+                return Err(CommandError::new(ErrorKind::TooLarge, message));
             }
             parts.wait_until(CONCURRENT_PARTS - 1).await?;
             match (size, first.take()) {
@@ -92,8 +92,9 @@ pub async fn store(
 }
 
 pub fn write_error(error: BucketError) -> CommandError {
-    let status = if matches!(error, BucketError::Unsuitable(_)) { 400 } else { 503 };
-    CommandError::new(status, format!("failed to write the object: {error}"))
+    let kind =
+        if matches!(error, BucketError::Unsuitable(_)) { ErrorKind::InvalidRequest } else { ErrorKind::Unavailable };
+    CommandError::new(kind, format!("failed to write the object: {error}"))
 }
 
 /// Reads the object back unless the server has confirmed its checksum.
@@ -106,7 +107,7 @@ async fn verify(
     if written.checked {
         return Ok(());
     }
-    let failed = |error: String| CommandError::new(503, format!("failed to verify the object: {error}"));
+    let failed = |error: String| CommandError::unavailable(format!("failed to verify the object: {error}"));
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
     let content = (&hashed.hash, hashed.size);
     let is_intact = match &object {
@@ -118,7 +119,7 @@ async fn verify(
     }
     // Corrupt content must not be published.
     bucket.delete(key).await.map_err(|error| failed(error.to_string()))?;
-    Err(CommandError::new(503, "the stored object does not match the uploaded data; check the S3 server's storage"))
+    Err(CommandError::unavailable("the stored object does not match the uploaded data; check the S3 server's storage"))
 }
 
 /// The parts of a multipart upload.
@@ -160,7 +161,7 @@ impl<'a> Parts<'a> {
             if sender.send(Ok(piece)).await.is_err() {
                 // The request has ended early; its result has the reason.
                 self.wait_until(0).await?;
-                return Err(CommandError::new(503, "the bucket did not read the whole part"));
+                return Err(CommandError::unavailable("the bucket did not read the whole part"));
             }
         }
         Ok(())

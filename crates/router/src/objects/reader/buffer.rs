@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rhio_api::CommandError;
 use rhio_blobs::hashing::GROUP;
 use rhio_core::id::{BlobHash, PublicKey};
 use tokio::time::Instant;
@@ -16,7 +17,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::download::Download;
 use super::window::Window;
-use crate::status::command_error::CommandError;
 
 /// Memory for all segments.
 const MAX_BYTES: u64 = 32 << 20;
@@ -193,7 +193,7 @@ impl Buffer {
             content.segments.remove(&id.start);
         }
         for cursor in content.readers.values_mut().filter(|cursor| lost.contains(&cursor.left.start)) {
-            cursor.failure = Some(CommandError::new(error.code, &error.reason));
+            cursor.failure = Some(error.clone());
         }
         content.is_flowing = false;
         content.download.changed.notify_waiters();

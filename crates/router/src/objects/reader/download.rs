@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
 use rhio_core::sources::providers::distance;
 use rhio_net::connection::Connection;
@@ -30,7 +31,6 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfers::{Direction, TransferMeter};
 use crate::replication::source_selection::possible_replicas;
 use crate::status::State;
-use crate::status::command_error::CommandError;
 use crate::status::diagnostic::ErrorCode;
 
 /// How long a source may be silent before the next one is tried too: the local bucket, a connected peer, a dial.
@@ -96,8 +96,10 @@ impl Download {
                 .stop
                 .run_until_cancelled(racing)
                 .await
-                .ok_or_else(|| CommandError::new(503, "rhio is shutting down"))?
-                .map_err(|_| CommandError::new(504, format!("timed out waiting for a provider to hash '{key}'")))??;
+                .ok_or_else(|| CommandError::unavailable("rhio is shutting down"))?
+                .map_err(|_| {
+                    CommandError::new(ErrorKind::Timeout, format!("timed out waiting for a provider to hash '{key}'"))
+                })??;
             if provider.is_some() {
                 let begin = || store.transfers.begin(Direction::Receive, bucket, key, self.len, provider);
                 self.meter.get_or_init(begin).add(piece.len() as u64);
@@ -255,7 +257,7 @@ impl Download {
         let name = |peer: &PublicKey| self.cx.replication.links.name(peer).unwrap_or_else(|| peer.short().to_string());
         if self.is_denied() {
             let reason = format!("access denied: {} does not publish bucket '{bucket}' to this node", name(author));
-            return CommandError::new(403, reason);
+            return CommandError::new(ErrorKind::Forbidden, reason);
         }
         summarize((key.as_str(), *author), failures, name)
     }

@@ -1,5 +1,6 @@
 //! Why a source did not deliver, and what the user is told once none does.
 
+use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::fetch::FetchError;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
@@ -7,7 +8,6 @@ use rhio_net::stream::StreamError;
 use thiserror::Error;
 
 use crate::objects::writer::error::WriteError;
-use crate::status::command_error::CommandError;
 
 #[derive(Debug, Error)]
 pub enum Failure {
@@ -72,11 +72,11 @@ pub fn summarize(
         peer.is_none_or(|peer| peer == author) || !matches!(failure, Failure::Refused | Failure::Unreachable)
     };
     let (relevant, others): (Vec<_>, Vec<_>) = failures.iter().partition(is_relevant);
-    let code = match () {
-        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Invalid(_))) => 502,
-        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Refused)) => 404,
-        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Timeout)) => 504,
-        () => 503,
+    let kind = match () {
+        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Invalid(_))) => ErrorKind::BadUpstream,
+        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Refused)) => ErrorKind::NotFound,
+        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Timeout)) => ErrorKind::Timeout,
+        () => ErrorKind::Unavailable,
     };
     let describe = |(peer, failure): &&(Option<PublicKey>, Failure)| match peer {
         None => format!("the local copy {failure}"),
@@ -89,5 +89,5 @@ pub fn summarize(
         0 => "no other peer has it".to_owned(),
         _ => format!("no other connected peer has it (unreachable peers: {unreachable})"),
     });
-    CommandError::new(code, format!("no reachable provider has '{key}': {}", reasons.join("; ")))
+    CommandError::new(kind, format!("no reachable provider has '{key}': {}", reasons.join("; ")))
 }

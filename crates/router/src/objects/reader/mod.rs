@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::Context;
-use crate::status::command_error::CommandError;
 use buffer::{Buffer, Poll, ReaderId, SegmentId};
 use download::Download;
+use rhio_api::{CommandError, ErrorKind};
 pub use source::Wanted;
 
 mod buffer;
@@ -45,7 +45,10 @@ impl Reads {
         range: Range<u64>,
     ) -> Result<BoxStream<'static, Result<Bytes, CommandError>>, CommandError> {
         if wanted.size == 0 && wanted.hash != BlobHash::from_bytes(*blake3::hash(&[]).as_bytes()) {
-            return Err(CommandError::new(502, format!("the catalog lists '{}' with an invalid hash", wanted.key)));
+            return Err(CommandError::new(
+                ErrorKind::BadUpstream,
+                format!("the catalog lists '{}' with an invalid hash", wanted.key),
+            ));
         }
         if range.is_empty() {
             return Ok(stream::empty().boxed());
@@ -103,5 +106,5 @@ impl Drop for Reader {
 }
 
 fn overloaded() -> CommandError {
-    CommandError::new(503, "too many reads are in flight on this node; retry later")
+    CommandError::unavailable("too many reads are in flight on this node; retry later")
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{Listed, Page, Unfit};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::is_side_file;
@@ -18,7 +19,6 @@ use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
 use crate::replication::receipts::audit::Audits;
 use crate::replication::receipts::chain::ChainCheck;
-use crate::status::command_error::CommandError;
 
 /// Most objects that all waits of a node track together. Each takes about 300 bytes.
 pub const MAX_OBJECTS: usize = 1_000_000;
@@ -89,7 +89,7 @@ impl BucketWait {
             let Ok(permit) = Arc::clone(budget).try_acquire_many_owned(page.objects.len() as u32) else {
                 let reason =
                     format!("all waits together can track {MAX_OBJECTS} objects; wait for longer prefixes, one by one");
-                return Ok(Err(CommandError::new(413, reason)));
+                return Ok(Err(CommandError::new(ErrorKind::TooLarge, reason)));
             };
             wait.memory.push(permit);
             token = page.next.take();
@@ -100,7 +100,7 @@ impl BucketWait {
                 if is_pattern && wait.barrier.total() == 0 && wait.barrier.rejected.0.is_empty() {
                     let reason =
                         format!("no key starts with '{prefix:.200}'; a prefix is plain text, not a pattern or a path");
-                    return Ok(Err(CommandError::new(400, reason)));
+                    return Ok(Err(CommandError::invalid(reason)));
                 }
                 wait.listed_at = Instant::now();
                 return Ok(Ok(wait));
