@@ -90,7 +90,7 @@ fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/s
 .PHONY: docs
 docs: ## Regenerates the reference pages, the OpenAPI document and the CRDs from the source
 	@RHIO_UPDATE_DOCS=1 scripts/nextest run --workspace \
-		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/^http::schema::/) + test(/current_crds$$/)'
+		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/current_crds$$/)'
 
 .PHONY: lint
 lint: ## Runs ruff, mypy, shellcheck, rustfmt, and clippy with warnings denied

@@ -12,8 +12,9 @@ use rhio::cli::{control, receipts, status};
 use rhio::config::{self, Loaded};
 use rhio::logging::{self, LogFilter};
 use rhio::node_key::{self, KeyError, NodeKey};
-use rhio::server::request::{Request, Verb};
+use rhio::server::request::Request;
 use rhio::{app, relay, terminal};
+use rhio_api::operations::Verb;
 use rhio_key::IdentityError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -1,6 +1,14 @@
-//! The API of a rhio node. No IO.
+//! The API of a rhio node: its JSON types, error kinds and operations. No IO.
+//!
+//! [`operations`] declares each operation once. The daemon's HTTP routes, token checks and NATS subjects, and the [`openapi`]
+//! document, are derived from it.
+
+#![forbid(unsafe_code)]
 
 mod error;
+pub mod limits;
 pub mod model;
+pub mod openapi;
+pub mod operations;
 
 pub use error::{CommandError, ErrorKind};

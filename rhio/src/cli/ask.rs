@@ -8,6 +8,7 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Method, Response, Url};
 use rhio_api::model::{Failure, NodeStatus, Outcome};
+use rhio_api::operations::{HttpOp, NatsOp, node_subject, shared_subject};
 use rhio_core::id::PublicKey;
 use rhio_key::redact::{self, REDACTED};
 use rhio_nats::client::{Client, RequestError};
@@ -17,12 +18,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::Secret;
 use crate::error_chain::cause;
-use crate::server::request::{Request, encoded, node_subject};
+use crate::server::request::Request;
 
 /// Where HTTP answers with the status.
-const PATH: &str = "api/v1/status";
-/// Where NATS does.
-const SUBJECT: &str = "rhio.status";
+const PATH: &str = HttpOp::Status.path();
 /// How long an answer may take.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long the answer to one request over NATS may take.
@@ -120,7 +119,7 @@ impl Http {
         if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
             return Err(bad());
         }
-        let path = format!("{}/{PATH}", url.path().trim_end_matches('/'));
+        let path = format!("{}{PATH}", url.path().trim_end_matches('/'));
         url.set_path(&path);
         url.set_query(None);
         url.set_fragment(None);
@@ -169,7 +168,7 @@ impl Http {
             }
         })?;
         if !answer.status().is_success() {
-            return Err(stranger(format!("{} for /{PATH}", answer.status())));
+            return Err(stranger(format!("{} for {PATH}", answer.status())));
         }
         Answer::read(&self.name, &self.body(answer).await?)
     }
@@ -192,13 +191,13 @@ impl Http {
     /// # Errors
     /// With the reason, when there is no response or the command fails.
     pub async fn command(&self, request: &Request, token: &Secret, within: Duration) -> Result<Outcome, String> {
-        let (method, path) = request.verb.route();
+        let route = request.verb.spec().route;
         let (path, body) = match request.verb.takes_name() {
-            true => (path.replace("{name}", &encoded(&String::from_utf8_lossy(&request.payload))), Bytes::new()),
-            false => (path.to_owned(), request.payload.clone()),
+            true => (route.path_with("name", &String::from_utf8_lossy(&request.payload)), Bytes::new()),
+            false => (route.path.to_owned(), request.payload.clone()),
         };
         let mut url = self.url.clone();
-        url.set_path(&format!("{}{path}", self.url.path().trim_end_matches(PATH).trim_end_matches('/')));
+        url.set_path(&format!("{}{path}", self.url.path().strip_suffix(PATH).unwrap_or_default()));
         let bearer = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
         let mut bearer = bearer.map_err(|_| "the API token has a character that HTTP does not allow")?;
         bearer.set_sensitive(true);
@@ -206,7 +205,7 @@ impl Http {
             (AUTHORIZATION, bearer),
             (CONTENT_TYPE, HeaderValue::from_static("application/json")),
         ]);
-        let method = if method == "DELETE" { Method::DELETE } else { Method::POST };
+        let method = route.method.as_str().parse::<Method>().map_err(|error| error.to_string())?;
         let silent = |error: reqwest::Error| format!("no response from {}: {}", self.name, cause(&error));
         let sending = client(&url, Policy::none()).map_err(silent)?.request(method, url);
         let answer = sending.headers(headers).body(body).timeout(within).send().await.map_err(silent)?;
@@ -251,12 +250,13 @@ fn reason(error: &reqwest::Error) -> String {
 /// # Errors
 /// When nobody answers in time, or not with a status.
 pub async fn over_nats(client: &Client, wanted: Option<PublicKey>) -> Result<Answer, AskError> {
+    let subject = shared_subject(NatsOp::Status.name());
     let from = "rhio.status on NATS";
     let silent = |reason: String| AskError::Silent { from: from.to_owned(), reason };
     let end = Instant::now() + DEADLINE;
     let mut found: Option<Answer> = None;
     for _ in 0..ATTEMPTS {
-        let answer = match timeout_at(end, client.request(SUBJECT, Bytes::new(), REQUEST)).await {
+        let answer = match timeout_at(end, client.request(&subject, Bytes::new(), REQUEST)).await {
             Ok(Ok(answer)) => answer,
             // What is known already is better than nothing.
             _ if found.is_some() => break,
@@ -277,7 +277,8 @@ pub async fn over_nats(client: &Client, wanted: Option<PublicKey>) -> Result<Ans
         let Some(wanted) = wanted.filter(|wanted| !answer.is_of(*wanted)) else { return Ok(answer) };
         // Older daemons and some NATS users lack the per-node subject, so the shared one comes first and is retried.
         if found.is_none()
-            && let Ok(own) = call(client, &node_subject(&wanted.to_string(), "status"), Bytes::new(), REQUEST).await
+            && let Ok(own) =
+                call(client, &node_subject(&wanted.to_string(), NatsOp::Status.name()), Bytes::new(), REQUEST).await
             && own.error.is_none()
         {
             return Answer::read(from, &own.payload);

@@ -4,6 +4,7 @@ use std::io::{self, BufRead, Read};
 use std::process::ExitCode;
 
 use rhio_api::model::{JoinRequest, Outcome, Peer};
+use rhio_api::operations::Verb;
 use rhio_router::Command;
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use super::remote::{self, Target};
 use super::render::{self, View};
 use super::status;
 use crate::config::{Config, Node};
-use crate::server::request::{MAX_REQUEST_LEN, Request, Verb};
+use crate::server::request::{MAX_REQUEST_LEN, Request};
 use crate::terminal;
 
 /// Sends a command and prints its result.

@@ -8,6 +8,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use rhio_api::model::{InviteRequest, Ttl};
+use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
 use rhio_key::redact;
 
@@ -15,7 +16,7 @@ use crate::cli::receipts::{WaitOptions, parse_timeout};
 use crate::cli::remote::Target;
 use crate::cli::status::StatusOptions;
 use crate::config::{NodeEndpoint, Overrides};
-use crate::server::request::{Request, Verb, parse_endpoint, parse_ttl};
+use crate::server::request::{Request, parse_endpoint, parse_ttl};
 
 pub mod ask;
 pub mod check;

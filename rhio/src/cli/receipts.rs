@@ -6,6 +6,7 @@ use std::time::Duration;
 use rhio_api::model::{
     Audit, AuditState, Missing, MissingReason, MissingUnit, ReaderReceipt, ReceiptState, Wait, WaitState,
 };
+use rhio_api::operations::{HttpOp, encoded};
 use rhio_client::datasets::Client;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -16,7 +17,7 @@ use super::render::table::{Cell, Column, Row, table};
 use super::render::text::Tone;
 use super::{status, transport};
 use crate::config::Config;
-use crate::server::request::{encoded, parse_ttl};
+use crate::server::request::parse_ttl;
 use crate::terminal;
 
 /// The duration of one poll.
@@ -31,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub async fn list(config: Config, target: Target, json: bool) -> ExitCode {
     let fetching = async {
         let client = Client::new(transport::connect(&config, &target).await?);
-        client.get_json::<Vec<ReaderReceipt>>("/api/v1/receipts").await.map_err(|error| error.to_string())
+        client.get_json::<Vec<ReaderReceipt>>(HttpOp::Receipts.path()).await.map_err(|error| error.to_string())
     };
     match fetching.await {
         Ok(receipts) if json => print_json(&receipts),
@@ -198,7 +199,7 @@ async fn poll(config: &Config, target: &Target, options: &WaitOptions, last: &mu
                 }
             };
             let response =
-                connected.get_json::<Wait>(&format!("/api/v1/receipts/wait?{query}{token}&wait={seconds:.3}")).await;
+                connected.get_json::<Wait>(&format!("{}?{query}{token}&wait={seconds:.3}", HttpOp::Wait.path())).await;
             let wait = response.map_err(|error| (error.to_string(), error.is_transient()))?;
             client = Some(connected);
             Ok(wait)

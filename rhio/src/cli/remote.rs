@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rhio_api::model::{CommandResult, NodeStatus, Outcome};
+use rhio_api::operations::{NatsOp, node_subject, shared_subject};
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::service::{CallError, call};
@@ -13,7 +14,7 @@ use super::ask::{self, ATTEMPTS, Answer, HANDOVER, Http, RETRY};
 use crate::config::Config;
 use crate::node_key;
 use crate::server::command;
-use crate::server::request::{Request, node_subject};
+use crate::server::request::Request;
 
 /// How long a reply may take.
 const REPLY_TIMEOUT: Duration = command::TIMEOUT.saturating_add(Duration::from_secs(5));
@@ -174,7 +175,9 @@ async fn over_nats(config: &Config, request: &Request) -> Result<Outcome, Failur
     let answer = ask::over_nats(&client, key.parse().ok()).await.ok();
     let is_running = answer.is_some_and(|answer| answer.status.public_key == key);
     let reason = match error {
-        _ if is_running && request.verb.is_original() => return over_shared_subject(&client, request).await,
+        _ if is_running && request.verb.spec().subject.is_required => {
+            return over_shared_subject(&client, request).await;
+        }
         CallError::NoResponders if is_running => format!(
             "the daemon does not serve {subjects}; upgrade it, or allow its NATS user to subscribe to that subject and \
              restart it, or set api.token to use HTTP"
@@ -194,7 +197,7 @@ async fn over_nats(config: &Config, request: &Request) -> Result<Outcome, Failur
 /// Whether a subscriber takes the node's requests without replying, as a frozen leader does. A command that is sent to it has
 /// an unknown outcome.
 async fn is_unresponsive(client: &Client, key: &str, deadline: Instant) -> bool {
-    let subject = node_subject(key, "status");
+    let subject = node_subject(key, NatsOp::Status.name());
     while let Err(CallError::NoReply(_)) = call(client, &subject, Default::default(), PROBE_TIMEOUT).await {
         if Instant::now() >= deadline {
             return true;
@@ -207,7 +210,7 @@ async fn is_unresponsive(client: &Client, key: &str, deadline: Instant) -> bool 
 /// For a daemon or a NATS user without the per-node subjects. Any node of the account may get the request, so it is repeated
 /// while the name is unknown.
 async fn over_shared_subject(client: &Client, request: &Request) -> Result<Outcome, Failure> {
-    let (subject, mut refusal) = (request.verb.shared_subject(), String::new());
+    let (subject, mut refusal) = (shared_subject(request.verb.name()), String::new());
     for _ in 0..ATTEMPTS {
         match call(client, &subject, request.payload.clone(), REPLY_TIMEOUT).await {
             Ok(reply) if reply.code == Some(404) => refusal = text(&reply.payload),

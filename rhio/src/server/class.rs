@@ -39,3 +39,21 @@ impl Class {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rhio_api::operations::{AccessRule, Operation};
+
+    use super::*;
+
+    /// A standby forwards the other classes only with a valid token.
+    #[test]
+    fn public_routes_are_in_the_read_class() {
+        let public = Operation::all().filter(|operation| operation.access() == AccessRule::Public);
+        for route in public.flat_map(Operation::routes) {
+            let method = route.method.as_str().parse().unwrap();
+            let uri = route.template().replace(['{', '}'], "").parse().unwrap();
+            assert_eq!(Class::of(&method, &uri), Class::Read, "{route:?}");
+        }
+    }
+}

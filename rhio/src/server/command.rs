@@ -6,10 +6,10 @@ use std::time::Duration;
 use rhio_api::model::{CommandResult, Invite, JoinedPeer, Outcome};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_key::redact::REDACTED;
-use rhio_router::{Command, Reply, Router};
+use rhio_router::{Reply, Router};
 use tracing::{debug, info};
 
-use super::request::Request;
+use super::request::{Request, target};
 use crate::status::overview::{MAX_COMMANDS, Overview};
 use crate::status::running::Running;
 use crate::status::times::rfc3339;
@@ -81,22 +81,6 @@ pub async fn execute(overview: &Overview, request: &Request, via: &'static str) 
         }
     });
     task.await.unwrap_or_else(|_| Err(CommandError::unavailable("the node is shutting down")))
-}
-
-/// The subscription or peer that a command is about.
-fn target(command: &Command) -> &str {
-    match command {
-        Command::Pause(name)
-        | Command::Resume(name)
-        | Command::Resync(name)
-        | Command::ConfirmDeletes(name)
-        | Command::Pin(name)
-        | Command::Unpin(name)
-        | Command::RemovePeer(name)
-        | Command::Invite { name, .. }
-        | Command::Join { name, .. } => name,
-        _ => "",
-    }
 }
 
 fn outcome(reply: Reply, name: String) -> Outcome {

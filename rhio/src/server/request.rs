@@ -1,10 +1,10 @@
-//! The commands that operators can give, and how NATS and HTTP carry them. No IO.
+//! Decodes operators' requests into the router's commands. No IO.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rhio_api::model::{InviteRequest, JoinRequest, Ttl};
+use rhio_api::operations::Verb;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_router::Command;
 use rhio_router::settings::check_name;
@@ -15,105 +15,6 @@ use crate::config::{NodeEndpoint, parse_node_endpoint};
 pub const MAX_REQUEST_LEN: usize = 64 * 1024;
 /// Longest name or id of a subscription or peer. Errors quote it.
 const MAX_NAME_LEN: usize = 4096;
-
-/// A kind of command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
-    /// Pauses subscriptions.
-    Pause,
-    /// Resumes them.
-    Resume,
-    /// Re-fetches what their destination lacks.
-    Resync,
-    /// Applies held deletes.
-    ConfirmDeletes,
-    /// Keeps a prefix of an on-demand subscription replicated.
-    Pin,
-    /// Removes a pin.
-    Unpin,
-    /// Creates an invite.
-    Invite,
-    /// Redeems an invite.
-    Join,
-    /// Removes a joined peer, or revokes an invite.
-    RemovePeer,
-    /// Copies the joined peers of this node's previous key.
-    InheritPeers,
-}
-
-impl Verb {
-    /// All of them.
-    pub const ALL: [Self; 10] = [
-        Self::Pause,
-        Self::Resume,
-        Self::Resync,
-        Self::ConfirmDeletes,
-        Self::Pin,
-        Self::Unpin,
-        Self::Invite,
-        Self::Join,
-        Self::RemovePeer,
-        Self::InheritPeers,
-    ];
-
-    /// The last token of its NATS subjects.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::Resync => "resync",
-            Self::ConfirmDeletes => "deletes",
-            Self::Pin => "pin",
-            Self::Unpin => "unpin",
-            Self::Invite => "invite",
-            Self::Join => "join",
-            Self::RemovePeer => "remove-peer",
-            Self::InheritPeers => "inherit-peers",
-        }
-    }
-
-    /// The subject that any node of the account serves.
-    pub fn shared_subject(self) -> String {
-        format!("rhio.{}", self.name())
-    }
-
-    /// Whether all versions serve its shared subject, so that existing NATS permissions cover it.
-    pub fn is_original(self) -> bool {
-        matches!(self, Self::Resync | Self::ConfirmDeletes)
-    }
-
-    /// Its HTTP method and path. Without `{name}` in the path, the request is a JSON body.
-    pub fn route(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Pause => ("POST", "/api/v1/subscriptions/{name}/pause"),
-            Self::Resume => ("POST", "/api/v1/subscriptions/{name}/resume"),
-            Self::Resync => ("POST", "/api/v1/subscriptions/{name}/resync"),
-            Self::ConfirmDeletes => ("POST", "/api/v1/subscriptions/{name}/confirm-deletes"),
-            Self::Pin => ("POST", "/api/v1/pins/{name}"),
-            Self::Unpin => ("DELETE", "/api/v1/pins/{name}"),
-            Self::Invite => ("POST", "/api/v1/invites"),
-            Self::Join => ("POST", "/api/v1/peers"),
-            Self::RemovePeer => ("DELETE", "/api/v1/peers/{name}"),
-            Self::InheritPeers => ("POST", "/api/v1/peers/{name}/inherit"),
-        }
-    }
-
-    /// Whether its payload is a name rather than JSON.
-    pub fn takes_name(self) -> bool {
-        !matches!(self, Self::Invite | Self::Join)
-    }
-}
-
-/// The subject that only the node with this public key serves.
-pub fn node_subject(public_key: &str, last: &str) -> String {
-    format!("rhio.node.{public_key}.{last}")
-}
-
-/// Percent-encodes a path segment or a query value.
-pub fn encoded(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, RESERVED).to_string()
-}
 
 /// A command as every transport carries it. It is not `Debug`, because it can hold a token.
 #[derive(Clone)]
@@ -163,6 +64,22 @@ impl Request {
                 Ok(Command::Join { token: token.trim().to_owned(), name: peer_name(name)? })
             }
         }
+    }
+}
+
+/// The subscription or peer that a command is about.
+pub(super) fn target(command: &Command) -> &str {
+    match command {
+        Command::Pause(name)
+        | Command::Resume(name)
+        | Command::Resync(name)
+        | Command::ConfirmDeletes(name)
+        | Command::Pin(name)
+        | Command::Unpin(name)
+        | Command::RemovePeer(name)
+        | Command::Invite { name, .. }
+        | Command::Join { name, .. } => name,
+        _ => "",
     }
 }
 

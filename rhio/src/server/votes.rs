@@ -1,5 +1,6 @@
 //! Reads and casts validation votes, for the NATS service and HTTP alike.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use rhio_api::model::{self, ContentVerdict, VoteRequest, VoteVerdict};
@@ -19,28 +20,6 @@ use crate::status::times::rfc3339;
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 const VOTE_FIELDS: &str = r#""verdict": "valid" or "invalid", optionally with "reason""#;
 
-/// A request of the NATS service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VoteVerb {
-    /// Casts this node's vote.
-    Vote,
-    /// Reads the votes.
-    Votes,
-}
-
-impl VoteVerb {
-    /// Both.
-    pub const ALL: [Self; 2] = [Self::Vote, Self::Votes];
-
-    /// The last token of its subjects.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Vote => "vote",
-            Self::Votes => "votes",
-        }
-    }
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NatsRequest {
@@ -49,26 +28,37 @@ struct NatsRequest {
     reason: Option<String>,
 }
 
-/// Runs a request of the NATS service.
+/// Casts this node's vote from the payload of a NATS request, and returns all votes.
 ///
 /// # Errors
-/// When the payload is invalid, and as [`get`] and [`put`].
-pub async fn execute(overview: &Overview, verb: VoteVerb, payload: &[u8]) -> Result<model::Votes, CommandError> {
+/// When the payload is invalid, and as [`get`].
+pub async fn put_over_nats(overview: &Overview, payload: &[u8]) -> Result<model::Votes, CommandError> {
+    let Ok(NatsRequest { hash, verdict: Some(verdict), reason }) = serde_json::from_str(&text(payload)?) else {
+        return Err(invalid_request(&format!(r#""hash" and {VOTE_FIELDS}"#)));
+    };
+    cast(overview, parse_hash(&hash)?, VoteRequest { verdict, reason }, "nats").await
+}
+
+/// The votes on the hash in the payload of a NATS request, which is plain or JSON.
+///
+/// # Errors
+/// When the payload is too long, and as [`get`].
+pub async fn get_over_nats(overview: &Overview, payload: &[u8]) -> Result<model::Votes, CommandError> {
+    let text = text(payload)?;
+    match serde_json::from_str(&text) {
+        Ok(NatsRequest { hash, verdict: None, reason: None }) => get(overview, &hash).await,
+        _ => get(overview, text.trim()).await,
+    }
+}
+
+fn text(payload: &[u8]) -> Result<Cow<'_, str>, CommandError> {
     if payload.len() > MAX_REQUEST_LEN {
         return Err(CommandError::new(
             ErrorKind::TooLarge,
             format!("the request is longer than {MAX_REQUEST_LEN} bytes"),
         ));
     }
-    let text = String::from_utf8_lossy(payload);
-    match (verb, serde_json::from_str(&text).ok()) {
-        (VoteVerb::Vote, Some(NatsRequest { hash, verdict: Some(verdict), reason })) => {
-            cast(overview, parse_hash(&hash)?, VoteRequest { verdict, reason }, "nats").await
-        }
-        (VoteVerb::Vote, _) => Err(invalid_request(&format!(r#""hash" and {VOTE_FIELDS}"#))),
-        (VoteVerb::Votes, Some(NatsRequest { hash, verdict: None, reason: None })) => get(overview, &hash).await,
-        (VoteVerb::Votes, _) => get(overview, text.trim()).await,
-    }
+    Ok(String::from_utf8_lossy(payload))
 }
 
 /// The votes on a hash.

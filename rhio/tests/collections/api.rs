@@ -11,8 +11,8 @@ use futures_util::{StreamExt, stream};
 use rhio::cli::remote::Target;
 use rhio::cli::transport;
 use rhio::config::{self, Config, Overrides};
-use rhio::server::http::openapi;
-use rhio::server::request::encoded;
+use rhio_api::openapi;
+use rhio_api::operations::encoded;
 use serde_json::{Value, json};
 use testkit::{Answer, Cluster, NatsOptions, eventually};
 

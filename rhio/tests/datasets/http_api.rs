@@ -202,7 +202,7 @@ async fn a_leader_and_its_standby_list_download_and_upload_alike() {
     assert!(object["modified"].as_str().unwrap().starts_with("20"), "{object}");
     let first = standby.get(&format!("{listing}&delimiter=/&limit=1")).await.json();
     assert_eq!((&first["prefixes"], &first["objects"]), (&json!(["dir/"]), &json!([])));
-    let cursor = rhio::server::request::encoded(first["next"].as_str().unwrap());
+    let cursor = rhio_api::operations::encoded(first["next"].as_str().unwrap());
     assert_eq!(standby.get(&format!("{listing}&delimiter=/&cursor={cursor}")).await.json()["objects"][0]["key"], "top");
 
     let path = format!("content/{author}/out/dir/%C3%A4%22%3B%25%E2%80%AE.html");

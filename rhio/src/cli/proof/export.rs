@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::http::Request;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rhio_api::operations::HttpOp;
 use rhio_client::datasets::{Body, Client};
 use rhio_core::receipts::format::{MAX_PROOF_LEN, Proof};
 
@@ -57,7 +58,7 @@ pub async fn run(config: Config, target: Target, args: Args, json: bool) -> Exit
 }
 
 async fn fetch(config: &Config, target: &Target, args: &Args) -> anyhow::Result<Proof> {
-    let mut uri = "/api/v1/proof?wait=true".to_owned();
+    let mut uri = format!("{}?wait=true", HttpOp::Proof.path());
     for (name, value) in [("item", Some(&args.item)), ("node", args.node.as_ref()), ("kind", args.kind.as_ref())] {
         uri.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))));
     }

@@ -5,5 +5,5 @@ mod request;
 mod response;
 
 pub use executor::{Executor, UNKNOWN_OUTCOME};
-pub use request::{Fields, MAX_REQUEST_LEN, Operation, Request, check_len, check_names, decode_fields, invalid_field};
+pub use request::{Fields, MAX_REQUEST_LEN, Request, check_len, check_names, decode_fields, invalid_field};
 pub use response::{ErrorBody, Output};

@@ -1,5 +1,7 @@
 //! Decodes a request from its named fields, which a transport collects. No IO.
 
+use rhio_api::limits::MAX_ENTITY_ID_LEN;
+use rhio_api::operations::CollectionOp;
 use rhio_collections::Error;
 use rhio_collections::query::{DeltaQuery, ListQuery, ReadOptions};
 use rhio_core::json::check_integers;
@@ -11,54 +13,11 @@ pub const MAX_REQUEST_LEN: usize = MAX_ENTITY_BYTES + 2048;
 /// How many characters of a name an error quotes.
 const MAX_QUOTED: usize = 64;
 
+// rhio-api states the limit without depending on rhio-crdt.
+const _: () = assert!(MAX_ENTITY_ID_LEN == rhio_crdt::MAX_ID_BYTES);
+
 /// A request's fields by name.
 pub type Fields = serde_json::Map<String, Value>;
-
-/// What a request does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Changes an entity.
-    Write(Op),
-    /// Reads an entity.
-    Get,
-    /// Lists ids.
-    Ids,
-    /// Lists entities.
-    List,
-    /// Lists deltas.
-    Deltas,
-    /// Counts deltas.
-    Count,
-}
-
-impl Operation {
-    /// The fields that HTTP carries as query parameters.
-    pub fn parameters(self) -> &'static [&'static str] {
-        match self {
-            Self::Write(_) => &[],
-            Self::Get => &["view", "author", "at", "expand"],
-            Self::Ids => &["prefix", "author", "at", "limit", "cursor"],
-            Self::List => &["prefix", "view", "author", "at", "expand", "limit", "cursor"],
-            Self::Deltas => &["entity", "author", "at", "limit", "cursor"],
-            Self::Count => &["entity", "author", "at"],
-        }
-    }
-
-    /// The fields that name the entity and hold its values. HTTP carries them in the body.
-    pub fn content(self) -> &'static [&'static str] {
-        match self {
-            // `version` is ignored, so that a reply over NATS can be written back.
-            Self::Write(Op::Create | Op::Put | Op::Patch) => &["id", "properties", "add", "version"],
-            Self::Write(Op::Delete) | Self::Get => &["id"],
-            Self::Ids | Self::List | Self::Deltas | Self::Count => &[],
-        }
-    }
-
-    /// The fields that HTTP carries as headers.
-    fn conditions(self) -> &'static [&'static str] {
-        if matches!(self, Self::Write(_)) { &["if_match", "if_none_match", "idempotency_key"] } else { &[] }
-    }
-}
 
 /// A decoded request.
 pub enum Request {
@@ -93,13 +52,13 @@ pub fn check_len(len: usize) -> Result<(), Error> {
 ///
 /// # Errors
 /// When it is too deep or not a JSON object, or a write has an integer that would be rounded.
-pub fn decode_fields(operation: Operation, body: &[u8]) -> Result<Fields, Error> {
+pub fn decode_fields(operation: CollectionOp, body: &[u8]) -> Result<Fields, Error> {
     if body.trim_ascii().is_empty() {
         return Ok(Fields::new());
     }
     match serde_json::from_slice(body) {
         Ok(Value::Object(fields)) => {
-            if matches!(operation, Operation::Write(_)) {
+            if operation.is_write() {
                 check_integers(body)
                     .map_err(|error| Error { path: Some(error.path.clone()), ..Error::new(422, error.to_string()) })?;
             }
@@ -124,23 +83,32 @@ impl Request {
     ///
     /// # Errors
     /// When a field is unknown, missing or invalid.
-    pub fn decode(operation: Operation, fields: Fields) -> Result<Self, Error> {
-        check_names("field", &fields, &[operation.content(), operation.conditions(), operation.parameters()])?;
+    pub fn decode(operation: CollectionOp, fields: Fields) -> Result<Self, Error> {
+        check_names(
+            "field",
+            &fields,
+            &[operation.spec().content, operation.conditions(), operation.spec().parameters],
+        )?;
         let mut fields = Reader(fields);
         Ok(match operation {
-            Operation::Write(op) => {
-                let id = fields.text("id")?;
-                let write = fields.write(op)?;
-                match id {
-                    None if op == Op::Create => Self::CreateUnnamed(write),
-                    id => Self::Write(Write { id: required_id(id)?, ..write }),
-                }
-            }
-            Operation::Get => Self::Get(required_id(fields.text("id")?)?, fields.read_options()?),
-            Operation::Ids => Self::Ids(fields.list_query()?, fields.read_options()?),
-            Operation::List => Self::List(fields.list_query()?, fields.read_options()?),
-            Operation::Deltas => Self::Deltas(fields.delta_query()?),
-            Operation::Count => Self::Count(fields.delta_query()?),
+            CollectionOp::Create => Self::decode_write(Op::Create, fields)?,
+            CollectionOp::Put => Self::decode_write(Op::Put, fields)?,
+            CollectionOp::Patch => Self::decode_write(Op::Patch, fields)?,
+            CollectionOp::Delete => Self::decode_write(Op::Delete, fields)?,
+            CollectionOp::Get => Self::Get(required_id(fields.text("id")?)?, fields.read_options()?),
+            CollectionOp::Ids => Self::Ids(fields.list_query()?, fields.read_options()?),
+            CollectionOp::List => Self::List(fields.list_query()?, fields.read_options()?),
+            CollectionOp::Deltas => Self::Deltas(fields.delta_query()?),
+            CollectionOp::Count => Self::Count(fields.delta_query()?),
+        })
+    }
+
+    fn decode_write(op: Op, mut fields: Reader) -> Result<Self, Error> {
+        let id = fields.text("id")?;
+        let write = fields.write(op)?;
+        Ok(match id {
+            None if op == Op::Create => Self::CreateUnnamed(write),
+            id => Self::Write(Write { id: required_id(id)?, ..write }),
         })
     }
 

@@ -12,7 +12,7 @@ use rhio_api::model::Failure;
 use crate::server::access::Access;
 use crate::status::overview::Overview;
 
-/// Proof that a request may change something or read payloads. As a handler's first argument, it refuses others with 401.
+/// Proof that a request may change something or read payloads. Extracting it refuses other requests with 401.
 pub struct Authorized;
 
 impl FromRequestParts<Arc<Overview>> for Authorized {

@@ -1,44 +1,28 @@
-//! The routes of collections. All but the list of collections require the bearer token.
+//! The handlers of collections.
 
 use std::sync::Arc;
 
+use axum::Json;
 use axum::body::HttpBody;
 use axum::extract::{FromRequestParts, Path, Query, Request as HttpRequest, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, get, on};
-use axum::{Json, Router};
+use axum::routing::{MethodFilter, MethodRouter, on};
+use rhio_api::operations::{CollectionOp, HttpOp, encoded};
 use rhio_collections::Error;
-use rhio_crdt::Op;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::authorized::Authorized;
-use super::commands::read_body_up_to;
+use super::body::read_body_up_to;
 use super::limits::BodyRead;
 use super::preconditions::{self, Selection};
 use crate::server::collections::{
-    ErrorBody, Executor, Fields, MAX_REQUEST_LEN, Operation, Output, Request, check_len, check_names, decode_fields,
-    invalid_field,
+    ErrorBody, Executor, Fields, MAX_REQUEST_LEN, Output, Request, check_len, check_names, decode_fields, invalid_field,
 };
-use crate::server::request::encoded;
 use crate::status::overview::Overview;
 
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-pub const LIST: &str = "/api/v1/collections";
-
-/// Each operation's method, and its path below the collection.
-pub const ROUTES: [(Method, &str, Operation); 9] = [
-    (Method::GET, "ids", Operation::Ids),
-    (Method::GET, "entities", Operation::List),
-    (Method::POST, "entities", Operation::Write(Op::Create)),
-    (Method::GET, "entities/{id}", Operation::Get),
-    (Method::PUT, "entities/{id}", Operation::Write(Op::Put)),
-    (Method::PATCH, "entities/{id}", Operation::Write(Op::Patch)),
-    (Method::DELETE, "entities/{id}", Operation::Write(Op::Delete)),
-    (Method::GET, "deltas", Operation::Deltas),
-    (Method::GET, "deltas/count", Operation::Count),
-];
+const LIST: &str = HttpOp::Collections.path();
 
 #[derive(Deserialize)]
 struct Target {
@@ -46,21 +30,11 @@ struct Target {
     id: Option<String>,
 }
 
-pub fn routes(overview: &Arc<Overview>) -> Router<Arc<Overview>> {
-    let executor = Executor::new(Arc::clone(overview));
-    let mut routes = Router::new().route(LIST, get(list));
-    for (method, path, operation) in ROUTES {
-        let Ok(filter) = MethodFilter::try_from(method) else { continue };
-        let executor = Arc::clone(&executor);
-        let handler =
-            move |_: Authorized, request: HttpRequest| async move { serve(&executor, operation, request).await };
-        // An id with a slash gets the error about ids, not an unknown route.
-        routes = routes.route(&format!("{LIST}/{{collection}}/{}", path.replace("{id}", "{*id}")), on(filter, handler));
-    }
-    routes
+pub fn handler(method: MethodFilter, operation: CollectionOp, executor: Arc<Executor>) -> MethodRouter<Arc<Overview>> {
+    on(method, move |request: HttpRequest| async move { serve(&executor, operation, request).await })
 }
 
-async fn list(State(overview): State<Arc<Overview>>, parts: Parts) -> Response {
+pub async fn list(State(overview): State<Arc<Overview>>, parts: Parts) -> Response {
     if let Err(error) = parameters(&parts, &[]) {
         return failure(&error);
     }
@@ -69,7 +43,7 @@ async fn list(State(overview): State<Arc<Overview>>, parts: Parts) -> Response {
     Json(json!({ "collections": collections })).into_response()
 }
 
-async fn serve(executor: &Executor, operation: Operation, request: HttpRequest) -> Response {
+async fn serve(executor: &Executor, operation: CollectionOp, request: HttpRequest) -> Response {
     let (mut parts, body) = request.into_parts();
     if let Err(error) = check_len(body.size_hint().lower().try_into().unwrap_or(usize::MAX)) {
         return failure(&error);
@@ -91,23 +65,23 @@ async fn serve(executor: &Executor, operation: Operation, request: HttpRequest) 
 }
 
 /// Collects the fields from the body, the path, the query and the headers.
-fn decode(operation: Operation, parts: &Parts, id: Option<String>, body: &[u8]) -> Result<Request, Error> {
+fn decode(operation: CollectionOp, parts: &Parts, id: Option<String>, body: &[u8]) -> Result<Request, Error> {
     let mut fields = decode_fields(operation, body)?;
-    check_names("field", &fields, &[operation.content()])?;
+    check_names("field", &fields, &[operation.spec().content])?;
     if let Some(id) = id {
         if fields.get("id").is_some_and(|other| !other.is_null() && *other != id) {
             return Err(invalid_field("id", format!("the id in the body differs from '{id}' in the path")));
         }
         fields.insert("id".to_owned(), id.into());
     }
-    fields.extend(parameters(parts, operation.parameters())?);
+    fields.extend(parameters(parts, operation.spec().parameters)?);
     let headers = [
         (header::IF_MATCH, "if_match"),
         (header::IF_NONE_MATCH, "if_none_match"),
         (IDEMPOTENCY_KEY, "idempotency_key"),
     ];
     for (name, field) in headers {
-        if matches!(operation, Operation::Write(_)) && parts.headers.contains_key(&name) {
+        if operation.is_write() && parts.headers.contains_key(&name) {
             let values = parts.headers.get_all(&name).iter().map(|value| std::str::from_utf8(value.as_bytes()));
             let values: Result<Vec<_>, _> = values.collect();
             let values = values.map_err(|_| Error::bad_request(format!("the header {name} is not UTF-8")))?;

@@ -12,13 +12,15 @@ use axum::{Extension, Json};
 use futures_util::future::OptionFuture;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use rhio_api::model::NodeStatus;
+use rhio_api::operations::HttpOp;
 use rhio_api::{CommandError, ErrorKind};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
+use super::body::read_body_up_to;
 use super::collections::IDEMPOTENCY_KEY;
-use super::commands::{read_body_up_to, refusal};
+use super::error::refusal;
 use super::limits::BodyRead;
 use super::objects::HASH_HEADER;
 use super::status;
@@ -32,9 +34,9 @@ use crate::status::overview::{MAX_COMMANDS, Overview};
 use crate::status::role::Role;
 use crate::status::{original_health, standby};
 
-const STATUS: &str = "/api/v1/status";
-const HEALTH: &str = "/health";
-const OPENAPI: &str = "/api/v1/openapi.json";
+const STATUS: &str = HttpOp::Status.path();
+const HEALTH: &str = HttpOp::Health.path();
+const OPENAPI: &str = HttpOp::OpenApi.path();
 
 /// Reads in flight; more wait.
 const MAX_READS: usize = 16;

@@ -13,7 +13,8 @@ use rhio_api::CommandError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::commands::{BODY_TIMEOUT, refusal};
+use super::body::BODY_TIMEOUT;
+use super::error::refusal;
 use crate::server::class::{COLLECTION_TIMEOUT, Class, MAX_LONG_POLL};
 use crate::server::command;
 

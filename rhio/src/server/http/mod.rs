@@ -1,22 +1,22 @@
 //! The HTTP server: health, metrics, the API, and the dashboard. Commands and object content need a token.
 //!
-//! It runs from the process's first moment on, so that whoever asks is told what the node waits for. Whatever a client
-//! does, it costs a bounded amount: see `connection` and `limits`.
+//! It starts before everything else, so that the status shows what the node waits for. `routes` maps the operation table to
+//! handlers; `connection` and `limits` bound the resources of a client.
 
 mod authorized;
+mod body;
 mod collections;
 mod commands;
-pub(super) mod connection;
+mod connection;
 mod dashboard;
+mod error;
 mod forwarding;
 mod limits;
 mod objects;
-pub mod openapi;
-mod openapi_collections;
-mod openapi_objects;
 mod preconditions;
 mod proofs;
 mod receipts;
+mod routes;
 mod status;
 pub mod tunnelled;
 mod votes;
@@ -26,8 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
-use axum::routing::get;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
@@ -36,7 +34,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
 use self::connection::GRACE;
-use self::limits::{Limits, MAX_CONNECTIONS};
+use self::limits::MAX_CONNECTIONS;
 use crate::status::overview::Overview;
 
 /// Connections that wait to be accepted. The default of 128 drops the SYNs of a larger burst, and those clients stall for a second.
@@ -48,14 +46,14 @@ const BACKLOG: u32 = 2048;
 pub struct BindError {
     /// What was to be bound.
     pub address: SocketAddr,
-    /// The system's words.
+    /// The OS error.
     pub reason: std::io::Error,
 }
 
-/// Takes the port. Without an address it listens on all of them, IPv6 and IPv4 where the system has both.
+/// Binds the port. Without an address it listens on all of them, IPv6 and IPv4 where the system has both.
 ///
 /// # Errors
-/// When somebody else has it.
+/// When the port is in use or the address is unavailable.
 pub async fn bind(address: Option<IpAddr>, port: u16) -> Result<TcpListener, BindError> {
     let wanted = match address {
         Some(address) => vec![address],
@@ -66,7 +64,7 @@ pub async fn bind(address: Option<IpAddr>, port: u16) -> Result<TcpListener, Bin
         let address = SocketAddr::new(address, port);
         match listen(address) {
             Ok(listener) => return Ok(listener),
-            // Taken is taken: that IPv4 may be free would help nobody.
+            // Falling back to IPv4 would hide the conflict.
             Err(reason) if reason.kind() == std::io::ErrorKind::AddrInUse => return Err(BindError { address, reason }),
             Err(reason) => failure = Some(BindError { address, reason }),
         }
@@ -84,57 +82,12 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// The routes. On a standby, those of the API lead to the leader.
-pub fn router(overview: Arc<Overview>) -> Router {
-    let forwarding = forwarding::Forwarding::new(Arc::clone(&overview));
-    routes(overview)
-        .layer(from_fn_with_state(forwarding, forwarding::layer))
-        .layer(from_fn_with_state(Limits::new(), limits::layer))
-}
-
-/// The routes, always served by this replica.
-pub(super) fn local_router(overview: Arc<Overview>) -> Router {
-    routes(overview).layer(from_fn_with_state(Limits::new(), limits::layer))
-}
-
-fn routes(overview: Arc<Overview>) -> Router {
-    Router::new()
-        .route("/", get(dashboard::page))
-        .route("/favicon.ico", get(dashboard::icon))
-        .route("/livez", get(status::livez))
-        .route("/readyz", get(status::readyz))
-        .route("/health", get(status::health))
-        .route("/metrics", get(status::metrics))
-        .route("/api/v1/status", get(status::status))
-        .route("/api/v1/peers", get(status::peers))
-        .route("/api/v1/peers/count", get(status::peer_count))
-        .route("/api/v1/publications", get(status::publications))
-        .route("/api/v1/subscriptions", get(status::subscriptions))
-        .route("/api/v1/forks", get(status::forks))
-        .route("/api/v1/operations", get(status::operations))
-        .route("/api/v1/operations/count", get(status::operation_count))
-        .route("/api/v1/blobs", get(status::blobs))
-        .route("/api/v1/obstacles", get(status::obstacles))
-        .route("/api/v1/transfers", get(status::transfers))
-        .route("/api/v1/history", get(status::history))
-        .route("/api/v1/openapi.json", get(openapi::answer))
-        .merge(collections::routes(&overview))
-        .merge(commands::routes())
-        .merge(objects::routes())
-        .merge(proofs::routes())
-        .merge(receipts::routes())
-        .merge(votes::routes())
-        .fallback(status::not_found)
-        .method_not_allowed_fallback(status::wrong_method)
-        .with_state(overview)
-}
-
 /// Serves the node's paths until stopped.
 pub async fn run(listener: TcpListener, overview: Arc<Overview>, stop: CancellationToken) {
     if let Ok(address) = listener.local_addr() {
         info!(code = "http_listening", %address, "serving HTTP: dashboard, /health, /metrics, /api/v1");
     }
-    serve(listener, router(overview), stop).await;
+    serve(listener, routes::router(overview), stop).await;
 }
 
 /// Serves any paths until stopped.

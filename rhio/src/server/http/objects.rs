@@ -1,30 +1,28 @@
-//! The routes that list, download and upload objects.
+//! The handlers that list, download and upload objects.
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
-use axum::{Json, Router};
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_api::model;
+use rhio_api::operations::encoded;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::BlobHash;
 use rhio_router::{CatalogObject, CatalogQuery, ObjectRef, PutRequest};
 use serde::Deserialize;
 use tracing::debug;
 
-use super::authorized::Authorized;
-use super::commands::refusal;
+use super::error::{ErrorResponse, refusal};
 use super::preconditions::{self, Selection};
-use super::status::{ErrorResponse, limit};
+use super::status::limit;
 use crate::error_chain::cause;
-use crate::server::request::encoded;
 use crate::server::{command, votes};
 use crate::status::overview::Overview;
 use crate::status::times::rfc3339;
@@ -34,19 +32,9 @@ pub const HASH_HEADER: HeaderName = HeaderName::from_static("x-rhio-hash");
 
 type Shared = State<Arc<Overview>>;
 
-/// The routes.
-pub fn routes() -> Router<Arc<Overview>> {
-    Router::new()
-        .route("/api/v1/catalog", get(catalog))
-        .route("/api/v1/content/{hash}", get(content_by_hash))
-        .route("/api/v1/content/{node}/{bucket}/{*key}", get(content_by_path))
-        .route("/api/v1/objects", put(upload_by_query))
-        .route("/api/v1/objects/{bucket}/{*key}", put(upload_by_path))
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Listing {
+pub struct Listing {
     node: Option<String>,
     bucket: Option<String>,
     #[serde(default)]
@@ -57,7 +45,7 @@ struct Listing {
     limit: Option<usize>,
 }
 
-async fn catalog(
+pub async fn catalog(
     State(overview): Shared,
     query: Result<Query<Listing>, QueryRejection>,
 ) -> Result<Json<model::CatalogPage>, ErrorResponse> {
@@ -97,8 +85,7 @@ fn parse_hash(text: &str, error: &str) -> Result<BlobHash, CommandError> {
     text.to_ascii_lowercase().parse().map_err(|_| CommandError::invalid(error))
 }
 
-async fn content_by_hash(
-    _: Authorized,
+pub async fn content_by_hash(
     State(overview): Shared,
     path: Result<Path<String>, PathRejection>,
     method: Method,
@@ -108,8 +95,7 @@ async fn content_by_hash(
     Ok(content(&overview, ObjectRef::Hash(hash), &method, &headers).await?)
 }
 
-async fn content_by_path(
-    _: Authorized,
+pub async fn content_by_path(
     State(overview): Shared,
     path: Result<Path<(String, String, String)>, PathRejection>,
     method: Method,
@@ -184,13 +170,12 @@ fn attachment(key: &str) -> String {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Destination {
+pub struct Destination {
     bucket: Option<String>,
     key: String,
 }
 
-async fn upload_by_path(
-    _: Authorized,
+pub async fn upload_by_path(
     State(overview): Shared,
     path: Result<Path<Destination>, PathRejection>,
     headers: HeaderMap,
@@ -199,8 +184,7 @@ async fn upload_by_path(
     Ok(Json(upload(&overview, path?.0, &headers, body).await?))
 }
 
-async fn upload_by_query(
-    _: Authorized,
+pub async fn upload_by_query(
     State(overview): Shared,
     query: Result<Query<Destination>, QueryRejection>,
     headers: HeaderMap,

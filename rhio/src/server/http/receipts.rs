@@ -1,19 +1,18 @@
-//! The routes for receipts and waits.
+//! The handlers of receipts and waits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
 use rhio_api::CommandError;
 use rhio_api::model::{self, MissingUnit, ReceiptState, WaitState};
 use rhio_router::{AuditState, Kind, Missing, MissingReason, NodeAudit, ReaderReceipts, WaitRequest};
 use serde::Deserialize;
 
-use super::commands::refusal;
+use super::error::refusal;
 use crate::server::command;
 use crate::status::overview::Overview;
 use crate::status::times::rfc3339;
@@ -23,11 +22,7 @@ const MAX_POLL: f64 = 30.0;
 /// The poll without the `wait` parameter.
 const DEFAULT_POLL: f64 = 1.0;
 
-pub fn routes() -> Router<Arc<Overview>> {
-    Router::new().route("/api/v1/receipts", get(receipts)).route("/api/v1/receipts/wait", get(wait))
-}
-
-async fn receipts(State(overview): State<Arc<Overview>>) -> Response {
+pub async fn receipts(State(overview): State<Arc<Overview>>) -> Response {
     match command::router(&overview) {
         Ok(router) => Json(router.receipts().await.into_iter().map(reader).collect::<Vec<_>>()).into_response(),
         Err(error) => refusal(error),
@@ -86,7 +81,7 @@ fn audit(of: NodeAudit, node: &str) -> model::Audit {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WaitQuery {
+pub struct WaitQuery {
     target: String,
     /// Separated by commas.
     nodes: String,
@@ -95,7 +90,7 @@ struct WaitQuery {
     wait: Option<f64>,
 }
 
-async fn wait(State(overview): State<Arc<Overview>>, query: Result<Query<WaitQuery>, QueryRejection>) -> Response {
+pub async fn wait(State(overview): State<Arc<Overview>>, query: Result<Query<WaitQuery>, QueryRejection>) -> Response {
     let outcome = async {
         let Query(query) = query.map_err(|rejection| CommandError::invalid(rejection.body_text()))?;
         poll(&overview, query).await

@@ -1,70 +1,29 @@
-//! What each path answers.
+//! The handlers of probes, metrics and status.
 
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Query, Request, State};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use rhio_api::CommandError;
+use rhio_api::limits::{DEFAULT_PAGE_LEN, MAX_PAGE_LEN};
 use rhio_api::model;
+use rhio_api::operations::encoded;
 use rhio_core::id::{LogId, OpSeq};
 use serde::{Deserialize, Serialize};
 
+use super::error::ErrorResponse;
 use crate::config::HealthFormat;
-use crate::server::request::encoded;
 use crate::status::overview::Overview;
 use crate::status::{health, metrics, original_health};
 
-/// Objects or operations in one answer, unless asked otherwise, and at most.
-const PAGE: (usize, usize) = (1000, 10_000);
-
 type Shared = State<Arc<Overview>>;
 
-/// A request that can't be fulfilled.
-pub struct ErrorResponse(StatusCode, String);
-
-impl ErrorResponse {
-    fn wrong(reason: impl Into<String>) -> Self {
-        Self(StatusCode::BAD_REQUEST, reason.into())
-    }
-
-    fn unavailable(reason: impl Into<String>) -> Self {
-        Self(StatusCode::SERVICE_UNAVAILABLE, reason.into())
-    }
-}
-
-impl IntoResponse for ErrorResponse {
-    fn into_response(self) -> Response {
-        (self.0, Json(model::Failure { error: self.1 })).into_response()
-    }
-}
-
-impl From<CommandError> for ErrorResponse {
-    fn from(CommandError { kind, reason }: CommandError) -> Self {
-        Self(StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), reason)
-    }
-}
-
-impl From<PathRejection> for ErrorResponse {
-    fn from(_: PathRejection) -> Self {
-        Self::wrong("the path is not percent-encoded UTF-8")
-    }
-}
-
-impl From<QueryRejection> for ErrorResponse {
-    fn from(rejection: QueryRejection) -> Self {
-        Self::wrong(rejection.body_text())
-    }
-}
-
-/// The process works.
 pub async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Whether the node can do its work.
 pub async fn readyz(State(overview): Shared) -> Response {
     let revision = overview.reload.revision();
     let readiness = health::readiness(&overview.health(), revision);
@@ -84,7 +43,6 @@ pub fn health_format(overview: &Overview, uri: &Uri) -> Result<HealthFormat, Err
     Ok(format.unwrap_or_else(|| overview.health_format()))
 }
 
-/// How the node is.
 pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, ErrorResponse> {
     let format = health_format(&overview, &uri)?;
     let (publications, subscriptions) = (overview.publications(), overview.subscriptions());
@@ -97,36 +55,30 @@ pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, Error
     })
 }
 
-/// For Prometheus.
 pub async fn metrics(State(overview): Shared) -> Result<Response, ErrorResponse> {
     let page = metrics::render(&overview);
     let page = page.map_err(|error| ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response())
 }
 
-/// Everything.
 pub async fn status(State(overview): Shared) -> Json<model::NodeStatus> {
     Json(overview.status().await)
 }
 
-/// Known nodes.
 pub async fn peers(State(overview): Shared) -> Json<Vec<model::Peer>> {
     Json(overview.peers())
 }
 
-/// How many there are.
 pub async fn peer_count(State(overview): Shared) -> Json<model::PeerCount> {
     let peers = overview.peers();
     let connected = peers.iter().filter(|peer| peer.connected).count() as u64;
     Json(model::PeerCount { count: peers.len() as u64, connected })
 }
 
-/// What the node offers.
 pub async fn publications(State(overview): Shared) -> Json<Vec<model::Publication>> {
     Json(overview.publications())
 }
 
-/// What the node wants.
 pub async fn subscriptions(State(overview): Shared) -> Json<Vec<model::Subscription>> {
     Json(overview.subscriptions())
 }
@@ -136,12 +88,10 @@ pub async fn forks(State(overview): Shared) -> Json<Vec<model::Fork>> {
     Json(overview.forks())
 }
 
-/// Content on its way.
 pub async fn transfers(State(overview): Shared) -> Json<Vec<model::Transfer>> {
     Json(overview.transfers())
 }
 
-/// The last minutes.
 pub async fn history(State(overview): Shared) -> Json<model::History> {
     Json(overview.recorder.history())
 }
@@ -151,7 +101,6 @@ pub async fn operation_count(State(overview): Shared) -> Json<model::OperationCo
     Json(overview.operation_count().await)
 }
 
-/// What may be asked of operations.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperationQuery {
@@ -170,19 +119,18 @@ pub async fn operations(
     let unavailable = || ErrorResponse::unavailable("the state stream is unavailable; see /health");
     let Some(log) = query.log else {
         if query.after.is_some() {
-            return Err(ErrorResponse::wrong("parameter 'after' requires parameter 'log'"));
+            return Err(ErrorResponse::invalid("parameter 'after' requires parameter 'log'"));
         }
         return Ok(Json(overview.first_operations(limit).await.ok_or_else(unavailable)?).into_response());
     };
     let id: LogId =
-        log.parse().map_err(|_| ErrorResponse::wrong(format!("'log' must be 64 hex digits, not '{log}'")))?;
+        log.parse().map_err(|_| ErrorResponse::invalid(format!("'log' must be 64 hex digits, not '{log}'")))?;
     let found = overview.operations(id, query.after.map(OpSeq), limit).await.ok_or_else(unavailable)?;
     let next = found.last().filter(|_| found.len() == limit).map(|last| last.operation);
     let link = next.map(|after| format!("/api/v1/operations?log={id}&after={after}&limit={limit}"));
     Ok(paged(found, link))
 }
 
-/// What may be asked of objects.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BlobQuery {
@@ -191,7 +139,6 @@ pub struct BlobQuery {
     limit: Option<usize>,
 }
 
-/// The objects that are known.
 pub async fn blobs(
     State(overview): Shared,
     query: Result<Query<BlobQuery>, QueryRejection>,
@@ -209,7 +156,6 @@ pub async fn blobs(
     Ok(paged(page.blobs, link))
 }
 
-/// What may be asked of objects that do not come.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObstacleQuery {
@@ -218,7 +164,7 @@ pub struct ObstacleQuery {
     limit: Option<usize>,
 }
 
-/// The objects of a bucket that do not come, each with its reason.
+/// The objects of a bucket that fail to replicate, each with its reason.
 pub async fn obstacles(
     State(overview): Shared,
     query: Result<Query<ObstacleQuery>, QueryRejection>,
@@ -226,11 +172,11 @@ pub async fn obstacles(
     let Query(query) = query?;
     let limit = limit(query.limit)?;
     let id =
-        query.id.ok_or_else(|| ErrorResponse::wrong("parameter 'id' is required; /api/v1/status lists the ids"))?;
+        query.id.ok_or_else(|| ErrorResponse::invalid("parameter 'id' is required; /api/v1/status lists the ids"))?;
     let found = overview.obstacles(&id, query.after.as_deref(), limit);
     let found = found.ok_or_else(|| {
-        let words = format!("no bucket publication or subscription has id '{id}'; /api/v1/status lists the ids");
-        ErrorResponse(StatusCode::NOT_FOUND, words)
+        let reason = format!("no bucket publication or subscription has id '{id}'; /api/v1/status lists the ids");
+        ErrorResponse(StatusCode::NOT_FOUND, reason)
     })?;
     let next = found.last().filter(|_| found.len() == limit).map(|last| encoded(&last.name));
     let link = next.map(|after| format!("/api/v1/obstacles?id={}&after={after}&limit={limit}", encoded(&id)));
@@ -240,30 +186,18 @@ pub async fn obstacles(
 /// The size of a page.
 pub fn limit(wanted: Option<usize>) -> Result<usize, ErrorResponse> {
     match wanted {
-        None => Ok(PAGE.0),
-        Some(limit) if (1..=PAGE.1).contains(&limit) => Ok(limit),
-        Some(_) => Err(ErrorResponse::wrong(format!("'limit' must be 1 to {}", PAGE.1))),
+        None => Ok(DEFAULT_PAGE_LEN),
+        Some(limit) if (1..=MAX_PAGE_LEN).contains(&limit) => Ok(limit),
+        Some(_) => Err(ErrorResponse::invalid(format!("'limit' must be 1 to {MAX_PAGE_LEN}"))),
     }
 }
 
 /// One page, with the address of the next one as a `Link` header.
 fn paged<T: Serialize>(page: Vec<T>, next: Option<String>) -> Response {
-    let mut answer = Json(page).into_response();
+    let mut response = Json(page).into_response();
     let link = next.and_then(|next| HeaderValue::from_str(&format!("<{next}>; rel=\"next\"")).ok());
     if let Some(link) = link {
-        answer.headers_mut().insert(header::LINK, link);
+        response.headers_mut().insert(header::LINK, link);
     }
-    answer
-}
-
-/// No such path.
-pub async fn not_found(request: Request) -> ErrorResponse {
-    let path = request.uri().path();
-    ErrorResponse(StatusCode::NOT_FOUND, format!("{path} not found; /api/v1/openapi.json lists the routes"))
-}
-
-/// The path exists, but not with this method.
-pub async fn wrong_method(request: Request) -> ErrorResponse {
-    let reason = format!("method {} is not allowed; /api/v1/openapi.json lists the routes", request.method());
-    ErrorResponse(StatusCode::METHOD_NOT_ALLOWED, reason)
+    response
 }

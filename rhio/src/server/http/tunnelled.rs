@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use super::{connection, routes};
 use crate::server::access::Access;
 use crate::server::class::Class;
 use crate::server::command::GRACE;
-use crate::server::http;
 use crate::server::tunnel::flow::{Frame, WINDOW};
 use crate::server::tunnel::link::{Link, Outbound, pipe};
 use crate::server::tunnel::tickets::Tickets;
@@ -76,7 +76,7 @@ pub async fn serve(overview: Arc<Overview>, client: Client, key: SigningKey, sto
         }
     };
     let mut server = Server {
-        routes: http::local_router(Arc::clone(&overview)),
+        routes: routes::local_router(Arc::clone(&overview)),
         overview,
         client,
         cipher: Arc::new(Cipher::new(&key)),
@@ -186,9 +186,9 @@ async fn exchange(
     let ((local, mut remote), mut link) = (pipe(), Link::new(outbound));
     let frames = stream::poll_fn(|context| queue.poll_recv(context));
     let respond = async {
-        http::connection::serve_tunnelled(local, routes, access).await;
+        connection::serve_tunnelled(local, routes, access).await;
         // The caller has this long to take the rest of the response.
-        sleep(http::connection::IDLE_TIMEOUT).await;
+        sleep(connection::IDLE_TIMEOUT).await;
     };
     tokio::select! {
         outcome = link.run(&mut remote, frames, &|| true) => if let Err(error) = outcome {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rhio_api::operations::{CollectionOp, collection_subject};
 use rhio_collections::Error;
-use rhio_crdt::Op;
 use rhio_nats::client::Client;
 use rhio_nats::service::{self, Requests, Service, denied_subjects};
 use serde::Serialize;
@@ -14,21 +14,9 @@ use tokio::sync::Semaphore;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::debug;
 
-use crate::server::collections::{ErrorBody, Executor, Operation, Output, Request, check_len, decode_fields};
+use crate::server::collections::{ErrorBody, Executor, Output, Request, check_len, decode_fields};
 use crate::status::overview::Overview;
 use crate::status::running::Running;
-
-const OPERATIONS: [(&str, Operation); 9] = [
-    ("create", Operation::Write(Op::Create)),
-    ("get", Operation::Get),
-    ("put", Operation::Write(Op::Put)),
-    ("patch", Operation::Write(Op::Patch)),
-    ("delete", Operation::Write(Op::Delete)),
-    ("ids", Operation::Ids),
-    ("list", Operation::List),
-    ("deltas", Operation::Deltas),
-    ("count", Operation::Count),
-];
 
 /// Bytes of the requests that wait or run, each counted with [`OVERHEAD`]. NATS has no backpressure, so more are refused.
 const BUDGET: usize = 32 << 20;
@@ -73,7 +61,7 @@ pub async fn serve(
         let wanted = names.borrow_and_update().clone();
         served.retain(|name, _| wanted.contains(name));
         let added = wanted.into_iter().filter(|name| !name.starts_with('_') && !served.contains_key(name));
-        let added: Vec<_> = added.map(|name| (format!("rhio.collections.{name}.*"), name)).collect();
+        let added: Vec<_> = added.map(|name| (collection_subject(&name, "*"), name)).collect();
         let subjects: Vec<_> = added.iter().map(|(subject, _)| subject.as_str()).collect();
         let mut denied = if added.is_empty() { Vec::new() } else { denied_subjects(&node.client, &subjects).await };
         for (subject, name) in added {
@@ -133,20 +121,20 @@ impl Server {
     }
 }
 
-fn operation(subject: &[u8]) -> Result<Operation, Error> {
+fn operation(subject: &[u8]) -> Result<CollectionOp, Error> {
     let last = subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    let found = OPERATIONS.into_iter().find(|(name, _)| name.as_bytes() == last).map(|(_, operation)| operation);
-    let names = || OPERATIONS.map(|(name, _)| name).join(", ");
+    let found = CollectionOp::all().find(|operation| operation.name().as_bytes() == last);
+    let names = || CollectionOp::all().map(CollectionOp::name).collect::<Vec<_>>().join(", ");
     found.ok_or_else(|| Error::not_found(format!("unknown operation; expected {}", names())))
 }
 
 /// A reply of at most `max_len` bytes. A stored write is acknowledged even if its entity does not fit.
-fn encode(operation: Operation, output: &Output, max_len: usize) -> Result<Bytes, Error> {
+fn encode(operation: CollectionOp, output: &Output, max_len: usize) -> Result<Bytes, Error> {
     let version = if let Output::Entity { version, .. } = output { Some(version.as_str()) } else { None };
     let json = serde_json::to_vec(&Reply { output, version }).map_err(|error| Error::new(500, error.to_string()))?;
-    match (operation, output) {
+    match output {
         _ if json.len() <= max_len => Ok(json.into()),
-        (Operation::Write(_), Output::Entity { id, version, .. }) => {
+        Output::Entity { id, version, .. } if operation.is_write() => {
             Ok(serde_json::json!({ "id": id, "version": version }).to_string().into())
         }
         _ => Err(Error::new(413, "the reply is larger than the NATS server's max_payload; use HTTP instead")),

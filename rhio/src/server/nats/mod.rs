@@ -4,6 +4,8 @@
 //! `rhio.node.<public key>.<command>`, and replies with the JSON of the HTTP API.
 
 mod collections;
+mod endpoints;
+mod import;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,20 +14,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{SelectAll, unfold};
+use rhio_api::model::Votes;
+use rhio_api::operations::{NatsOp, Verb};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_nats::client::ClientError;
 use rhio_nats::service::{Request, Requests, Service, denied_subjects};
-use rhio_router::{Command, FileImport, Router};
-use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use crate::server::command;
-use crate::server::request::{self, MAX_REQUEST_LEN, Verb, node_subject};
-use crate::server::votes::{self, VoteVerb};
+use self::endpoints::{Endpoint, Handler};
+use crate::server::{command, request, votes};
 use crate::status::overview::Overview;
 use crate::status::running::Running;
 
@@ -33,18 +34,10 @@ use crate::status::running::Running;
 const NAME: &str = "rhio";
 /// Imports that run at once; more wait their turn.
 const MAX_IMPORTS: usize = 4;
-/// Requests that are looked at at once; more are refused.
+/// Requests in flight; more are refused.
 const MAX_REQUESTS: usize = 64;
-/// Waits before the service is registered again.
+/// Delay before the service is registered again.
 const RETRY: Duration = Duration::from_secs(5);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ImportRequest {
-    path: String,
-    bucket: Option<String>,
-    key: Option<String>,
-}
 
 /// Serves requests until stopped.
 pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
@@ -62,17 +55,6 @@ pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken
     let _ = tokio::time::timeout(command::GRACE, async { tokio::join!(pending.join_all(), in_flight.wait()) }).await;
 }
 
-/// What serves a subject.
-#[derive(Clone, Copy)]
-enum Endpoint {
-    Import,
-    Status,
-    Shared(Verb),
-    Votes(VoteVerb),
-    /// The status and all commands, by the subject's last token.
-    Node,
-}
-
 async fn serve(
     node: &Running,
     overview: &Arc<Overview>,
@@ -81,27 +63,18 @@ async fn serve(
 ) -> Result<(), ClientError> {
     let description = "rhio: replicates subjects and buckets between clusters";
     let (version, key) = (env!("CARGO_PKG_VERSION"), overview.public_key().to_string());
-    let shared = |verb: Verb| (verb.name(), verb.shared_subject(), Endpoint::Shared(verb));
-    let (original, added): (Vec<_>, Vec<_>) = Verb::ALL.into_iter().partition(|verb| verb.is_original());
-    let mut optional: Vec<_> = added.into_iter().map(shared).collect();
-    optional.extend(VoteVerb::ALL.map(|verb| (verb.name(), format!("rhio.{}", verb.name()), Endpoint::Votes(verb))));
-    optional.push(("node", node_subject(&key, "*"), Endpoint::Node));
-    let subjects: Vec<_> = optional.iter().map(|(_, subject, _)| subject.as_str()).collect();
+    let mut optional = endpoints::optional(&key);
+    let subjects: Vec<_> = optional.iter().map(|endpoint| endpoint.subject.as_str()).collect();
     let denied = denied_subjects(&node.client, &subjects).await;
-    optional.retain(|(_, subject, _)| !denied.contains(subject));
+    optional.retain(|endpoint| !denied.contains(&endpoint.subject));
     log_denied(&denied);
     overview.set_denied_subjects(denied.clone());
 
     let service = Service::offer(&node.client, NAME, version, description, key).await?;
-    let others = [
-        ("import", "rhio.import".to_owned(), Endpoint::Import),
-        ("status", "rhio.status".to_owned(), Endpoint::Status),
-    ];
-    let endpoints: Vec<_> = others.into_iter().chain(original.into_iter().map(shared)).chain(optional).collect();
     let mut requests = SelectAll::new();
-    for (name, subject, endpoint) in endpoints {
+    for Endpoint { name, subject, handler } in endpoints::required().into_iter().chain(optional) {
         let source = service.endpoint(name, &subject).await?;
-        let next = move |mut source: Requests| async move { Some(((endpoint, source.next().await?), source)) };
+        let next = move |mut source: Requests| async move { Some(((handler, source.next().await?), source)) };
         requests.push(Box::pin(unfold(source, next)));
     }
     let collections = collections::serve(&service, node, overview, in_flight, |more| {
@@ -111,26 +84,35 @@ async fn serve(
     let mut requests = pin!(requests.take_until(collections));
     debug!("registered the NATS service");
     let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
-    while let Some((endpoint, request)) = requests.next().await {
+    while let Some((handler, request)) = requests.next().await {
         while pending.try_join_next().is_some() {}
         // Imports can queue for hours, and must not lock operators out.
-        let limit = if matches!(endpoint, Endpoint::Import) { MAX_REQUESTS } else { 2 * MAX_REQUESTS };
+        let limit = if handler == Some(Handler::Op(NatsOp::Import)) { MAX_REQUESTS } else { 2 * MAX_REQUESTS };
         if pending.len() >= limit {
             let busy = CommandError::unavailable(format!("{limit} requests are already pending; try again later"));
-            answer(&request, Err(busy)).await;
+            reply_text(&request, Err(busy)).await;
             continue;
         }
         let (router, overview, imports) = (Arc::clone(&node.router), Arc::clone(overview), Arc::clone(&imports));
         pending.spawn(async move {
-            match endpoint {
-                Endpoint::Import => {
+            let found = handler.map_or_else(|| Handler::of_node_subject(request.subject()), Ok);
+            match found {
+                Ok(Handler::Op(NatsOp::Import)) => {
                     let _permit = imports.acquire_owned().await;
-                    answer(&request, import_file(&overview, &router, request.payload()).await).await;
+                    reply_text(&request, import::run(&overview, &router, request.payload()).await).await;
                 }
-                Endpoint::Status => tell(&request, &overview).await,
-                Endpoint::Shared(verb) => run_command(&request, &overview, verb, false).await,
-                Endpoint::Votes(verb) => run_vote(&request, &overview, verb).await,
-                Endpoint::Node => dispatch(&request, &overview).await,
+                Ok(Handler::Op(NatsOp::Status)) => reply_status(&request, &overview).await,
+                Ok(Handler::Op(NatsOp::Vote)) => {
+                    reply_votes(&request, votes::put_over_nats(&overview, request.payload()).await).await;
+                }
+                Ok(Handler::Op(NatsOp::Votes)) => {
+                    reply_votes(&request, votes::get_over_nats(&overview, request.payload()).await).await;
+                }
+                Ok(Handler::Command(verb)) => {
+                    let as_json = handler.is_none();
+                    run_command(&request, &overview, verb, as_json).await;
+                }
+                Err(unknown) => reply_text(&request, Err(unknown)).await,
             }
         });
     }
@@ -148,38 +130,21 @@ fn log_denied(denied: &[String]) {
     }
 }
 
-/// Serves a request to this node's own subjects.
-async fn dispatch(request: &Request, overview: &Overview) {
-    let last = request.subject().rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    if let Some(verb) = VoteVerb::ALL.into_iter().find(|verb| verb.name().as_bytes() == last) {
-        return run_vote(request, overview, verb).await;
-    }
-    match Verb::ALL.into_iter().find(|verb| verb.name().as_bytes() == last) {
-        Some(verb) => run_command(request, overview, verb, true).await,
-        None if last == b"status" => tell(request, overview).await,
-        None => {
-            let reason =
-                format!("unknown command; expected status, vote, votes, {}", Verb::ALL.map(Verb::name).join(", "));
-            answer(request, Err(CommandError::not_found(reason))).await;
-        }
-    }
-}
-
 async fn run_command(request: &Request, overview: &Overview, verb: Verb, as_json: bool) {
     match command::execute(overview, &request::Request { verb, payload: request.payload().clone() }, "nats").await {
-        Ok(outcome) if as_json => _ = send(request, &outcome).await,
-        outcome => answer(request, outcome.map(|outcome| outcome.text().to_owned())).await,
+        Ok(outcome) if as_json => _ = reply_json(request, &outcome).await,
+        outcome => reply_text(request, outcome.map(|outcome| outcome.text().to_owned())).await,
     }
 }
 
-async fn run_vote(request: &Request, overview: &Overview, verb: VoteVerb) {
-    match votes::execute(overview, verb, request.payload()).await {
-        Ok(votes) => _ = send(request, &votes).await,
-        Err(failure) => answer(request, Err(failure)).await,
+async fn reply_votes(request: &Request, outcome: Result<Votes, CommandError>) {
+    match outcome {
+        Ok(votes) => _ = reply_json(request, &votes).await,
+        Err(failure) => reply_text(request, Err(failure)).await,
     }
 }
 
-async fn answer(request: &Request, outcome: Result<String, CommandError>) {
+async fn reply_text(request: &Request, outcome: Result<String, CommandError>) {
     let answered = match outcome {
         Ok(text) => request.answer("text/plain", Bytes::from(text)).await,
         Err(failure) => request.refuse(failure.kind.status(), failure.reason).await,
@@ -189,25 +154,25 @@ async fn answer(request: &Request, outcome: Result<String, CommandError>) {
     }
 }
 
-/// Answers with the JSON of `/api/v1/status`. When that is more than NATS carries, the lists of obstacles stay away: their
-/// numbers say that there is more, and HTTP has them.
-async fn tell(request: &Request, overview: &Overview) {
+/// Replies with the JSON of `/api/v1/status`. If that exceeds `max_payload`, the lists of obstacles are omitted; their counts
+/// remain, and HTTP serves them.
+async fn reply_status(request: &Request, overview: &Overview) {
     let mut status = overview.status().await;
     if let Err(refusal) = command::require_leader(overview) {
-        return answer(request, Err(refusal)).await;
+        return reply_text(request, Err(refusal)).await;
     }
-    if send(request, &status).await {
+    if reply_json(request, &status).await {
         return;
     }
     status.publications.iter_mut().for_each(|entry| entry.obstacles.clear());
     status.subscriptions.iter_mut().for_each(|entry| entry.obstacles.clear());
-    if !send(request, &status).await {
+    if !reply_json(request, &status).await {
         let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
-        answer(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
+        reply_text(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
     }
 }
 
-async fn send(request: &Request, value: &(impl serde::Serialize + Sync)) -> bool {
+async fn reply_json(request: &Request, value: &(impl serde::Serialize + Sync)) -> bool {
     let json = match serde_json::to_vec(value) {
         Ok(json) => json,
         Err(error) => {
@@ -217,54 +182,4 @@ async fn send(request: &Request, value: &(impl serde::Serialize + Sync)) -> bool
     };
     let answered = request.answer("application/json", Bytes::from(json)).await;
     answered.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
-}
-
-async fn import_file(overview: &Overview, router: &Router, payload: &Bytes) -> Result<String, CommandError> {
-    command::require_leader(overview)?;
-    let wish = read_wish(payload)?;
-    let path = wish.path.clone();
-    match router.command(Command::Import(wish)).await {
-        Ok(hash) => Ok(hash.to_string()),
-        Err(failure) => {
-            info!(
-                code = "import_failed",
-                path,
-                status = failure.kind.status(),
-                error = %failure.reason,
-                "file import failed; the error was returned to the requester"
-            );
-            Err(failure)
-        }
-    }
-}
-
-fn read_wish(payload: &Bytes) -> Result<FileImport, CommandError> {
-    if payload.len() > MAX_REQUEST_LEN {
-        return Err(CommandError::invalid(format!("the request is longer than {MAX_REQUEST_LEN} bytes")));
-    }
-    let text = std::str::from_utf8(payload).map_err(|_| CommandError::invalid("the request is not UTF-8"))?.trim();
-    if text.starts_with('{') {
-        let request: ImportRequest = serde_json::from_str(text).map_err(|error| {
-            CommandError::invalid(format!(
-                "invalid import request, expected {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"
-            ))
-        })?;
-        return Ok(FileImport { path: request.path, bucket: request.bucket, key: request.key });
-    }
-    Ok(FileImport { path: text.to_owned(), bucket: None, key: None })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_is_a_path_or_json() {
-        let wish = |text: &'static str| read_wish(&Bytes::from_static(text.as_bytes()));
-        let plain = wish("/import/a b.txt\n").unwrap();
-        assert_eq!((plain.path.as_str(), plain.bucket, plain.key), ("/import/a b.txt", None, None));
-        let full = wish(r#"{"path": "/import/x", "bucket": "b", "key": "k"}"#).unwrap();
-        assert_eq!((full.bucket.as_deref(), full.key.as_deref()), (Some("b"), Some("k")));
-        assert_eq!(wish(r#"{"file": "/import/x"}"#).unwrap_err().kind, ErrorKind::InvalidRequest);
-    }
 }

@@ -1,24 +1,12 @@
-//! The API's description is checked in, served, and true of every answer.
+//! The API's description is served, and true of every answer.
 
 use common::{expect_departures, finish, publish, start};
 use jsonschema::Validator;
-use rhio::server::http::openapi;
+use rhio_api::openapi;
 use serde_json::{Value, json};
 use testkit::{Cluster, link};
 
 use super::wait_for;
-
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
-
-#[test]
-fn the_checked_in_description_is_that_of_the_code() {
-    let made = serde_json::to_string_pretty(&openapi::document()).expect("it is JSON") + "\n";
-    if std::env::var_os("RHIO_UPDATE_DOCS").is_some() {
-        std::fs::write(FILE, &made).expect("it can be written");
-    }
-    let checked_in = std::fs::read_to_string(FILE).unwrap_or_default();
-    assert!(made == checked_in, "docs/openapi.json is not up to date: run `make docs`");
-}
 
 /// What validates the answer of a path with a status, by the description.
 fn validator(document: &Value, path: &str, status: u16) -> Option<Validator> {

@@ -1,0 +1,149 @@
+//! Describes the operations on collections.
+
+use schemars::SchemaGenerator;
+use serde_json::{Map, Value, json};
+
+use super::description::{self, Description, json_content, named, response};
+use crate::limits::MAX_ENTITY_ID_LEN;
+use crate::model;
+use crate::operations::CollectionOp;
+
+pub fn list(generator: &mut SchemaGenerator) -> Description {
+    let list = object(json!({ "collections": generator.subschema_for::<Vec<model::CollectionStatus>>() }));
+    Description::ok("Their status.", json_content(list))
+}
+
+pub fn describe(op: CollectionOp) -> Description {
+    let spec = op.spec();
+    let is_write = op.is_write();
+    let is_conditional = is_write || op == CollectionOp::Get;
+    let failures = [
+        ("400", "A field or a parameter is unknown or invalid.", true),
+        ("401", "The token is missing or wrong, or none is configured.", true),
+        ("404", "The collection or the entity does not exist.", true),
+        ("409", "The entity exists.", op == CollectionOp::Create),
+        ("412", "If-Match or If-None-Match does not hold.", is_conditional),
+        ("413", "The request or the resulting entity exceeds 64 KiB.", is_write),
+        ("422", "The id or a value is invalid or too deep, or the idempotency key is reused.", is_conditional),
+        ("503", "The node or the collection is starting, busy or unavailable. Nothing has changed.", true),
+        ("504", "The write may have been stored. Retry with the same idempotency key.", is_write),
+        ("default", "Another error.", true),
+    ];
+    let mut description = successes(op);
+    for (status, text, _) in failures.into_iter().filter(|(.., applies)| *applies) {
+        description = description.response(status, response(text, json_content(named("EntityFailure"))));
+    }
+    if spec.content.contains(&"properties") {
+        description = description.body(json_content(named("EntityWrite")));
+    }
+    let mut path = vec![parameter("path", "collection")];
+    path.extend(spec.route.template().contains("{id}").then(|| parameter("path", "id")));
+    let query = spec.parameters.iter().map(|name| parameter("query", name));
+    let headers = [("If-Match", is_conditional), ("If-None-Match", is_conditional), ("Idempotency-Key", is_write)];
+    let headers = headers.into_iter().filter(|(_, applies)| *applies).map(|(name, _)| parameter("header", name));
+    description.shared_parameters(path).parameters(query.chain(headers))
+}
+
+fn successes(op: CollectionOp) -> Description {
+    let view = json!({ "anyOf": [named("Entity"), named("LosslessEntity")] });
+    let only = |text, schema: Value| Description::ok(text, json_content(schema));
+    match op {
+        CollectionOp::Create | CollectionOp::Put | CollectionOp::Patch => {
+            let written = json!({ "anyOf": [named("Entity"), named("DeletedEntity")] });
+            let updated =
+                with_headers("The entity. After a retry, it may have been deleted since.", &["ETag"], written);
+            let created = with_headers("The entity is created.", &["ETag", "Location"], named("Entity"));
+            Description::default().response("200", updated).response("201", created)
+        }
+        CollectionOp::Delete => {
+            let either = json!({ "anyOf": [named("DeletedEntity"), named("Entity")] });
+            only("The entity is deleted. After a retry, it may have been created again.", either)
+        }
+        CollectionOp::Get => Description::default()
+            .response("200", with_headers("The entity.", &["ETag"], view))
+            .response("304", json!({ "description": "If-None-Match lists the ETag." })),
+        CollectionOp::Ids => only("A page.", page("ids", json!({ "type": "string" }))),
+        CollectionOp::List => only("A page.", page("entities", view)),
+        CollectionOp::Deltas => only("A page.", page("deltas", named("Delta"))),
+        CollectionOp::Count => only("The number.", object(json!({ "count": { "type": "integer" } }))),
+    }
+}
+
+/// An object that has all these properties.
+fn object(properties: Value) -> Value {
+    let required: Vec<_> = properties.as_object().into_iter().flat_map(Map::keys).collect();
+    json!({ "type": "object", "properties": properties, "required": required })
+}
+
+fn page(name: &str, item: Value) -> Value {
+    let next = json!({ "type": ["string", "null"], "description": "The next page's cursor; null on the last page." });
+    object(json!({ name: { "type": "array", "items": item }, "next": next }))
+}
+
+/// The schemas that have no type in [`model`].
+pub fn schemas() -> impl Iterator<Item = (String, Value)> {
+    let id = json!({ "type": "string", "minLength": 1, "maxLength": MAX_ENTITY_ID_LEN });
+    let (text, time) = (json!({ "type": "string" }), json!({ "type": "string", "format": "date-time" }));
+    let node = json!({ "type": ["string", "null"], "description": "The author's name at this site." });
+    let value = object(json!({
+        "value": true, "op": { "enum": ["set", "add"] }, "author": text, "node": node, "time": time, "delta": text,
+        "concurrent": { "type": "boolean" },
+    }));
+    let values = json!({ "type": "object", "additionalProperties": { "type": "array", "items": value } });
+    let write = json!({
+        "type": "object",
+        "properties": {
+            "id": id,
+            "properties": { "type": "object", "description": "The values to set. PUT requires it. In a PATCH, null removes." },
+            "add": { "type": "object", "description": "PATCH only: numbers for `sum` and arrays for `union` properties." },
+            "version": { "description": "Ignored." },
+        },
+        "additionalProperties": false,
+    });
+    let path =
+        json!({ "type": "string", "description": "A JSON pointer to the invalid value, such as /properties/age." });
+    [
+        ("Entity", object(json!({ "id": id, "properties": { "type": "object" } }))),
+        ("LosslessEntity", object(json!({ "id": id, "properties": values }))),
+        ("DeletedEntity", object(json!({ "id": id, "deleted": { "const": true } }))),
+        ("EntityWrite", write),
+        ("Delta", object(json!({ "id": text, "entity": id, "author": text, "node": node, "time": time, "op": text }))),
+        (
+            "EntityFailure",
+            json!({ "type": "object", "properties": { "error": text, "path": path }, "required": ["error"] }),
+        ),
+    ]
+    .into_iter()
+    .map(|(name, schema)| (name.to_owned(), schema))
+}
+
+fn parameter(place: &str, name: &str) -> Value {
+    let description = match name {
+        "collection" => "The collection's name.",
+        "id" => "The entity's id, percent-encoded.",
+        "view" => "`lossless` lists each property's values with author, time and delta.",
+        "author" => "Only this member's deltas: a name or a public key.",
+        "at" => "Only deltas up to this RFC 3339 time.",
+        "expand" => "Replaces references by the entities that they name.",
+        "entity" => "Only the deltas of the entity with this id.",
+        "prefix" => "Only ids that start with this.",
+        "limit" => "Maximum page size. More than 1000 counts as 1000.",
+        "cursor" => "The previous page's 'next'.",
+        "If-Match" => "ETags, or * for any existing entity. If none matches, the status is 412.",
+        "If-None-Match" => "For a write, only *: 412 if the entity exists. For a read without parameters, ETags: 304.",
+        _ => "Makes a retry harmless. With another request to the same entity, the status is 422.",
+    };
+    let schema = match name {
+        "view" => json!({ "enum": ["resolved", "lossless"], "default": "resolved" }),
+        "expand" => json!({ "type": "boolean", "default": false }),
+        "limit" => json!({ "type": "integer", "minimum": 1, "default": 100 }),
+        _ => json!({ "type": "string" }),
+    };
+    description::parameter(place, name, description, schema)
+}
+
+/// A response with string headers.
+fn with_headers(description: &str, headers: &[&str], schema: Value) -> Value {
+    let headers: Value = headers.iter().map(|name| (*name, json!({ "schema": { "type": "string" } }))).collect();
+    json!({ "description": description, "headers": headers, "content": { "application/json": { "schema": schema } } })
+}

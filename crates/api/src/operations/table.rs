@@ -1,0 +1,275 @@
+//! The rows of the operation table.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+use super::route::{Method, Route};
+use super::spec::AccessRule::{Protected, Public};
+use super::spec::{CollectionSpec, CommandSpec, HttpSpec, Input, NatsSpec};
+use super::subject::{Scope, Subject};
+use crate::model::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer};
+
+/// Declares an enum from rows of `Variant: "summary" => spec`, so that `all()` cannot miss a variant.
+macro_rules! operations {
+    ($(#[$doc:meta])* $name:ident -> $spec:ty { $($variant:ident: $summary:literal => $row:expr,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name {
+            $(#[doc = $summary] $variant,)*
+        }
+
+        impl $name {
+            /// All of them, in the order of the table.
+            pub fn all() -> impl Iterator<Item = Self> {
+                [$(Self::$variant),*].into_iter()
+            }
+
+            /// What it does, in one line.
+            pub const fn summary(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $summary,)*
+                }
+            }
+
+            /// Its row.
+            pub const fn spec(self) -> $spec {
+                match self {
+                    $(Self::$variant => $row,)*
+                }
+            }
+        }
+    };
+}
+
+operations! {
+    /// An operation that only HTTP serves.
+    HttpOp -> HttpSpec {
+        Dashboard: "The dashboard" => public(get("/")),
+        Icon: "The dashboard's icon" => public(get("/favicon.ico")),
+        Liveness: "Liveness probe" => public(get("/livez")),
+        Readiness: "Readiness probe" => public(get("/readyz")),
+        Health: "Node health" => public(get("/health")),
+        Metrics: "Metrics for Prometheus" => public(get("/metrics")),
+        OpenApi: "This OpenAPI document" => public(get("/api/v1/openapi.json")),
+
+        Status: "Full node status" => public(get("/api/v1/status")),
+        Peers: "List peers" => public(get("/api/v1/peers")),
+        PeerCount: "Count peers" => public(get("/api/v1/peers/count")),
+        Publications: "List publications" => public(get("/api/v1/publications")),
+        Subscriptions: "List subscriptions" => public(get("/api/v1/subscriptions")),
+        Forks: "List log forks" => public(get("/api/v1/forks")),
+        Operations: "List stored operations" => public(get("/api/v1/operations")),
+        OperationCount: "Count stored operations" => public(get("/api/v1/operations/count")),
+        Blobs: "List known objects" => public(get("/api/v1/blobs")),
+        Obstacles: "List objects that fail to replicate" => public(get("/api/v1/obstacles")),
+        Transfers: "List object transfers in progress" => public(get("/api/v1/transfers")),
+        History: "Time series for the last five minutes" => public(get("/api/v1/history")),
+        Collections: "List collections" => public(get("/api/v1/collections")),
+
+        Catalog: "List own and subscribed catalogs" => public(get("/api/v1/catalog")),
+        DownloadByHash: "Download an object or a byte range" => protected(get("/api/v1/content/{hash}")),
+        DownloadByPath: "Download an object or a byte range" =>
+            protected(get("/api/v1/content/{node}/{bucket}/{*key}")),
+        UploadByQuery: "Upload an object into a published bucket" => protected(put("/api/v1/objects")),
+        UploadByPath: "Upload an object into a published bucket" => protected(put("/api/v1/objects/{bucket}/{*key}")),
+
+        Receipts: "List receipts" => public(get("/api/v1/receipts")),
+        Wait: "Wait for receipts" => public(get("/api/v1/receipts/wait")),
+        // A message's digest confirms a guess of its payload.
+        Proof: "Export a proof for a message or object" => protected(get("/api/v1/proof")),
+
+        Votes: "Get the validation votes on some content" => public(get("/api/v1/votes/{hash}")),
+        Vote: "Cast or change this node's vote" => protected(put("/api/v1/votes/{hash}")),
+    }
+}
+
+operations! {
+    /// An operation that only NATS serves, or serves with another request or reply than its HTTP counterpart.
+    NatsOp -> NatsSpec {
+        Import: "Import a local file" => NatsSpec { subject: required(shared("import")), access: Protected },
+        Status: "Full node status" => NatsSpec { subject: required(per_node("status")), access: Public },
+        Vote: "Cast or change this node's vote" => NatsSpec { subject: per_node("vote"), access: Protected },
+        Votes: "Get the validation votes on some content" => NatsSpec { subject: per_node("votes"), access: Public },
+    }
+}
+
+const SUBSCRIPTION: Input =
+    Input::Name("The subscription's name or percent-encoded id, or its destination stream or bucket.");
+const PIN: Input = Input::Name("`NODE/BUCKET/PREFIX`, percent-encoded.");
+
+operations! {
+    /// An operator's command.
+    Verb -> CommandSpec {
+        Pause: "Pause a subscription" => CommandSpec {
+            route: post("/api/v1/subscriptions/{name}/pause"),
+            subject: per_node("pause"),
+            input: SUBSCRIPTION,
+            output: schema::<CommandResult>,
+        },
+        Resume: "Resume a paused subscription" => CommandSpec {
+            route: post("/api/v1/subscriptions/{name}/resume"),
+            subject: per_node("resume"),
+            input: SUBSCRIPTION,
+            output: schema::<CommandResult>,
+        },
+        Resync: "Re-fetch what a subscription's destination lacks" => CommandSpec {
+            route: post("/api/v1/subscriptions/{name}/resync"),
+            subject: required(per_node("resync")),
+            input: SUBSCRIPTION,
+            output: schema::<CommandResult>,
+        },
+        ConfirmDeletes: "Apply a bucket subscription's held deletes" => CommandSpec {
+            route: post("/api/v1/subscriptions/{name}/confirm-deletes"),
+            subject: required(per_node("deletes")),
+            input: SUBSCRIPTION,
+            output: schema::<CommandResult>,
+        },
+        Pin: "Keep a prefix of an on-demand subscription replicated" => CommandSpec {
+            route: post("/api/v1/pins/{*name}"),
+            subject: per_node("pin"),
+            input: PIN,
+            output: schema::<CommandResult>,
+        },
+        Unpin: "Stop replicating a pinned prefix" => CommandSpec {
+            route: delete("/api/v1/pins/{*name}"),
+            subject: per_node("unpin"),
+            input: PIN,
+            output: schema::<CommandResult>,
+        },
+        Invite: "Create a single-use invite" => CommandSpec {
+            route: post("/api/v1/invites"),
+            subject: per_node("invite"),
+            input: Input::Json(schema::<InviteRequest>),
+            output: schema::<Invite>,
+        },
+        Join: "Join an inviting node" => CommandSpec {
+            route: post("/api/v1/peers"),
+            subject: per_node("join"),
+            input: Input::Json(schema::<JoinRequest>),
+            output: schema::<JoinedPeer>,
+        },
+        RemovePeer: "Remove a joined peer or revoke an open invite" => CommandSpec {
+            route: delete("/api/v1/peers/{name}"),
+            subject: per_node("remove-peer"),
+            input: Input::Name("The peer's name or public key."),
+            output: schema::<CommandResult>,
+        },
+        InheritPeers: "Copy the joined peers of this node's previous key" => CommandSpec {
+            route: post("/api/v1/peers/{name}/inherit"),
+            subject: per_node("inherit-peers"),
+            input: Input::Name("This node's previous public key."),
+            output: schema::<CommandResult>,
+        },
+    }
+}
+
+/// `version` is ignored, so that a reply over NATS can be written back.
+const ENTITY: &[&str] = &["id", "properties", "add", "version"];
+
+// With `{*id}`, an id with a slash gets the error about ids instead of an unknown route.
+operations! {
+    /// A read or a write of a collection.
+    CollectionOp -> CollectionSpec {
+        Create: "Create an entity, with a generated id unless one is given" => CollectionSpec {
+            route: post("/api/v1/collections/{collection}/entities"),
+            subject: per_collection("create"),
+            content: ENTITY,
+            parameters: &[],
+        },
+        Get: "Read an entity" => CollectionSpec {
+            route: get("/api/v1/collections/{collection}/entities/{*id}"),
+            subject: per_collection("get"),
+            content: &["id"],
+            parameters: &["view", "author", "at", "expand"],
+        },
+        Put: "Replace or create an entity" => CollectionSpec {
+            route: put("/api/v1/collections/{collection}/entities/{*id}"),
+            subject: per_collection("put"),
+            content: ENTITY,
+            parameters: &[],
+        },
+        Patch: "Change properties of an entity, or create it" => CollectionSpec {
+            route: patch("/api/v1/collections/{collection}/entities/{*id}"),
+            subject: per_collection("patch"),
+            content: ENTITY,
+            parameters: &[],
+        },
+        Delete: "Delete an entity" => CollectionSpec {
+            route: delete("/api/v1/collections/{collection}/entities/{*id}"),
+            subject: per_collection("delete"),
+            content: &["id"],
+            parameters: &[],
+        },
+        Ids: "List entity ids" => CollectionSpec {
+            route: get("/api/v1/collections/{collection}/ids"),
+            subject: per_collection("ids"),
+            content: &[],
+            parameters: &["prefix", "author", "at", "limit", "cursor"],
+        },
+        List: "List entities" => CollectionSpec {
+            route: get("/api/v1/collections/{collection}/entities"),
+            subject: per_collection("list"),
+            content: &[],
+            parameters: &["prefix", "view", "author", "at", "expand", "limit", "cursor"],
+        },
+        Deltas: "List deltas" => CollectionSpec {
+            route: get("/api/v1/collections/{collection}/deltas"),
+            subject: per_collection("deltas"),
+            content: &[],
+            parameters: &["entity", "author", "at", "limit", "cursor"],
+        },
+        Count: "Count deltas" => CollectionSpec {
+            route: get("/api/v1/collections/{collection}/deltas/count"),
+            subject: per_collection("count"),
+            content: &[],
+            parameters: &["entity", "author", "at"],
+        },
+    }
+}
+
+const fn get(path: &'static str) -> Route {
+    Route { method: Method::Get, path }
+}
+
+const fn post(path: &'static str) -> Route {
+    Route { method: Method::Post, path }
+}
+
+const fn put(path: &'static str) -> Route {
+    Route { method: Method::Put, path }
+}
+
+const fn patch(path: &'static str) -> Route {
+    Route { method: Method::Patch, path }
+}
+
+const fn delete(path: &'static str) -> Route {
+    Route { method: Method::Delete, path }
+}
+
+const fn public(route: Route) -> HttpSpec {
+    HttpSpec { route, access: Public }
+}
+
+const fn protected(route: Route) -> HttpSpec {
+    HttpSpec { route, access: Protected }
+}
+
+const fn shared(name: &'static str) -> Subject {
+    Subject { name, scope: Scope::Shared, is_required: false }
+}
+
+const fn per_node(name: &'static str) -> Subject {
+    Subject { name, scope: Scope::SharedAndNode, is_required: false }
+}
+
+const fn per_collection(name: &'static str) -> Subject {
+    Subject { name, scope: Scope::Collection, is_required: false }
+}
+
+const fn required(subject: Subject) -> Subject {
+    Subject { is_required: true, ..subject }
+}
+
+fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+    generator.subschema_for::<T>()
+}

@@ -1,0 +1,65 @@
+//! The operation table is consistent, and the checked-in OpenAPI document is current.
+
+use std::collections::BTreeSet;
+
+use rhio_api::operations::{AccessRule, Method, Operation, Route, Verb};
+
+mod reference {
+    const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+
+    #[test]
+    fn the_openapi_document_is_current() {
+        let generated = serde_json::to_string_pretty(&rhio_api::openapi::document()).unwrap() + "\n";
+        if std::env::var_os("RHIO_UPDATE_DOCS").is_some() {
+            std::fs::write(FILE, &generated).unwrap();
+        }
+        let stored = std::fs::read_to_string(FILE).unwrap_or_default();
+        let difference = stored.lines().zip(generated.lines()).find(|(stored, generated)| stored != generated);
+        assert!(
+            stored == generated,
+            "docs/openapi.json is out of date; run `make docs`. First difference: {difference:?}"
+        );
+    }
+}
+
+#[test]
+fn routes_and_subjects_are_unique() {
+    let mut routes = BTreeSet::new();
+    for route in Operation::all().flat_map(Operation::routes) {
+        assert!(routes.insert(route), "{route:?}");
+    }
+    let mut subjects = BTreeSet::new();
+    for subject in Operation::all().filter_map(Operation::subject).flat_map(|subject| subject.expand("KEY", "C")) {
+        assert!(subjects.insert(subject.clone()), "{subject}");
+    }
+}
+
+#[test]
+fn only_reads_are_public() {
+    for operation in Operation::all().filter(|operation| operation.access() == AccessRule::Public) {
+        assert!(operation.routes().iter().all(|route| route.method == Method::Get), "{operation:?}");
+    }
+}
+
+/// A further one would break the service under existing NATS permissions.
+#[test]
+fn only_the_subjects_of_the_first_release_are_required() {
+    let required = Operation::all().filter_map(Operation::subject).filter(|subject| subject.is_required);
+    assert_eq!(required.map(|subject| subject.name).collect::<Vec<_>>(), ["import", "status", "resync", "deletes"]);
+}
+
+#[test]
+fn a_named_command_has_its_name_in_the_path() {
+    for verb in Verb::all() {
+        assert_eq!(verb.spec().route.template().contains("{name}"), verb.takes_name(), "{verb:?}");
+    }
+    assert_eq!(Verb::Pin.spec().route.path_with("name", "a/b c"), "/api/v1/pins/a%2Fb%20c");
+}
+
+#[test]
+fn a_static_path_does_not_shadow_a_name() {
+    let added: Vec<_> = Operation::all().flat_map(|operation| operation.routes().into_iter().skip(1)).collect();
+    assert_eq!(added, [Route { method: Method::Delete, path: "/api/v1/peers/count" }]);
+    assert_eq!(Verb::RemovePeer.name_in("/api/v1/peers/count"), Some("count"));
+    assert_eq!(Verb::RemovePeer.name_in("/api/v1/peers/{name}"), None);
+}
