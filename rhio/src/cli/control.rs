@@ -8,17 +8,16 @@ use rhio_api::operations::Verb;
 use rhio_router::Command;
 use serde_json::{Value, json};
 
-use super::output::{failed, print, print_json};
-use super::remote::{self, Target};
+use super::client::NodeClient;
+use super::output::{self, failed, print, print_json};
 use super::render::{self, View};
-use super::status;
-use crate::config::{Config, Node};
+use crate::config::Node;
 use crate::server::request::{MAX_REQUEST_LEN, Request};
 use crate::terminal;
 
 /// Sends a command and prints its result.
-pub async fn run(config: Config, target: Target, request: Request, json: bool) -> ExitCode {
-    let outcome = match remote::send(&config, &target, &request).await {
+pub async fn run(node: NodeClient, request: Request, json: bool) -> ExitCode {
+    let outcome = match node.command(&request).await {
         Ok(outcome) => outcome,
         Err(reason) => return failed(&reason, json),
     };
@@ -28,14 +27,15 @@ pub async fn run(config: Config, target: Target, request: Request, json: bool) -
     }
     outcome.text().lines().for_each(|line| print(&terminal::line(line)));
     if let Outcome::Invite(invite) = &outcome {
-        let (name, expires) =
-            (config.name.as_deref().filter(|_| target.url.is_none()).unwrap_or("NAME"), &invite.expires);
+        let config = node.node_config();
+        let name = config.and_then(|config| config.name.as_deref()).unwrap_or("NAME");
+        let expires = &invite.expires;
         let note = format_args!(
             "the token works once, until {expires}; on the other node, run `rhio join TOKEN --name {name}`"
         );
         terminal::report("note", note);
         let has_endpoints = !matches!(request.decode(), Ok(Command::Invite { endpoints, .. }) if endpoints.is_empty());
-        if config.ha_enabled && target.url.is_none() && config.network.addresses.is_empty() && !has_endpoints {
+        if config.is_some_and(|config| config.ha_enabled && config.network.addresses.is_empty()) && !has_endpoints {
             terminal::report(
                 "warning",
                 "the token names only the current leader's addresses; to name every replica or a load balancer, repeat \
@@ -46,11 +46,15 @@ pub async fn run(config: Config, target: Target, request: Request, json: bool) -
     ExitCode::SUCCESS
 }
 
-/// The request of `rhio join`. The token `-` is the first line of standard input.
-///
-/// # Errors
-/// When standard input cannot be read or has no token.
-pub fn join_request(mut token: String, name: String) -> Result<Request, String> {
+/// `rhio join`. The token `-` is the first line of standard input.
+pub async fn join(node: NodeClient, token: String, name: String, json: bool) -> ExitCode {
+    match join_request(token, name) {
+        Ok(request) => run(node, request, json).await,
+        Err(reason) => failed(&reason, json),
+    }
+}
+
+fn join_request(mut token: String, name: String) -> Result<Request, String> {
     if token == "-" {
         token.clear();
         let read = io::stdin().lock().take(MAX_REQUEST_LEN as u64).read_line(&mut token);
@@ -63,11 +67,11 @@ pub fn join_request(mut token: String, name: String) -> Result<Request, String> 
 }
 
 /// `rhio peers`.
-pub async fn list_peers(config: Config, target: Target, json: bool) -> ExitCode {
-    match remote::status(&config, &target).await {
+pub async fn list_peers(node: NodeClient, json: bool) -> ExitCode {
+    match node.status().await {
         Ok(status) if json => print_json(&status.peers),
         Ok(status) => {
-            print(&render::peers(&status, &View { width: status::size().0, colour: status::colour(), before: None }))
+            print(&render::peers(&status, &View { width: output::size().0, colour: output::colour(), before: None }))
         }
         Err(reason) => return failed(&reason, json),
     }
@@ -75,9 +79,9 @@ pub async fn list_peers(config: Config, target: Target, json: bool) -> ExitCode 
 }
 
 /// `rhio peers export`.
-pub async fn export_peers(config: Config, target: Target, json: bool) -> ExitCode {
-    let listed = if target.url.is_none() { &config.nodes[..] } else { &[] };
-    match remote::status(&config, &target).await.map(|status| nodes(&status.peers, listed)) {
+pub async fn export_peers(node: NodeClient, json: bool) -> ExitCode {
+    let listed = node.node_config().map(|config| config.nodes.as_slice()).unwrap_or_default();
+    match node.status().await.map(|status| nodes(&status.peers, listed)) {
         Ok(nodes) if json => print_json(&json!({ "nodes": nodes })),
         Ok(nodes) => print(&yaml(&nodes)),
         Err(reason) => return failed(&reason, json),

@@ -5,10 +5,8 @@ use std::process::ExitCode;
 use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
 use rhio_client::datasets::Client;
 
+use crate::cli::client::NodeClient;
 use crate::cli::output::failed;
-use crate::cli::remote::Target;
-use crate::cli::transport;
-use crate::config::Config;
 
 /// One of the commands, with its arguments.
 #[derive(Debug)]
@@ -28,9 +26,9 @@ pub enum Command {
 }
 
 /// Runs a command and prints its result.
-pub async fn run(config: Config, target: Target, command: Command, json: bool) -> ExitCode {
+pub async fn run(node: NodeClient, command: Command, json: bool) -> ExitCode {
     let json = json && !matches!(&command, Command::Get(get) if get.is_to_stdout());
-    let client = match transport::connect(&config, &target).await {
+    let client = match node.transport().await {
         Ok(transport) => Client::new(transport),
         Err(reason) => return failed(&reason, json),
     };

@@ -1,12 +1,19 @@
 //! How the CLI prints results and errors.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use rhio_api::model::Failure;
 
 use crate::terminal;
+
+/// Columns where there is no terminal.
+const WIDTH: usize = 80;
+/// Wider than this, lines are hard to follow.
+const MAX_WIDTH: usize = 160;
+/// Narrower than this, nothing fits.
+const MIN_WIDTH: usize = 40;
 
 /// Prints a value as one line of JSON on standard output.
 pub fn print_json(value: &impl serde::Serialize) {
@@ -31,4 +38,17 @@ pub fn failed(error: &dyn Display, json: bool) -> ExitCode {
     terminal::report("error", error);
     print_error(error, json);
     ExitCode::FAILURE
+}
+
+/// The terminal's columns, and its lines if there is a terminal.
+pub fn size() -> (usize, Option<usize>) {
+    let found = io::stdout().is_terminal().then(terminal_size::terminal_size).flatten();
+    found.map_or((WIDTH, None), |(width, height)| {
+        (usize::from(width.0).clamp(MIN_WIDTH, MAX_WIDTH), Some(usize::from(height.0)))
+    })
+}
+
+/// Whether standard output may be coloured: see <https://no-color.org>.
+pub fn colour() -> bool {
+    io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }

@@ -10,13 +10,11 @@ use rhio_api::operations::{HttpOp, encoded};
 use rhio_client::datasets::Client;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::output::{failed, print, print_json};
-use super::remote::Target;
+use super::client::NodeClient;
+use super::output::{self, failed, print, print_json};
 use super::render::numbers::{counted, duration};
 use super::render::table::{Cell, Column, Row, table};
 use super::render::text::Tone;
-use super::{status, transport};
-use crate::config::Config;
 use crate::server::request::parse_ttl;
 use crate::terminal;
 
@@ -29,9 +27,9 @@ const FINAL_GRACE: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// `rhio receipts`.
-pub async fn list(config: Config, target: Target, json: bool) -> ExitCode {
+pub async fn list(node: NodeClient, json: bool) -> ExitCode {
     let fetching = async {
-        let client = Client::new(transport::connect(&config, &target).await?);
+        let client = Client::new(node.transport().await?);
         client.get_json::<Vec<ReaderReceipt>>(HttpOp::Receipts.path()).await.map_err(|error| error.to_string())
     };
     match fetching.await {
@@ -41,7 +39,7 @@ pub async fn list(config: Config, target: Target, json: bool) -> ExitCode {
             let columns =
                 [Column::name("PUBLICATION"), Column::name("NODE"), Column::text("STATE"), Column::text("SIGNED")];
             let rows: Vec<_> = receipts.iter().map(row).collect();
-            print(&table(&columns, &rows, status::size().0, status::colour()).join("\n"));
+            print(&table(&columns, &rows, output::size().0, output::colour()).join("\n"));
         }
         Err(reason) => return failed(&reason, json),
     }
@@ -107,9 +105,9 @@ pub fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// `rhio wait`.
-pub async fn wait(config: Config, target: Target, options: WaitOptions, json: bool) -> ExitCode {
+pub async fn wait(node: NodeClient, options: WaitOptions, json: bool) -> ExitCode {
     let mut last = None;
-    let outcome = poll(&config, &target, &options, &mut last).await;
+    let outcome = poll(&node, &options, &mut last).await;
     let Some(mut wait) = last else { return failed(&outcome.err().unwrap_or_default(), json) };
     wait.error = outcome.err().or(wait.error);
     let is_done = wait.state == WaitState::Done;
@@ -181,7 +179,7 @@ fn summary(wait: &Wait, copies: Option<usize>) -> String {
 }
 
 /// Polls until there is a verdict, a refusal or the timeout. It outlasts a restart or failover of the node.
-async fn poll(config: &Config, target: &Target, options: &WaitOptions, last: &mut Option<Wait>) -> Result<(), String> {
+async fn poll(node: &NodeClient, options: &WaitOptions, last: &mut Option<Wait>) -> Result<(), String> {
     let deadline = Instant::now() + options.timeout;
     let copies = options.copies.map(|copies| format!("&copies={copies}")).unwrap_or_default();
     let query = format!("target={}&nodes={}{copies}", encoded(&options.name), encoded(&options.nodes.join(",")));
@@ -194,7 +192,7 @@ async fn poll(config: &Config, target: &Target, options: &WaitOptions, last: &mu
             let connected = match client.take() {
                 Some(client) => client,
                 None => {
-                    let transport = transport::connect(config, target).await.map_err(|reason| (reason, true))?;
+                    let transport = node.transport().await.map_err(|reason| (reason, true))?;
                     Client::new(transport).with_timeout(POLL + RESPONSE_TIMEOUT)
                 }
             };

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use common::{SOON, ha};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use rhio::cli::remote::Target;
-use rhio::cli::transport;
+use rhio::cli::client::{NodeClient, Target};
 use rhio::config::{self, Config, Overrides};
 use rhio_api::openapi;
 use rhio_api::operations::encoded;
@@ -278,7 +277,7 @@ async fn concurrent_writes_are_exact_on_the_leader_a_standby_and_the_tunnel() {
     let overrides = Overrides { config: Some(leader.config_path()), ..Overrides::default() };
     let config = config::load_from(&overrides, &Default::default(), leader.folder()).unwrap().config;
     let config = Config { private_key_path: leader.key_path(), ..config };
-    let tunnel = transport::connect(&config, &Target { url: None, nats: true }).await.unwrap();
+    let tunnel = NodeClient::new(config.clone(), Target { url: None, nats: true }).transport().await.unwrap();
     let patch = async |header: (&str, &str)| {
         let request = axum::http::Request::patch(format!("/api/v1{}", entity("cli"))).header(header.0, header.1);
         let response = tunnel.send(request.body(Bytes::from(r#"{"add": {"visits": 1}}"#).into()).unwrap()).await;

@@ -9,8 +9,7 @@ use common::buckets::{Kind, cluster, content, keys, put};
 use common::ha::{self, Fault};
 use common::{SOON, expect_departures};
 use futures_util::{StreamExt, future, stream};
-use rhio::cli::remote::Target;
-use rhio::cli::transport;
+use rhio::cli::client::{NodeClient, Target};
 use rhio::config::{self, Config, Overrides};
 use rhio_client::datasets::{Body, HttpTransport, Transport};
 use serde_json::{Value, json};
@@ -249,12 +248,12 @@ async fn the_nodes_key_opens_the_tunnel_without_http_or_a_token() {
     let other_key = folder.path().join("other-key");
     rhio_key::generate(&other_key).unwrap();
     let stranger = Config { private_key_path: other_key, ..config.clone() };
-    let stranger = tokio::spawn(async move { transport::connect(&stranger, &Target::default()).await.err() });
+    let stranger = tokio::spawn(async move { NodeClient::new(stranger, Target::default()).transport().await.err() });
     let keyless = Config { private_key_path: folder.path().join("none"), ..config.clone() };
-    let error = transport::connect(&keyless, &target).await.err().unwrap();
+    let error = NodeClient::new(keyless, target.clone()).transport().await.err().unwrap();
     assert!(error.contains("--private-key-path") && error.contains("--url"), "{error}");
 
-    let api = Api(transport::connect(&config, &target).await.unwrap());
+    let api = Api(NodeClient::new(config.clone(), target.clone()).transport().await.unwrap());
     eventually!(SOON, "the catalog", api.get("catalog", &[]).await.status() == 200);
     check_uploads(&api, "cli").await;
     let data = content(3, 1 << 20);
@@ -309,7 +308,8 @@ async fn stalled_transfers_leave_connections_for_health_checks() {
 
     // With --url, the local configuration is irrelevant to `rhio status`, and the token is required for content.
     let (url, config) = (a.rhio.http_url(), Config { api_token: None, ..config_of(&a.rhio) });
-    let anonymous = Api(transport::connect(&config, &Target { url: Some(url.clone()), nats: false }).await.unwrap());
+    let anonymous =
+        Api(NodeClient::new(config.clone(), Target { url: Some(url.clone()), nats: false }).transport().await.unwrap());
     let refused = anonymous.get("content/self/mine/next", &[]).await;
     assert!(json(&refused)["error"].as_str().unwrap().contains("RHIO_API__TOKEN"), "{refused:?}");
     a.rhio.set_env("RHIO_BIND_PORT", "many");

@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::cli::output;
 use crate::cli::render::numbers::counted;
-use crate::cli::status;
 use crate::config::{ConfigError, Loaded, Problem};
 use crate::terminal;
 
@@ -84,7 +84,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let mut report = |item, seen| {
         let finding = Finding::new(item, seen);
         if !json && read {
-            read = print(&finding.line(column, status::colour())).is_ok();
+            read = print(&finding.line(column, output::colour())).is_ok();
         }
         findings.push(finding);
     };
@@ -131,7 +131,7 @@ fn print_all(results: Vec<(Item, CheckResult)>, json: bool) {
     let column = finding::column(results.iter().map(|(item, _)| item));
     let findings: Vec<_> = results.into_iter().map(|(item, seen)| Finding::new(item, seen)).collect();
     let lines =
-        findings.iter().filter(|_| !json).try_for_each(|finding| print(&finding.line(column, status::colour())));
+        findings.iter().filter(|_| !json).try_for_each(|finding| print(&finding.line(column, output::colour())));
     // A closed standard output does not change the result.
     let _ = lines.and_then(|()| print_end(&findings, json));
 }

@@ -8,7 +8,7 @@ use rhio_net::endpoint::{NetworkError, claim};
 
 use super::world::World;
 use super::{CheckResult, Item, Plan};
-use crate::cli::ask::AskError;
+use crate::cli::client::reply::StatusError;
 use crate::cli::render::numbers::bytes;
 use crate::server::http::bind;
 
@@ -91,7 +91,7 @@ async fn http(world: &World) -> CheckResult {
             format!("{port} is in use by another rhio node, {}", answer.status.public_key),
             format!("{other}; each node on a host needs its own port"),
         ),
-        Err(AskError::Stranger { reason, .. }) => {
+        Err(StatusError::Unexpected { reason, .. }) => {
             CheckResult::fail(format!("{port} is in use by another program ({reason})"), other)
         }
         Err(_) => CheckResult::fail(

@@ -11,7 +11,9 @@ use rhio_net::endpoint::Network;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-use crate::cli::ask::{Answer, AskError, HANDOVER, Http, leader_over_nats};
+use crate::cli::client::http::Http;
+use crate::cli::client::nats::{HANDOVER, leader_status};
+use crate::cli::client::reply::{StatusError, StatusReply};
 use crate::config::Config;
 use crate::node_key::{self, KeyError, NodeKey};
 use crate::relay;
@@ -39,7 +41,7 @@ pub struct World {
     pub config: Config,
     /// This node's key.
     pub identity: Result<NodeKey, KeyError>,
-    http: OnceCell<Result<Answer, AskError>>,
+    http: OnceCell<Result<StatusReply, StatusError>>,
     nats: OnceCell<Result<Client, NoNats>>,
     daemon: OnceCell<Option<NodeStatus>>,
     network: OnceCell<Result<Network, String>>,
@@ -69,16 +71,16 @@ impl World {
     }
 
     /// What answers on the configured HTTP port of this machine.
-    pub async fn http(&self) -> &Result<Answer, AskError> {
+    pub async fn http(&self) -> &Result<StatusReply, StatusError> {
         let port = self.config.http_bind_port;
         let ask = async {
             let silent =
-                |reason: &str| AskError::Silent { from: format!("HTTP port {port}"), reason: reason.to_owned() };
+                |reason: &str| StatusError::NoResponse { from: format!("HTTP port {port}"), reason: reason.to_owned() };
             if port == 0 {
                 return Err(silent("HTTP is disabled"));
             }
             let http = Http::local(self.config.http_bind_address, port)?;
-            timeout(self.daemon_timeout(), http.ask()).await.unwrap_or_else(|_| Err(silent("request timed out")))
+            timeout(self.daemon_timeout(), http.status()).await.unwrap_or_else(|_| Err(silent("request timed out")))
         };
         self.http.get_or_init(|| ask).await
     }
@@ -98,12 +100,12 @@ impl World {
     pub async fn daemon(&self) -> Option<&NodeStatus> {
         let ask = async {
             let me = self.me()?;
-            let meant = |answer: &Answer| answer.is_of(me).then(|| answer.status.clone());
+            let meant = |answer: &StatusReply| answer.is_of(me).then(|| answer.status.clone());
             if let Some(status) = self.http().await.as_ref().ok().and_then(meant) {
                 return Some(status);
             }
             let client = self.nats().await.ok()?;
-            let asking = leader_over_nats(client, Some(me), self.config.ha_enabled);
+            let asking = leader_status(client, Some(me), self.config.ha_enabled);
             let answer = timeout(self.daemon_timeout(), asking).await.ok()?.ok()?;
             meant(&answer)
         };

@@ -11,10 +11,8 @@ use rhio_client::datasets::{Body, Client};
 use rhio_core::receipts::format::{MAX_PROOF_LEN, Proof};
 
 use super::report::Report;
+use crate::cli::client::NodeClient;
 use crate::cli::output::failed;
-use crate::cli::remote::Target;
-use crate::cli::transport;
-use crate::config::Config;
 use crate::terminal;
 
 /// Longer than the daemon's own timeout, whose error says more.
@@ -41,8 +39,8 @@ pub struct Args {
 }
 
 /// Gets the proof from the daemon, writes it, and prints what it shows.
-pub async fn run(config: Config, target: Target, args: Args, json: bool) -> ExitCode {
-    let proof = match tokio::time::timeout(TIMEOUT, fetch(&config, &target, &args)).await {
+pub async fn run(node: NodeClient, args: Args, json: bool) -> ExitCode {
+    let proof = match tokio::time::timeout(TIMEOUT, fetch(&node, &args)).await {
         Ok(Ok(proof)) => proof,
         Ok(Err(error)) => return failed(&error, json),
         Err(_) => return failed(&"timed out waiting for the proof", json),
@@ -57,12 +55,12 @@ pub async fn run(config: Config, target: Target, args: Args, json: bool) -> Exit
     ExitCode::SUCCESS
 }
 
-async fn fetch(config: &Config, target: &Target, args: &Args) -> anyhow::Result<Proof> {
+async fn fetch(node: &NodeClient, args: &Args) -> anyhow::Result<Proof> {
     let mut uri = format!("{}?wait=true", HttpOp::Proof.path());
     for (name, value) in [("item", Some(&args.item)), ("node", args.node.as_ref()), ("kind", args.kind.as_ref())] {
         uri.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))));
     }
-    let client = Client::new(transport::connect(config, target).await.map_err(anyhow::Error::msg)?);
+    let client = Client::new(node.transport().await.map_err(anyhow::Error::msg)?);
     let response = client.send(Request::get(uri).body(Body::empty())?).await?;
     Ok(Proof::verify(response.into_body().bytes(MAX_PROOF_LEN).await?)?)
 }

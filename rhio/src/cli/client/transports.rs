@@ -1,4 +1,4 @@
-//! Chooses how a CLI command reaches the API of the running node: over HTTP, or through the tunnel over NATS.
+//! The transports for any HTTP route: plain HTTP, and the tunnel over NATS.
 
 use std::io;
 use std::sync::Arc;
@@ -14,8 +14,7 @@ use rhio_nats::client::Client;
 use rhio_nats::connect::{self, ConnectSettings};
 use tokio::time::{Instant, sleep};
 
-use super::ask::RETRY;
-use super::remote::{self, Target};
+use super::nats::RETRY;
 use crate::config::{Config, Secret};
 use crate::node_key;
 use crate::server::access::Access;
@@ -25,42 +24,8 @@ use crate::server::tunnel::call::Call;
 /// How long the daemon may take to accept a request over NATS. It covers a handover.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The transport to the node. With `--url`, that address. Otherwise the first that works of: the local HTTP port with the
-/// configured token, the tunnel with the node's key, and the local HTTP port without a token, which suffices for listing.
-///
-/// # Errors
-/// When none works, with the reason and what to set.
-pub async fn connect(config: &Config, target: &Target) -> Result<Arc<dyn Transport>, String> {
-    let token = config.api_token.as_ref();
-    if let Some(url) = &target.url {
-        return http(url, token, "--url needs the node's API token; set RHIO_API__TOKEN or RHIO_API__TOKEN_FILE");
-    }
-    let local = async || if target.nats { None } else { remote::local(config).await.map(|(http, _)| http) };
-    if token.is_some()
-        && let Some(local) = local().await
-    {
-        return http(local.name(), token, "");
-    }
-    let reason = match Tunnel::connect(config).await {
-        Ok(tunnel) => return Ok(Arc::new(tunnel)),
-        Err(reason) => reason,
-    };
-    if token.is_none()
-        && let Some(local) = local().await
-    {
-        return http(local.name(), None, &format!("{reason}; or set api.token or api.token_file to use HTTP"));
-    }
-    Err(match config.http_bind_port {
-        _ if target.nats => reason,
-        0 => format!("{reason}; or pass --url, since http_bind_port is 0"),
-        port => {
-            format!("{reason}; the node does not respond on HTTP port {port} either; --url selects another address")
-        }
-    })
-}
-
 /// `remedy` explains a 401 if there is no token.
-fn http(url: &str, token: Option<&Secret>, remedy: &str) -> Result<Arc<dyn Transport>, String> {
+pub fn http(url: &str, token: Option<&Secret>, remedy: &str) -> Result<Arc<dyn Transport>, String> {
     let http = HttpTransport::new(url, token.map(Secret::expose)).map_err(|error| error.to_string())?;
     Ok(if token.is_some() { Arc::new(http) } else { Arc::new(Anonymous { http, remedy: remedy.to_owned() }) })
 }
@@ -85,13 +50,13 @@ impl Transport for Anonymous {
 }
 
 /// The tunnel. The node's key takes the place of the token.
-struct Tunnel {
+pub struct Tunnel {
     client: Client,
     key: SigningKey,
 }
 
 impl Tunnel {
-    async fn connect(config: &Config) -> Result<Self, String> {
+    pub async fn connect(config: &Config) -> Result<Self, String> {
         let identity = node_key::load(config);
         let identity = identity.map_err(|error| format!("{error}; pass the node's key with --private-key-path"))?;
         let client = connect::connect(&config.nats, "cli", ConnectSettings::default()).await;

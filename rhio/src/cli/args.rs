@@ -1,0 +1,188 @@
+//! The arguments of subcommands, and the parsers of their values.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use rhio_api::model::{InviteRequest, Ttl};
+use rhio_api::operations::Verb;
+
+use super::client::Target;
+use super::receipts::{WaitOptions, parse_timeout};
+use super::status::StatusOptions;
+use crate::config::NodeEndpoint;
+use crate::server::request::{Request, parse_endpoint, parse_ttl};
+
+/// How a command reaches the daemon.
+#[derive(Clone, Debug, Args)]
+pub struct TargetArgs {
+    /// Use HTTP with the node at this address
+    #[arg(long, value_name = "URL", conflicts_with = "nats", global = true)]
+    url: Option<String>,
+
+    /// Use NATS only
+    #[arg(long, global = true)]
+    nats: bool,
+}
+
+impl From<TargetArgs> for Target {
+    fn from(TargetArgs { url, nats }: TargetArgs) -> Self {
+        Self { url, nats }
+    }
+}
+
+/// What the commands on a subscription take.
+#[derive(Clone, Debug, Args)]
+pub struct SubscriptionArgs {
+    /// A subscription's name, id or BUCKET/PREFIX, or a local stream or bucket for all subscriptions into it
+    name: String,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl SubscriptionArgs {
+    /// The request and where it goes.
+    pub fn request(self, verb: Verb) -> (Target, Request) {
+        (self.target.into(), Request::named(verb, &self.name))
+    }
+}
+
+/// What `rhio pin` and `rhio unpin` take.
+#[derive(Clone, Debug, Args)]
+pub struct PinArgs {
+    /// The author, its bucket, and what the keys start with; without a prefix, the whole bucket
+    #[arg(value_name = "NODE/BUCKET/PREFIX")]
+    path: String,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl PinArgs {
+    /// The request and where it goes.
+    pub fn request(self, verb: Verb) -> (Target, Request) {
+        (self.target.into(), Request::named(verb, &self.path))
+    }
+}
+
+/// What `rhio wait` takes.
+#[derive(Clone, Debug, Args)]
+pub struct WaitArgs {
+    /// What this node publishes: BUCKET, BUCKET/PREFIX or STREAM
+    #[arg(value_name = "TARGET")]
+    name: String,
+
+    /// A subscriber's name or public key; repeat it to wait for several
+    #[arg(long, required = true)]
+    node: Vec<String>,
+
+    /// For a bucket: how many of the nodes must sign for each object [default: all]
+    #[arg(long, value_name = "N")]
+    copies: Option<usize>,
+
+    /// When to give up, such as 90s or 1h30m
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_timeout)]
+    timeout: Duration,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl WaitArgs {
+    /// The wait and where it goes.
+    pub fn options(self) -> (Target, WaitOptions) {
+        (
+            self.target.into(),
+            WaitOptions { name: self.name, nodes: self.node, copies: self.copies, timeout: self.timeout },
+        )
+    }
+}
+
+/// What `rhio invite` takes.
+#[derive(Clone, Debug, Args)]
+pub struct InviteArgs {
+    /// This node's name for the node that will join
+    #[arg(long, value_parser = name)]
+    name: String,
+
+    /// How long the token is valid, such as 90s or 1h30m [default: 15m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+
+    /// Where the other node reaches this one; repeatable [default: network.addresses, else this host's addresses]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint)]
+    endpoint: Vec<NodeEndpoint>,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+impl InviteArgs {
+    /// The request and where it goes.
+    pub fn request(self) -> (Target, Request) {
+        let (ttl, endpoints) =
+            (self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs())), self.endpoint.iter().map(ToString::to_string));
+        let body = InviteRequest { name: self.name, ttl, endpoints: endpoints.collect() };
+        (self.target.into(), Request::json(Verb::Invite, &body))
+    }
+}
+
+/// What `rhio status` takes.
+#[derive(Clone, Debug, Args)]
+pub struct StatusArgs {
+    /// The node's HTTP address [default: http://127.0.0.1 with the configured http_bind_port]
+    #[arg(long, value_name = "URL", conflicts_with = "nats")]
+    url: Option<String>,
+
+    /// Query over NATS instead of HTTP
+    #[arg(long)]
+    nats: bool,
+
+    /// Refresh continuously and show rates, until Ctrl-C
+    #[arg(short, long)]
+    watch: bool,
+
+    /// Refresh interval in seconds, 0.1 to 86400
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds, requires = "watch")]
+    interval: Duration,
+}
+
+impl StatusArgs {
+    /// Whether the node is named by its address, so that the local configuration is irrelevant.
+    pub fn has_url(&self) -> bool {
+        self.url.is_some()
+    }
+
+    /// The command's options.
+    pub fn options(self, json: bool) -> StatusOptions {
+        let Self { url, nats, watch, interval } = self;
+        StatusOptions { url, nats, watch, interval, json }
+    }
+}
+
+/// A path, which may begin with `~/` and is not a key.
+pub fn path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(rhio_key::home::expand)
+}
+
+pub fn name(text: &str) -> Result<String, String> {
+    rhio_router::settings::check_name(text).map(|()| text.to_owned()).map_err(|problem| format!("the name {problem}"))
+}
+
+pub fn kubernetes_name(text: &str) -> Result<String, &'static str> {
+    let allowed = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    if allowed && text.len() <= 253 && !text.trim_matches('.').is_empty() {
+        Ok(text.to_owned())
+    } else {
+        Err("expected up to 253 letters, digits, '-', '.' and '_'")
+    }
+}
+
+fn seconds(text: &str) -> Result<Duration, String> {
+    match text.parse::<f64>() {
+        Ok(seconds) if (0.1..=86_400.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
+        _ => Err("expected a number of seconds from 0.1 to 86400".to_owned()),
+    }
+}

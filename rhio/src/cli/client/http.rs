@@ -1,0 +1,196 @@
+//! Requests over HTTP: the status, and commands.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use bytes::Bytes;
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{Method, Response, Url};
+use rhio_api::model::{Failure, Outcome};
+use rhio_api::operations::HttpOp;
+use rhio_key::redact::{self, REDACTED};
+
+use super::reply::{COMMAND_TIMEOUT, STATUS_TIMEOUT, StatusError, StatusReply};
+use crate::config::Secret;
+use crate::error_chain::cause;
+use crate::server::request::Request;
+
+const PATH: &str = HttpOp::Status.path();
+/// Longest response that is read.
+const MAX_RESPONSE_LEN: usize = 64 << 20;
+
+/// A reusable client of one node.
+#[derive(Clone, Debug)]
+pub struct Http {
+    client: reqwest::Client,
+    url: Url,
+    name: String,
+}
+
+impl Http {
+    /// Prepares for requests to `http://host:port` or `https://host:port`; `host:port` means the former. A path is
+    /// the node's prefix at a reverse proxy.
+    ///
+    /// # Errors
+    /// When it is no such address.
+    pub fn new(base: &str) -> Result<Self, StatusError> {
+        let bad = || StatusError::Address(redact::quotable(base).unwrap_or_else(|| REDACTED.into()));
+        let full = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
+        let mut url = Url::parse(&full).map_err(|_| bad())?;
+        if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
+            return Err(bad());
+        }
+        let path = format!("{}{PATH}", url.path().trim_end_matches('/'));
+        url.set_path(&path);
+        url.set_query(None);
+        url.set_fragment(None);
+        // A password in the address is not shown.
+        let name = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
+        let name = url.port().map_or(name.clone(), |port| format!("{name}:{port}"));
+        let client = client(&url, Policy::default())
+            .map_err(|error| StatusError::NoResponse { from: name.clone(), reason: cause(&error) })?;
+        Ok(Self { client, url, name })
+    }
+
+    /// The node of this configuration, on this machine.
+    ///
+    /// # Errors
+    /// When HTTP can't be used here.
+    pub fn local(address: Option<IpAddr>, port: u16) -> Result<Self, StatusError> {
+        let address = match address {
+            // Where it listens on all addresses, it listens here.
+            None => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            Some(IpAddr::V4(address)) if address.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            Some(IpAddr::V6(address)) if address.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+            Some(address) => address,
+        };
+        Self::new(&format!("http://{}", SocketAddr::new(address, port)))
+    }
+
+    /// The address, without credentials or path.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Requests the status.
+    ///
+    /// # Errors
+    /// When there is no response, or it is not a status.
+    pub async fn status(&self) -> Result<StatusReply, StatusError> {
+        let no_response =
+            |error: reqwest::Error| StatusError::NoResponse { from: self.name.clone(), reason: reason(&error) };
+        let unexpected = |reason: String| StatusError::Unexpected { from: self.name.clone(), reason };
+        let sent = self.client.get(self.url.clone()).send().await;
+        let response = sent.map_err(|error| {
+            // A connection was made, so a server is listening.
+            if error.is_request() && !error.is_connect() && !error.is_timeout() {
+                unexpected(cause(&error))
+            } else {
+                no_response(error)
+            }
+        })?;
+        if !response.status().is_success() {
+            return Err(unexpected(format!("{} for {PATH}", response.status())));
+        }
+        StatusReply::decode(&self.name, &self.body(response).await?)
+    }
+
+    async fn body(&self, mut response: Response) -> Result<Vec<u8>, StatusError> {
+        let no_response =
+            |error: reqwest::Error| StatusError::NoResponse { from: self.name.clone(), reason: reason(&error) };
+        let mut bytes = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(no_response)? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > MAX_RESPONSE_LEN {
+                let reason = format!("the body exceeds {MAX_RESPONSE_LEN} bytes");
+                return Err(StatusError::Unexpected { from: self.name.clone(), reason });
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Sends a command. Redirects are not followed, so that tokens go nowhere else.
+    ///
+    /// # Errors
+    /// With the reason, when there is no response or the command fails.
+    pub async fn command(&self, request: &Request, token: &Secret) -> Result<Outcome, String> {
+        let route = request.verb.spec().route;
+        let (path, body) = match request.verb.takes_name() {
+            true => (route.path_with("name", &String::from_utf8_lossy(&request.payload)), Bytes::new()),
+            false => (route.path.to_owned(), request.payload.clone()),
+        };
+        let mut url = self.url.clone();
+        url.set_path(&format!("{}{path}", self.url.path().strip_suffix(PATH).unwrap_or_default()));
+        let bearer = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
+        let mut bearer = bearer.map_err(|_| "the API token has a character that HTTP does not allow")?;
+        bearer.set_sensitive(true);
+        let headers = HeaderMap::from_iter([
+            (AUTHORIZATION, bearer),
+            (CONTENT_TYPE, HeaderValue::from_static("application/json")),
+        ]);
+        let method = route.method.as_str().parse::<Method>().map_err(|error| error.to_string())?;
+        let no_response = |error: reqwest::Error| format!("no response from {}: {}", self.name, cause(&error));
+        let sending = client(&url, Policy::none()).map_err(no_response)?.request(method, url);
+        let response =
+            sending.headers(headers).body(body).timeout(COMMAND_TIMEOUT).send().await.map_err(no_response)?;
+        let (status, body) = (response.status(), self.body(response).await.map_err(|error| error.to_string())?);
+        let unexpected = |_| format!("unexpected response from {}: {status}", self.name);
+        if status.is_success() {
+            return serde_json::from_slice(&body).map_err(unexpected);
+        }
+        Err(serde_json::from_slice::<Failure>(&body).map_or_else(unexpected, |failure| failure.error))
+    }
+}
+
+fn client(url: &Url, redirects: Policy) -> reqwest::Result<reqwest::Client> {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = reqwest::Client::builder()
+        .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
+        .timeout(STATUS_TIMEOUT)
+        .connect_timeout(STATUS_TIMEOUT)
+        .redirect(redirects)
+        .http1_only();
+    if url.scheme() == "http" {
+        // Without TLS the system's certificates need not exist.
+        builder = builder.tls_certs_only([]);
+    }
+    if is_local(url) {
+        builder = builder.no_proxy();
+    }
+    builder.build()
+}
+
+fn is_local(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+fn reason(error: &reqwest::Error) -> String {
+    if error.is_timeout() { format!("timed out after {} s", STATUS_TIMEOUT.as_secs()) } else { cause(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_in_all_their_forms() {
+        let url = |base: &str| Http::new(base).map(|http| (http.url.to_string(), http.name)).ok();
+        let pair = |url: &str, name: &str| Some((url.to_owned(), name.to_owned()));
+        assert_eq!(url("localhost:3000"), pair("http://localhost:3000/api/v1/status", "http://localhost:3000"));
+        assert_eq!(url("http://[::1]:3000/"), pair("http://[::1]:3000/api/v1/status", "http://[::1]:3000"));
+        assert_eq!(
+            url("https://me:secret@x.example/rhio?a#b"),
+            pair("https://me:secret@x.example/rhio/api/v1/status", "https://x.example")
+        );
+        let local = |address: Option<&str>| Http::local(address.map(|a| a.parse().unwrap()), 1).unwrap().name;
+        assert_eq!((local(None), local(Some("0.0.0.0"))), ("http://127.0.0.1:1".into(), "http://127.0.0.1:1".into()));
+        assert_eq!(
+            (local(Some("::")), local(Some("192.0.2.7"))),
+            ("http://[::1]:1".into(), "http://192.0.2.7:1".into())
+        );
+        for bad in ["", "ftp://x", "http://", "a b"] {
+            assert_eq!(url(bad), None, "{bad}");
+        }
+    }
+}

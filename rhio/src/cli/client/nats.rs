@@ -1,0 +1,220 @@
+//! Requests to the NATS service: the status, and commands.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rhio_api::model::{CommandResult, NodeStatus, Outcome};
+use rhio_api::operations::{NatsOp, node_subject, shared_subject};
+use rhio_core::id::PublicKey;
+use rhio_nats::client::{Client, RequestError};
+use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::service::{CallError, call};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::reply::{COMMAND_TIMEOUT, NO_LEADER, STATUS_TIMEOUT, SendError, StatusError, StatusReply};
+use crate::config::Config;
+use crate::node_key;
+use crate::server::command::NOT_LEADER;
+use crate::server::request::Request;
+
+/// How long one request for the status may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Requests to a shared subject until the wanted node replies. Any node of the account may get each of them; all of them miss
+/// one of three nodes once in 17,000 times.
+const ATTEMPTS: usize = 24;
+/// How long a client of a node with `ha.enabled` waits for the next leader.
+pub const HANDOVER: Duration = Duration::from_secs(3);
+/// How often it retries meanwhile.
+pub const RETRY: Duration = Duration::from_millis(100);
+/// How long "no responders" is retried: the service registers just after the node starts or reloads.
+const REGISTRATION: Duration = Duration::from_secs(2);
+/// How long a leader may take to show that it responds.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
+
+const IS_IT_RUNNING: &str = "check that the daemon is running with this configuration";
+
+/// The status of the node `wanted` if it replies, else that of any node of the account.
+///
+/// # Errors
+/// When no node replies in time, or the reply is not a status.
+pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<StatusReply, StatusError> {
+    let subject = shared_subject(NatsOp::Status.name());
+    let from = "rhio.status on NATS";
+    let no_response = |reason: String| StatusError::NoResponse { from: from.to_owned(), reason };
+    let end = Instant::now() + STATUS_TIMEOUT;
+    let mut found: Option<StatusReply> = None;
+    for _ in 0..ATTEMPTS {
+        let reply = match timeout_at(end, client.request(&subject, Bytes::new(), REQUEST_TIMEOUT)).await {
+            Ok(Ok(reply)) => reply,
+            // Another node's status is better than none.
+            _ if found.is_some() => break,
+            Ok(Err(RequestError::NobodyServes)) => {
+                return Err(no_response("no responders".to_owned()));
+            }
+            Ok(Err(error @ RequestError::Failed(_))) => return Err(no_response(error.to_string())),
+            _ => {
+                return Err(no_response(
+                    "request timed out; check that this NATS user may publish to rhio.status".to_owned(),
+                ));
+            }
+        };
+        if let Some(error) = reply.error {
+            return Err(StatusError::Unexpected { from: from.to_owned(), reason: error });
+        }
+        let reply = StatusReply::decode(from, &reply.payload)?;
+        let Some(wanted) = wanted.filter(|wanted| !reply.is_of(*wanted)) else { return Ok(reply) };
+        // Older daemons and some NATS users lack the per-node subject, so the shared one comes first and is retried.
+        if found.is_none()
+            && let Ok(own) =
+                call(client, &node_subject(&wanted.to_string(), NatsOp::Status.name()), Bytes::new(), REQUEST_TIMEOUT)
+                    .await
+            && own.error.is_none()
+        {
+            return StatusReply::decode(from, &own.payload);
+        }
+        found = Some(reply);
+    }
+    found.ok_or_else(|| no_response("request timed out".to_owned()))
+}
+
+/// Like [`status`]. With `ha`, it retries during a handover, when no replica serves the subject.
+///
+/// # Errors
+/// As [`status`].
+pub async fn leader_status(client: &Client, wanted: Option<PublicKey>, ha: bool) -> Result<StatusReply, StatusError> {
+    let deadline = Instant::now() + HANDOVER;
+    loop {
+        let result = status(client, wanted).await;
+        let is_found = result.as_ref().is_ok_and(|reply| wanted.is_none_or(|wanted| reply.is_of(wanted)));
+        if is_found || !ha || Instant::now() >= deadline {
+            return result;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// The status of the configured node, and never another node's.
+pub(super) async fn node_status(config: &Config) -> Result<NodeStatus, String> {
+    let client = connect(&config.nats, "cli", ConnectSettings::default()).await.map_err(|error| error.to_string())?;
+    let key = public_key(config, &client).await?;
+    let reply = leader_status(&client, key.parse().ok(), config.ha_enabled).await;
+    let reply = reply.map_err(|error| format!("{error}; {IS_IT_RUNNING}"))?;
+    if reply.status.public_key == key {
+        Ok(reply.status)
+    } else {
+        Err(format!("no response from node {key}; {IS_IT_RUNNING}"))
+    }
+}
+
+/// The node's public key. If the key file is not readable from here, that of the only running node that matches the
+/// configuration.
+async fn public_key(config: &Config, client: &Client) -> Result<String, String> {
+    let unreadable = match node_key::load(config) {
+        Ok(identity) => return Ok(identity.public_key().to_string()),
+        Err(error) => error,
+    };
+    let mut found = BTreeSet::new();
+    for _ in 0..ATTEMPTS {
+        let reply = leader_status(client, None, config.ha_enabled).await;
+        let reply = reply.map_err(|error| format!("{error}; {IS_IT_RUNNING}"))?;
+        if reply.matches(config) {
+            found.insert(reply.status.public_key);
+        }
+    }
+    let count = found.len();
+    found.pop_first().filter(|_| count == 1).ok_or_else(|| {
+        format!(
+            "cannot identify the node: {unreadable}, and {count} running nodes have this name, network_id and bind_port; \
+             pass --private-key-path or --url"
+        )
+    })
+}
+
+/// Sends a command at most once.
+pub(super) async fn command(config: &Config, request: &Request) -> Result<Outcome, SendError> {
+    let client = connect(&config.nats, "cli", ConnectSettings::default()).await;
+    let client = client.map_err(|error| SendError::Undelivered(error.to_string()))?;
+    let key = public_key(config, &client).await.map_err(SendError::Undelivered)?;
+    let subject = node_subject(&key, request.verb.name());
+    let deadline = Instant::now() + if config.ha_enabled { HANDOVER } else { REGISTRATION };
+    if config.ha_enabled && is_unresponsive(&client, &key, deadline).await {
+        return Err(SendError::Undelivered(NO_LEADER.to_owned()));
+    }
+    let error = loop {
+        match call(&client, &subject, request.payload.clone(), COMMAND_TIMEOUT).await {
+            Ok(reply) if reply.error.as_deref() == Some(NOT_LEADER) => {
+                if Instant::now() >= deadline {
+                    return Err(SendError::Undelivered(NO_LEADER.to_owned()));
+                }
+                sleep(RETRY).await;
+            }
+            Ok(reply) if reply.error.is_some() => return Err(SendError::Final(text(&reply.payload))),
+            Ok(reply) => {
+                let unexpected = format!("unexpected reply to {subject}; check that no stream captures this subject");
+                return serde_json::from_slice(&reply.payload).map_err(|_| SendError::Final(unexpected));
+            }
+            Err(CallError::NoResponders) if Instant::now() < deadline => sleep(RETRY).await,
+            Err(error @ CallError::NoReply(_)) => return Err(unanswered(&error)),
+            Err(error) => break error,
+        }
+    };
+    let subjects = node_subject(&key, "*");
+    let reply = status(&client, key.parse().ok()).await.ok();
+    let is_running = reply.is_some_and(|reply| reply.status.public_key == key);
+    let reason = match error {
+        _ if is_running && request.verb.spec().subject.is_required => {
+            return over_shared_subject(&client, request).await;
+        }
+        CallError::NoResponders if is_running => format!(
+            "the daemon does not serve {subjects}; upgrade it, or allow its NATS user to subscribe to that subject and \
+             restart it, or set api.token to use HTTP"
+        ),
+        CallError::NoResponders if config.ha_enabled => format!("no leader responds on {subject}; {IS_IT_RUNNING}"),
+        CallError::NoResponders => format!("no daemon responds on {subject}; {IS_IT_RUNNING}"),
+        CallError::Denied(_) => {
+            format!(
+                "{error}; allow this NATS user to publish and subscribe to {subjects}, or set api.token to use HTTP"
+            )
+        }
+        error => error.to_string(),
+    };
+    Err(SendError::Undelivered(reason))
+}
+
+/// Whether a subscriber takes the node's requests without replying, as a frozen leader does. A command that is sent to it has
+/// an unknown outcome.
+async fn is_unresponsive(client: &Client, key: &str, deadline: Instant) -> bool {
+    let subject = node_subject(key, NatsOp::Status.name());
+    while let Err(CallError::NoReply(_)) = call(client, &subject, Default::default(), PROBE_TIMEOUT).await {
+        if Instant::now() >= deadline {
+            return true;
+        }
+        sleep(RETRY).await;
+    }
+    false
+}
+
+/// For a daemon or a NATS user without the per-node subjects. Any node of the account may get the request, so it is repeated
+/// while the name is unknown.
+async fn over_shared_subject(client: &Client, request: &Request) -> Result<Outcome, SendError> {
+    let (subject, mut refusal) = (shared_subject(request.verb.name()), String::new());
+    for _ in 0..ATTEMPTS {
+        match call(client, &subject, request.payload.clone(), COMMAND_TIMEOUT).await {
+            Ok(reply) if reply.code == Some(404) => refusal = text(&reply.payload),
+            Ok(reply) if reply.error.is_some() => return Err(SendError::Final(text(&reply.payload))),
+            Ok(reply) => return Ok(Outcome::Done(CommandResult { message: text(&reply.payload) })),
+            Err(error @ CallError::NoReply(_)) => return Err(unanswered(&error)),
+            Err(error) => return Err(SendError::Undelivered(format!("failed to send to {subject}: {error}"))),
+        }
+    }
+    Err(SendError::Final(refusal))
+}
+
+fn unanswered(error: &CallError) -> SendError {
+    SendError::Final(format!("{error}; `rhio status` shows whether the command took effect"))
+}
+
+fn text(payload: &[u8]) -> String {
+    String::from_utf8_lossy(payload).into_owned()
+}

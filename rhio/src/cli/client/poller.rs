@@ -1,0 +1,74 @@
+//! Requests the status repeatedly over one transport.
+
+use rhio_core::id::PublicKey;
+use rhio_nats::client::Client;
+use rhio_nats::connect::{ConnectSettings, connect};
+
+use super::http::Http;
+use super::nats::leader_status;
+use super::order::Step;
+use super::reply::{StatusError, StatusReply};
+use crate::config::Config;
+
+/// Polls the status, and keeps its connection between requests.
+pub struct StatusPoller<'a> {
+    config: &'a Config,
+    source: Source,
+}
+
+enum Source {
+    Url(Http),
+    Local(Http),
+    /// `None` until it has connected.
+    Nats(Option<Client>),
+}
+
+impl<'a> StatusPoller<'a> {
+    pub(super) fn new(step: Step<'_>, config: &'a Config) -> Result<Self, StatusError> {
+        let source = match step {
+            Step::Url(url) => Source::Url(Http::new(url)?),
+            Step::LocalHttp => Source::Local(Http::local(config.http_bind_address, config.http_bind_port)?),
+            Step::Nats => Source::Nats(None),
+        };
+        Ok(Self { config, source })
+    }
+
+    /// The status of whichever node responds. Over NATS it prefers the node `wanted`.
+    ///
+    /// # Errors
+    /// When there is no response, or it is not a status.
+    pub async fn poll(&mut self, wanted: Option<PublicKey>) -> Result<StatusReply, String> {
+        let reply = match &mut self.source {
+            Source::Url(http) | Source::Local(http) => http.status().await,
+            Source::Nats(client) => {
+                let connected = match client.take() {
+                    Some(client) => client,
+                    None => connect(&self.config.nats, "status", ConnectSettings::default())
+                        .await
+                        .map_err(|error| error.to_string())?,
+                };
+                leader_status(client.insert(connected), wanted, self.config.ha_enabled).await
+            }
+        };
+        reply.map_err(|error| error.to_string())
+    }
+
+    /// What to do when a poll fails.
+    pub fn remedy(&self) -> String {
+        match self.source {
+            Source::Url(_) => {
+                "check that the daemon is running, and that --url names its host and http_bind_port".to_owned()
+            }
+            Source::Local(_) => format!(
+                "check that the daemon is running with http_bind_port {}, or pass --url or --nats; `rhio check` diagnoses \
+                 the configuration",
+                self.config.http_bind_port
+            ),
+            Source::Nats(_) => {
+                "check that the daemon is running and uses this nats.endpoint, or pass --url; `rhio check` diagnoses \
+                 the configuration"
+                    .to_owned()
+            }
+        }
+    }
+}

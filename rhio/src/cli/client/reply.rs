@@ -1,0 +1,122 @@
+//! A node's replies, their timeouts, and the errors of every transport.
+
+use std::time::Duration;
+
+use rhio_api::model::NodeStatus;
+use rhio_core::id::PublicKey;
+use thiserror::Error;
+
+use crate::config::Config;
+use crate::server::command;
+
+/// How long a request for the status may take.
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the reply to a command may take.
+pub(super) const COMMAND_TIMEOUT: Duration = command::TIMEOUT.saturating_add(Duration::from_secs(5));
+
+pub(super) const NO_LEADER: &str = "no leader is reachable; see `rhio status` and try again";
+
+/// Why a request has no result.
+pub(super) enum SendError {
+    /// No node has received it, so another transport may be tried.
+    Undelivered(String),
+    /// The node refused it, or may have run it.
+    Final(String),
+}
+
+impl SendError {
+    pub fn reason(self) -> String {
+        let (Self::Undelivered(reason) | Self::Final(reason)) = self;
+        reason
+    }
+}
+
+/// An error is final unless it is marked otherwise, so that no command runs twice.
+impl From<String> for SendError {
+    fn from(reason: String) -> Self {
+        Self::Final(reason)
+    }
+}
+
+/// Why there is no status.
+#[derive(Debug, Error)]
+pub enum StatusError {
+    /// The address is invalid.
+    #[error("{0} is not a valid HTTP address")]
+    Address(String),
+    /// The request failed or timed out.
+    #[error("no response from {from}: {reason}")]
+    NoResponse {
+        /// The address or subject.
+        from: String,
+        /// The underlying error.
+        reason: String,
+    },
+    /// The response is not a status.
+    #[error("unexpected response from {from}: {reason}")]
+    Unexpected {
+        /// The address or subject.
+        from: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
+/// A node's status.
+#[derive(Clone, Debug)]
+pub struct StatusReply {
+    /// The JSON as received.
+    pub text: String,
+    /// The fields that this version knows.
+    pub status: NodeStatus,
+}
+
+impl StatusReply {
+    pub(super) fn decode(from: &str, bytes: &[u8]) -> Result<Self, StatusError> {
+        let unexpected = |reason: String| StatusError::Unexpected { from: from.to_owned(), reason };
+        let text = std::str::from_utf8(bytes).map_err(|_| unexpected("the body is not UTF-8".to_owned()))?;
+        let status = serde_json::from_str(text).map_err(|error| unexpected(decode_error(text, &error)))?;
+        Ok(Self { text: text.to_owned(), status })
+    }
+
+    /// Whether the node may be running with this configuration, judged without its key.
+    pub fn matches(&self, config: &Config) -> bool {
+        let status = &self.status;
+        let port = format!(":{}", config.bind_port);
+        let has_port = config.bind_port == 0 || status.listens.iter().any(|socket| socket.ends_with(&port));
+        has_port && status.name == config.name && status.network_id == config.network_id
+    }
+
+    /// Whether it comes from this node.
+    pub fn is_of(&self, key: PublicKey) -> bool {
+        self.status.public_key == key.to_string()
+    }
+}
+
+/// Unknown fields are ignored, but another version may lack required ones.
+fn decode_error(text: &str, error: &serde_json::Error) -> String {
+    #[derive(serde::Deserialize)]
+    struct Version {
+        version: String,
+    }
+    let own = env!("CARGO_PKG_VERSION");
+    match serde_json::from_str::<Version>(text) {
+        Ok(Version { version }) if version != own => {
+            format!("the daemon is rhio {version} but this command is {own}; use the same version")
+        }
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_version_is_named() {
+        let error = |text: &str| StatusReply::decode("x", text.as_bytes()).unwrap_err().to_string();
+        assert!(error(r#"{"version": "9.9.9"}"#).contains("the daemon is rhio 9.9.9"));
+        assert!(error(r#"{"hello": 1}"#).contains("missing field"));
+        assert!(error("<html>").contains("expected value"));
+    }
+}

@@ -1,0 +1,255 @@
+//! The subcommands, and what each of them runs.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use rhio_api::operations::Verb;
+use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
+
+use super::args::{
+    InviteArgs, PinArgs, StatusArgs, SubscriptionArgs, TargetArgs, WaitArgs, kubernetes_name, name, path,
+};
+use super::client::Target;
+use super::invocation::Invocation;
+use super::{check, control, daemon, datasets, help, init, key, kubernetes, proof, receipts, status};
+use crate::config::Config;
+use crate::node_key;
+use crate::server::request::Request;
+
+/// What rhio can do besides running.
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    /// Write a commented config.yaml and a private key
+    Init {
+        /// This node's name in its status and dashboard
+        #[arg(long, value_parser = name)]
+        name: Option<String>,
+    },
+    /// Generate a private key and print its public key
+    Keygen {
+        /// Where to write the key; never overwrites a file [default: the configured private_key_path]
+        #[arg(value_parser = path())]
+        path: Option<PathBuf>,
+        /// In a pod: create this Secret with the key unless it exists, and print which happened
+        #[arg(long, value_name = "NAME", conflicts_with = "path", value_parser = kubernetes_name)]
+        kubernetes_secret: Option<String>,
+        /// The key in that Secret
+        #[arg(long, value_name = "KEY", default_value = "private-key", requires = "kubernetes_secret", value_parser = kubernetes_name)]
+        kubernetes_secret_key: String,
+    },
+    /// Print the public key of the configured private key
+    Id,
+    /// Check the configuration, NATS, streams, buckets and peers, and suggest fixes
+    #[command(after_help = help::CHECK_HELP)]
+    Check {
+        /// Validate the configuration alone, without any connection
+        #[arg(long)]
+        offline: bool,
+    },
+    /// Run a relay for nodes that cannot connect directly
+    #[command(after_help = help::RELAY_HELP)]
+    Relay,
+    /// Show the status of the running daemon
+    #[command(after_help = help::STATUS_HELP)]
+    Status(StatusArgs),
+    /// List the objects of published and subscribed buckets
+    #[command(visible_alias = "query")]
+    Ls {
+        /// The arguments.
+        #[command(flatten)]
+        args: Ls,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Download an object, a byte range or a prefix, from any provider
+    Get {
+        /// The arguments.
+        #[command(flatten)]
+        args: Get,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Upload a file, a folder or standard input into a published bucket
+    #[command(visible_alias = "post")]
+    Put {
+        /// The arguments.
+        #[command(flatten)]
+        args: Put,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Read and write collections: records that every member site can change
+    Collection {
+        /// What to do.
+        #[command(subcommand)]
+        action: Collection,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Cast or change this node's vote on whether some content is valid
+    Vote {
+        /// The arguments.
+        #[command(flatten)]
+        args: Vote,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Show the votes and the verdict on some content
+    Votes {
+        /// The arguments.
+        #[command(flatten)]
+        args: Votes,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Show which readers have signed for everything that is published
+    Receipts(TargetArgs),
+    /// Wait until nodes have signed for a bucket, prefix or stream
+    #[command(after_help = help::WAIT_HELP)]
+    Wait(WaitArgs),
+    /// Export or verify a proof of publication and delivery
+    #[command(subcommand)]
+    Proof(ProofAction),
+    /// Keep a prefix of an on-demand subscription replicated
+    #[command(after_help = help::PIN_HELP)]
+    Pin(PinArgs),
+    /// Stop replicating a pinned prefix
+    #[command(after_help = help::UNPIN_HELP)]
+    Unpin(PinArgs),
+    /// Pause a subscription
+    #[command(after_help = help::PAUSE_HELP)]
+    Pause(SubscriptionArgs),
+    /// Resume a paused subscription
+    #[command(after_help = help::RESUME_HELP)]
+    Resume(SubscriptionArgs),
+    /// Re-fetch what a subscription's destination lacks
+    #[command(after_help = help::RESYNC_HELP)]
+    Resync(SubscriptionArgs),
+    /// Apply the held deletes of a bucket subscription
+    #[command(after_help = help::CONFIRM_DELETES_HELP)]
+    ConfirmDeletes(SubscriptionArgs),
+    /// Print a single-use token with which another node joins this one
+    #[command(after_help = help::INVITE_HELP)]
+    Invite(InviteArgs),
+    /// Join the node that issued a token
+    #[command(after_help = help::JOIN_HELP, visible_alias = "connect")]
+    Join {
+        /// The output of `rhio invite`; - reads it from standard input
+        token: String,
+        /// This node's name for the inviter
+        #[arg(long, value_parser = name)]
+        name: String,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// List, remove or export peers
+    #[command(after_help = help::PEERS_HELP)]
+    Peers {
+        /// What to do instead of listing them.
+        #[command(subcommand)]
+        action: Option<PeersAction>,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+}
+
+/// The subcommands of `rhio proof`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ProofAction {
+    /// Write a file that shows who published an object or message, and who signed for it
+    Export {
+        /// The arguments.
+        #[command(flatten)]
+        args: proof::export::Args,
+        /// How to reach the daemon.
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Verify a proof file offline; exits with 1 if it is invalid
+    Verify(proof::verify::Args),
+}
+
+/// The subcommands of `rhio peers`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum PeersAction {
+    /// List peers and open invites (the default)
+    List,
+    /// Remove a joined peer, or revoke an open invite
+    Remove {
+        /// The peer's name or public key
+        name: String,
+    },
+    /// Print the configured and joined peers as a 'nodes' section for config.yaml
+    Export,
+    /// After a key rotation, copy the peers that joined under the previous key
+    Inherit {
+        /// This node's previous public key
+        public_key: String,
+    },
+}
+
+impl Command {
+    pub(super) fn run(self, cli: &Invocation) -> ExitCode {
+        let json = cli.json;
+        let send =
+            |(target, request): (Target, Request)| cli.with_node(target, |node| control::run(node, request, json));
+        let dataset = |target: TargetArgs, command| cli.with_node(target, |node| datasets::run(node, command, json));
+        match self {
+            Self::Init { name } => init::run(&cli.overrides, name, json),
+            Self::Keygen { path: Some(path), .. } => key::generate_at(&path, json),
+            Self::Keygen { kubernetes_secret: Some(name), kubernetes_secret_key, .. } => {
+                cli.block_on(kubernetes::keygen(name, kubernetes_secret_key, json))
+            }
+            Self::Keygen { .. } => cli.with_config(|loaded| key::print(node_key::generate(&loaded.config), json)),
+            Self::Id => cli.with_config(|loaded| key::print(node_key::load(&loaded.config), json)),
+            Self::Check { offline } => cli.with_config_or(check::print_invalid, |loaded| {
+                if offline { check::run_offline(loaded, json) } else { cli.block_on(check::run(loaded, json)) }
+            }),
+            Self::Relay => cli.with_config(|loaded| daemon::run_relay(loaded, cli.overrides.clone(), json)),
+            Self::Status(args) if args.has_url() => cli.block_on(status::run(Config::default(), args.options(json))),
+            Self::Status(args) => {
+                cli.with_config(|loaded| cli.block_on(status::run(loaded.config, args.options(json))))
+            }
+            Self::Ls { args, target } => dataset(target, datasets::Command::Ls(args)),
+            Self::Get { args, target } => dataset(target, datasets::Command::Get(args)),
+            Self::Put { args, target } => dataset(target, datasets::Command::Put(args)),
+            Self::Collection { action, target } => dataset(target, datasets::Command::Collection(action)),
+            Self::Vote { args, target } => dataset(target, datasets::Command::Vote(args)),
+            Self::Votes { args, target } => dataset(target, datasets::Command::Votes(args)),
+            Self::Receipts(target) => cli.with_node(target, |node| receipts::list(node, json)),
+            Self::Wait(args) => {
+                let (target, options) = args.options();
+                cli.with_node(target, |node| receipts::wait(node, options, json))
+            }
+            Self::Proof(ProofAction::Export { args, target }) => {
+                cli.with_node(target, |node| proof::export::run(node, args, json))
+            }
+            Self::Proof(ProofAction::Verify(args)) => proof::verify::run(&args, json),
+            Self::Pin(args) => send(args.request(Verb::Pin)),
+            Self::Unpin(args) => send(args.request(Verb::Unpin)),
+            Self::Pause(args) => send(args.request(Verb::Pause)),
+            Self::Resume(args) => send(args.request(Verb::Resume)),
+            Self::Resync(args) => send(args.request(Verb::Resync)),
+            Self::ConfirmDeletes(args) => send(args.request(Verb::ConfirmDeletes)),
+            Self::Invite(args) => send(args.request()),
+            Self::Join { token, name, target } => cli.with_node(target, |node| control::join(node, token, name, json)),
+            Self::Peers { action, target } => match action.unwrap_or(PeersAction::List) {
+                PeersAction::List => cli.with_node(target, |node| control::list_peers(node, json)),
+                PeersAction::Export => cli.with_node(target, |node| control::export_peers(node, json)),
+                PeersAction::Remove { name } => send((target.into(), Request::named(Verb::RemovePeer, &name))),
+                PeersAction::Inherit { public_key } => {
+                    send((target.into(), Request::named(Verb::InheritPeers, &public_key)))
+                }
+            },
+        }
+    }
+}

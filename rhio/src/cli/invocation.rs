@@ -1,0 +1,59 @@
+//! What every subcommand needs before it runs: the configuration, a client and a runtime.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::client::{NodeClient, Target};
+use super::output::{failed, print_error};
+use crate::config::{self, ConfigError, Loaded, Overrides};
+use crate::terminal;
+
+/// The exit code for an invalid configuration. clap uses the same for an invalid command line.
+const INVALID_CONFIGURATION: u8 = 2;
+
+/// The global options of one run of the program.
+pub struct Invocation {
+    pub overrides: Overrides,
+    pub json: bool,
+}
+
+impl Invocation {
+    /// Loads the configuration and runs `command`, or reports why the configuration is invalid.
+    pub fn with_config(&self, command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
+        self.with_config_or(|error| print_error(error, true), command)
+    }
+
+    /// Like [`with_config`](Self::with_config), for a command with its own JSON for an invalid configuration.
+    pub fn with_config_or(&self, print_json: fn(&ConfigError), command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
+        match config::load(&self.overrides, &config::environment()) {
+            Ok(loaded) => command(loaded),
+            Err(error) => {
+                error.problems().iter().for_each(|problem| terminal::report("error", problem));
+                if self.json {
+                    print_json(&error);
+                }
+                ExitCode::from(INVALID_CONFIGURATION)
+            }
+        }
+    }
+
+    /// Runs `command` with a client of the configured node.
+    pub fn with_node<F>(&self, target: impl Into<Target>, command: impl FnOnce(NodeClient) -> F) -> ExitCode
+    where
+        F: Future<Output = ExitCode>,
+    {
+        self.with_config(|loaded| self.block_on(command(NodeClient::new(loaded.config, target.into()))))
+    }
+
+    /// Runs an asynchronous command to its end.
+    pub fn block_on(&self, command: impl Future<Output = ExitCode>) -> ExitCode {
+        let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+            Ok(runtime) => runtime,
+            Err(error) => return failed(&error, self.json),
+        };
+        let code = runtime.block_on(command);
+        // Tasks of libraries may still be blocked in a system call.
+        runtime.shutdown_timeout(Duration::from_millis(200));
+        code
+    }
+}

@@ -1,0 +1,40 @@
+//! `rhio keygen` and `rhio id`.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use rhio_key::IdentityError;
+
+use super::output::{self, failed};
+use crate::node_key::{KeyError, NodeKey};
+use crate::terminal;
+
+/// Generates a key file, and prints its public key.
+pub fn generate_at(path: &Path, json: bool) -> ExitCode {
+    print(rhio_key::generate(path).map(NodeKey::from).map_err(KeyError::from), json)
+}
+
+/// Prints the public key, or why there is none.
+pub fn print(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
+    match identity {
+        Ok(identity) => {
+            identity.warnings().for_each(|warning| terminal::report("warning", warning));
+            let (key, path, source) =
+                (identity.public_key().to_string(), identity.source.path(), identity.source.kind());
+            if json {
+                output::print_json(
+                    &serde_json::json!({ "public_key": key, "private_key_path": path, "private_key_source": source }),
+                );
+            } else {
+                output::print(&key);
+            }
+            ExitCode::SUCCESS
+        }
+        Err(error) => match &error {
+            KeyError::File(IdentityError::Missing(path)) => {
+                failed(&format!("{error}; generate one with `rhio keygen {}`", path.display()), json)
+            }
+            _ => failed(&error, json),
+        },
+    }
+}
