@@ -31,6 +31,8 @@ mod ranges;
 #[cfg(feature = "unstable")]
 pub mod receipts;
 pub mod secret;
+#[cfg(feature = "unstable")]
+pub mod settings;
 pub mod sources;
 pub mod statement;
 pub mod subject;

@@ -3,7 +3,6 @@
 #![forbid(unsafe_code)]
 
 pub mod account;
-pub mod address;
 pub mod client;
 pub mod connect;
 mod creation;
@@ -26,7 +25,6 @@ pub mod scan;
 pub mod sender;
 mod server_errors;
 pub mod service;
-pub mod settings;
 pub mod sink;
 pub mod source;
 pub mod state;
@@ -48,3 +46,5 @@ mod tests {
         assert!(sizes.iter().all(|size| *size <= 1024), "{sizes:?}");
     }
 }
+
+pub use rhio_core::settings::{address, nats as settings};

@@ -14,7 +14,7 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 /// The port at which nodes ask a relay's machine.
-pub const DEFAULT_PORT: u16 = 7842;
+pub const DEFAULT_PORT: u16 = rhio_core::settings::net::DEFAULT_ADDRESS_PORT;
 /// What is agreed on in the handshake.
 const PROTOCOL: &[u8] = b"/iroh-qad/0";
 /// Connections at once. Each costs some kilobytes.

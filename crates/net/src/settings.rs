@@ -1,12 +1,9 @@
-//! What can be set about the network.
+//! Settings of the QUIC endpoint.
 
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 
+pub use rhio_core::settings::net::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 use rustls_pki_types::CertificateDer;
-
-/// UDP port for other nodes, unless set.
-pub const DEFAULT_BIND_PORT: u16 = 9102;
 
 /// How this node takes part in the network. The default is directly, as fast as it can.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,18 +25,6 @@ impl Transport {
     }
 }
 
-/// When batches and object content are compressed before they are sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Compression {
-    /// Where the path is slow enough to gain from it.
-    #[default]
-    Auto,
-    /// Wherever it makes them smaller.
-    Always,
-    /// Nowhere.
-    Never,
-}
-
 /// A congestion controller of the QUIC library, which the benchmark compares with ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LibraryController {
@@ -47,29 +32,4 @@ pub enum LibraryController {
     Bbr3,
     /// CUBIC.
     Cubic,
-}
-
-/// Where another node listens. Displays as `host:port`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct NodeEndpoint {
-    /// Name or IP address; IPv6 without brackets. Names are resolved again on every dial.
-    pub host: String,
-    /// UDP port. Default 9102.
-    pub port: u16,
-}
-
-impl From<SocketAddr> for NodeEndpoint {
-    fn from(address: SocketAddr) -> Self {
-        Self { host: address.ip().to_string(), port: address.port() }
-    }
-}
-
-impl fmt::Display for NodeEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_host_port(f, &self.host, self.port)
-    }
-}
-
-fn write_host_port(f: &mut fmt::Formatter<'_>, host: &str, port: u16) -> fmt::Result {
-    if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
 }

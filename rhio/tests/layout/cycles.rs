@@ -195,7 +195,7 @@ fn the_layers_of_the_router_import_only_lower_ones() {
         "messages" | "objects" => 1,
         "replication" => 2,
         "runtime" => 3,
-        "status" | "settings" => 4,
+        "status" => 4,
         other => panic!("crates/router/src/{other} belongs to no layer"),
     };
     for (from, imported) in between_folders(&imports("crates/router")).iter().filter(|(from, _)| from.len() == 1) {

@@ -2,19 +2,11 @@
 
 #![expect(clippy::indexing_slicing, reason = "a hash is longer than any id")]
 
-use std::fmt;
-use std::str::FromStr;
-
 use rhio_core::id::OpHash;
+pub use rhio_core::settings::traces::{Sample, trace_id};
 
 /// Domain of the root span's id.
 const ROOT: &[u8] = b"rhio trace root";
-
-/// The trace of an operation: the beginning of its hash, which its author's signature covers. So both nodes know it
-/// although nothing is sent for it, and nobody else can choose it.
-pub fn trace_id(operation: &OpHash) -> [u8; 16] {
-    first(operation.as_bytes())
-}
 
 /// The span that the author emits for an operation, and that other nodes name as their spans' parent.
 pub fn root_id(operation: &OpHash) -> [u8; 8] {
@@ -31,46 +23,6 @@ fn first<const N: usize>(bytes: &[u8; 32]) -> [u8; N] {
 pub fn span_id() -> [u8; 8] {
     // All zero means none.
     fastrand::u64(1..).to_be_bytes()
-}
-
-/// Which share of the batches is traced.
-///
-/// An operation's hash decides, by the rule of OpenTelemetry's `TraceIdRatioBased` sampler. So nodes with one share
-/// trace the same batches, and of two with different shares the one with the smaller traces a part of the other's.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Sample {
-    /// Trace ids below are traced; 2^63 is all of them.
-    below: u64,
-}
-
-impl Sample {
-    /// Every batch.
-    pub const ALL: Self = Self { below: 1 << 63 };
-
-    /// A share from 0 to 1; `None` for any other number.
-    pub fn of(share: f64) -> Option<Self> {
-        (0.0..=1.0).contains(&share).then_some(Self { below: (share * Self::ALL.below as f64) as u64 })
-    }
-
-    /// Whether an operation's batch is traced.
-    pub fn takes(self, operation: &OpHash) -> bool {
-        let id = u128::from_be_bytes(trace_id(operation));
-        (id as u64) >> 1 < self.below
-    }
-}
-
-impl FromStr for Sample {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().ok().and_then(Self::of).ok_or("must be a number from 0 to 1")
-    }
-}
-
-impl fmt::Debug for Sample {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sample({})", self.below as f64 / Self::ALL.below as f64)
-    }
 }
 
 /// A span of somebody else's, as a W3C `traceparent` header names it.

@@ -1,20 +1,20 @@
-//! What can be set about the data path.
+//! Settings of the data path: peers, publications, subscriptions and the object store.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rhio_core::id::PublicKey;
-use rhio_core::messages::signed::Signatures;
-use rhio_core::messages::subject_map::SubjectMap;
-use rhio_core::messages::subscriber::overlap;
-pub use rhio_core::messages::subscriber::overlap::Conflict;
-pub use rhio_core::messages::subscriber::start::Start;
-pub use rhio_core::objects::keys::{KeyFilter, KeyPatterns};
-pub use rhio_core::objects::subscriber::transfer_plan::Deletes;
-use rhio_core::secret::Secret;
-use rhio_core::subject::Filter;
-use rhio_net::settings::NodeEndpoint;
+use super::net::NodeEndpoint;
+use crate::id::PublicKey;
+use crate::messages::signed::Signatures;
+use crate::messages::subject_map::SubjectMap;
+use crate::messages::subscriber::overlap;
+pub use crate::messages::subscriber::overlap::Conflict;
+pub use crate::messages::subscriber::start::Start;
+pub use crate::objects::keys::{KeyFilter, KeyPatterns};
+pub use crate::objects::subscriber::transfer_plan::Deletes;
+use crate::secret::Secret;
+use crate::subject::Filter;
 
 /// Region that S3 requests are signed for, unless set.
 pub const DEFAULT_S3_REGION: &str = "eu-central-1";
@@ -278,7 +278,8 @@ impl SubscribeSubject {
         self.overlap_entry().conflict(&other.overlap_entry())
     }
 
-    pub(crate) fn overlap_entry(&self) -> overlap::Entry<'_> {
+    /// The parts of it that decide whether it overlaps another subscription.
+    pub fn overlap_entry(&self) -> overlap::Entry<'_> {
         overlap::Entry { filter: &self.subject, subjects: &self.subjects, start: self.start }
     }
 }

@@ -1,10 +1,10 @@
-//! Addresses of NATS servers as people write them.
+//! Parses NATS server addresses and `host:port`.
 
 use std::net::Ipv6Addr;
 
-use rhio_core::secret::Secret;
+use crate::secret::Secret;
 
-use crate::settings::{Credentials, DEFAULT_NATS_PORT, Endpoint, Transport};
+use super::nats::{Credentials, DEFAULT_NATS_PORT, Endpoint, Transport};
 
 /// Reads one NATS address: `host`, `host:port`, `nats://…`, `tls://…`, `ws://…` or `wss://…`, with `user:password@` or
 /// `token@` in front of the host if need be. A WebSocket's address may have a path.

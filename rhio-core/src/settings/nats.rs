@@ -1,9 +1,12 @@
-//! What can be set about NATS.
+//! Settings of the NATS connection and the state stream.
+//!
+//! `rhio-client` re-exports [`Nats`], [`Credentials`], [`Tls`] and [`ClientCert`], so they and their fields are released API.
 
 use std::fmt;
 use std::path::PathBuf;
 
-use rhio_core::secret::Secret;
+use super::net::write_host_port;
+use crate::secret::Secret;
 
 /// Stream for rhio's own operation log, unless set.
 pub const DEFAULT_STATE_STREAM: &str = "RHIO";
@@ -27,7 +30,6 @@ pub struct Endpoint {
 
 /// What carries the NATS protocol to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Transport {
     /// TCP. Whether the TLS handshake comes before or after the server's `INFO` is detected.
     #[default]
@@ -170,8 +172,4 @@ impl Default for Nats {
             state,
         }
     }
-}
-
-fn write_host_port(f: &mut fmt::Formatter<'_>, host: &str, port: u16) -> fmt::Result {
-    if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
 }

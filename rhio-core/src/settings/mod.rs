@@ -1,0 +1,7 @@
+//! Plain settings: `rhio-config` produces them, and the crates that do IO consume them.
+
+pub mod address;
+pub mod nats;
+pub mod net;
+pub mod router;
+pub mod traces;
