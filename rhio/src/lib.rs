@@ -4,7 +4,6 @@
 
 pub mod app;
 pub mod cli;
-pub mod config;
 pub mod config_file;
 mod error_chain;
 pub mod logging;
@@ -16,3 +15,5 @@ pub mod shutdown;
 pub mod status;
 pub mod terminal;
 pub mod validation;
+
+pub use rhio_config as config;

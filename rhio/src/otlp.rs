@@ -24,10 +24,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use rhio_core::secret::Secret;
+use rhio_config::Tracing;
 use rhio_router::Metrics;
 
-use rhio_router::traces::{Sample, Traces, text};
+use rhio_router::traces::{Traces, text};
 
 /// Spans that wait to be sent, at most; what comes then is dropped.
 const QUEUE: usize = 4096;
@@ -47,17 +47,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const MAX_ANSWER: usize = 64 * 1024;
 /// How often dropped spans are worth a line.
 const DROPPED_LOG: Duration = Duration::from_secs(60);
-
-/// Export of traces by OpenTelemetry's protocol, OTLP over HTTP.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tracing {
-    /// The collector: `http://` or `https://`, host, and a path if `/v1/traces` is not at the root.
-    pub otlp_endpoint: String,
-    /// The share of batches that is traced. Default: all of them.
-    pub sample: Sample,
-    /// Headers of every request.
-    pub headers: Vec<(String, Secret)>,
-}
 
 /// The export of one process's spans.
 #[derive(Default)]
@@ -86,11 +75,6 @@ impl Export {
             task.abort();
         }
     }
-}
-
-/// Whether a header is for rhio itself to set.
-pub fn is_own_header(name: &HeaderName) -> bool {
-    ["content-type", "content-length", "content-encoding", "transfer-encoding", "host"].contains(&name.as_str())
 }
 
 /// Why a request did not do.

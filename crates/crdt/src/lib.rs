@@ -10,6 +10,7 @@ mod delta;
 mod error;
 mod ids;
 mod limits;
+pub mod names;
 mod plan;
 mod property;
 mod ranges;

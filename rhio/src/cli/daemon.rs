@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::output::failed;
 use crate::config::{self, Loaded};
 use crate::logging::{self, LogFilter};
-use crate::{app, node_key, relaying};
+use crate::{app, node_key, relay};
 
 /// The log target of startup events.
 const TARGET: &str = "rhio";
@@ -30,7 +30,7 @@ pub fn run_relay(loaded: Loaded, overrides: config::Overrides, json: bool) -> Ex
     }
     loaded.warnings.iter().for_each(|warning| tracing::warn!(target: TARGET, code = "config_warning", "{warning}"));
     tracing::info!(target: TARGET, code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
-    block_on(relaying::run(loaded, overrides), json)
+    block_on(relay::run(loaded, overrides), json)
 }
 
 pub fn run(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {

@@ -8,6 +8,7 @@ const CRATES: &[&str] = &[
     "rhio-core",
     "crates/failpoint",
     "crates/collections",
+    "crates/config",
     "crates/crdt",
     "crates/nats",
     "crates/net",

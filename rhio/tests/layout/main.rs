@@ -9,10 +9,8 @@
 )]
 
 mod cli;
-mod configuration;
 mod cycles;
 mod error_codes;
-mod examples;
 mod generated;
 mod links;
 mod log_events;
@@ -29,6 +27,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-failpoint", &[]),
     ("rhio-crdt", &["rhio-core"]),
     ("rhio-key", &["rhio-core"]),
+    ("rhio-config", &["rhio-core", "rhio-crdt", "rhio-key"]),
     ("rhio-nats", &["rhio-core", "rhio-failpoint"]),
     ("rhio-net", &["rhio-core"]),
     ("rhio-blobs", &["rhio-core"]),
@@ -41,6 +40,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-blobs",
             "rhio-client",
             "rhio-collections",
+            "rhio-config",
             "rhio-crdt",
             "rhio-core",
             "rhio-key",
@@ -50,7 +50,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rhio-client", &["rhio-core", "rhio-key", "rhio-nats"]),
-    ("rhio-operator", &["rhio"]),
+    ("rhio-operator", &["rhio-config"]),
 ];
 
 /// Who may use a library.
@@ -64,7 +64,7 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("axum", &["rhio", "rhio-operator"]),
     ("hyper", &["rhio"]),
     ("hyper-util", &["rhio", "rhio-blobs"]),
-    ("granit-parser", &["rhio"]),
+    ("granit-parser", &["rhio-config"]),
     ("clap", &["rhio", "rhio-client", "rhio-operator"]),
     ("kube", &["rhio-operator"]),
     ("k8s-openapi", &["rhio-operator"]),

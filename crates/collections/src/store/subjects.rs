@@ -1,6 +1,7 @@
 //! The names of a collection's streams and subjects. Stored data and peers depend on them.
 
 use data_encoding::BASE64URL_NOPAD;
+pub use rhio_crdt::names::{bucket, deltas_prefix, deltas_stream, index_stream, streams};
 use rhio_crdt::{Delta, Token, entity_token};
 
 /// Hex digits of an id's hash that lead its index subject, one token each.
@@ -8,38 +9,9 @@ pub(crate) const SHARD_DEPTH: u32 = 4;
 /// The index key of the checkpoint.
 pub(super) const CHECKPOINT: &str = "checkpoint";
 
-/// The stream of a collection's deltas.
-pub fn deltas_stream(collection: &str) -> String {
-    format!("RHIO_DELTAS_{collection}")
-}
-
-/// The stream of its entity states and checkpoint.
-pub fn index_stream(collection: &str) -> String {
-    format!("RHIO_INDEX_{collection}")
-}
-
-/// The KV bucket of its resolved view.
-pub fn bucket(collection: &str) -> String {
-    format!("rhio_{collection}")
-}
-
-/// The name and subject prefix of each of its streams: the KV bucket's, the deltas' and the index's.
-pub fn streams(collection: &str) -> [(String, String); 3] {
-    let bucket = bucket(collection);
-    [
-        (format!("KV_{bucket}"), format!("$KV.{bucket}")),
-        (deltas_stream(collection), deltas_prefix(collection)),
-        (index_stream(collection), format!("rhio-index.{collection}")),
-    ]
-}
-
 /// The subjects that members replicate.
 pub fn published_filter(collection: &str) -> String {
     format!("{}.*.*.{}", deltas_prefix(collection), Origin::Written.token())
-}
-
-pub(super) fn deltas_prefix(collection: &str) -> String {
-    format!("rhio-deltas.{collection}")
 }
 
 /// How a delta reached the stream.

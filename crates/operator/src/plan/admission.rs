@@ -189,7 +189,7 @@ fn check(service: &Configuration, members: &[&Member]) -> Result<(), Refusal> {
         let message = format!("the service's configuration would exceed {MAX_CONFIG} bytes; use a second RhioService");
         return Err(Refusal { message, names: None });
     }
-    let error = rhio::config::validate(&config.to_string()).err();
+    let error = rhio_config::validate(&config.to_string()).err();
     match error.as_ref().and_then(|error| error.problems().first()) {
         Some(problem) => Err(explain(problem, members)),
         None => Ok(()),
@@ -197,7 +197,7 @@ fn check(service: &Configuration, members: &[&Member]) -> Result<(), Refusal> {
 }
 
 /// Restates a problem in terms of resources instead of positions in the configuration.
-fn explain(problem: &rhio::config::Problem, members: &[&Member]) -> Refusal {
+fn explain(problem: &rhio_config::Problem, members: &[&Member]) -> Refusal {
     // The checked text is a single line.
     let (mut place, mut message) = (problem.key().to_owned(), problem.message().replace(" in line 1", ""));
     let mut names = None;

@@ -73,8 +73,8 @@ pub fn check(service: &Configuration, credentials: &Credentials) -> Result<(), P
             set(&mut config, inline, String::from_utf8_lossy(content).into());
         }
     }
-    rhio::config::validate(&config.to_string()).map_err(|error| {
-        let describe = |problem: &rhio::config::Problem| match problem.key().split_once(".credentials") {
+    rhio_config::validate(&config.to_string()).map_err(|error| {
+        let describe = |problem: &rhio_config::Problem| match problem.key().split_once(".credentials") {
             Some((section, entry)) => {
                 format!("the Secret in {section}.credentialsSecret{entry}: {}", problem.message())
             }

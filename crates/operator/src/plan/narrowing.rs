@@ -84,7 +84,7 @@ fn common_readers(before: Readers<'_>, after: Readers<'_>, result: &Value) -> Op
 
 fn is_valid_reader(reader: &str) -> bool {
     let config = json!({"publish": {"nats_subjects": [{"subject": "s", "stream": "s", "allow": [reader]}]}});
-    rhio::config::validate(&config.to_string()).is_ok()
+    rhio_config::validate(&config.to_string()).is_ok()
 }
 
 /// A reader's public key in lower case, or its name if no node has that.

@@ -45,7 +45,7 @@ fn every_optional_field_reaches_a_configuration_that_the_daemon_accepts() {
     ]);
     assert_eq!(refusals(&members), [""; 0]);
     let text = config::render(&service().configuration, accepted(&members), &Credentials::default(), "1").text;
-    rhio::config::validate(&text).unwrap();
+    rhio_config::validate(&text).unwrap();
     let config: Value = serde_json::from_str(&text).unwrap();
     let publish = json!({
         "nats_subjects": [{"subject": "s.>", "stream": "S", "allow": ["berlin"]}],

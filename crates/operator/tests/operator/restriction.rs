@@ -50,7 +50,7 @@ fn restricted(before: &DynamicObject, settings: &Value, resources: &[Arc<Resourc
     assert_ne!(plan.revision(&after).unwrap(), plan.revision(before).unwrap());
     let mut config = content(&after);
     assert_eq!(config.as_object_mut().unwrap().remove("nats").unwrap(), content(before)["nats"]);
-    rhio::config::validate(&config.to_string()).unwrap();
+    rhio_config::validate(&config.to_string()).unwrap();
     config
 }
 

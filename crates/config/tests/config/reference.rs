@@ -1,10 +1,11 @@
-//! The configuration reference is generated from `rhio::config::KEYS`, and the defaults that it states are the real ones.
+//! The configuration reference is generated from `rhio_config::KEYS`, and the defaults that it states are the real ones.
 
-use rhio::config::{KEYS, KeyInfo, KeyKind};
+use rhio_config::{KEYS, KeyInfo, KeyKind};
 
-use crate::examples::load;
+use crate::support::{check_generated, load_with};
 
-const INTRODUCTION: &str = r#"# Configuration
+const INTRODUCTION: &str = r#"<!-- Generated from the source by `make docs`. -->
+# Configuration
 
 rhio reads one YAML file: `--config`, else `./config.yaml`, else `$XDG_CONFIG_HOME/rhio/config.yaml`
 (`~/.config/rhio/config.yaml`), else `rhio/config.yaml` in a folder of `$XDG_CONFIG_DIRS`, which the image sets to `/etc`.
@@ -121,12 +122,12 @@ fn the_configuration_reference_is_current() {
             page += &format!("| `{}` | {} | {} |\n", key.path, key.default, key.meaning);
         }
     }
-    crate::generated::check("docs/reference/configuration.md", &(page + APPENDIX));
+    check_generated("docs/reference/configuration.md", &(page + APPENDIX));
 }
 
 #[test]
 fn every_key_has_a_description_and_an_example() {
-    let example = include_str!("../../../config.example.yaml");
+    let example = include_str!("../../../../config.example.yaml");
     for key in keys() {
         let is_section = keys().any(|other| other.path.starts_with(&format!("{}.", key.path)));
         assert!(is_section || !(key.meaning.is_empty() || key.default.is_empty()), "{} is not described", key.path);
@@ -139,13 +140,13 @@ fn every_key_has_a_description_and_an_example() {
 #[test]
 fn setting_a_documented_default_changes_nothing() {
     let base = "s3: {}\ntracing: {otlp_endpoint: 'http://collector'}\n";
-    let defaults = load(base, &[]).unwrap().config;
+    let defaults = load_with(base, &[]).unwrap().config;
     let mut compared = 0;
     for key in keys().filter(|key| key.kind == KeyKind::Text) {
         let literal = key.default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
         let Some(literal) = literal.filter(|text| !text.contains('`')) else { continue };
         let variable = format!("RHIO_{}", key.path.to_uppercase().replace('.', "__"));
-        assert_eq!(load(base, &[(&variable, literal)]).unwrap().config, defaults, "{}", key.path);
+        assert_eq!(load_with(base, &[(&variable, literal)]).unwrap().config, defaults, "{}", key.path);
         compared += 1;
     }
     assert!(compared > 20, "{compared}");

@@ -12,7 +12,7 @@ use super::reader::Notes;
 use super::tree::Origin;
 
 /// The original's default key file.
-pub(crate) const ORIGINAL_KEY_FILE: &str = "private.key";
+pub const ORIGINAL_KEY_FILE: &str = "private.key";
 
 /// The original's top-level keys. It read each from a variable of the same name, in any case, with dots between levels.
 const TOP_LEVEL_KEYS: [&str; 12] = [
@@ -52,7 +52,7 @@ fn variable<'a>(environment: &'a Environment, name: &str) -> Option<&'a String> 
 }
 
 /// The name of the key file in `folder` while `private_key_path` is not set. As in the original, the variable wins over its file.
-pub(crate) fn default_key_file(folder: &Path, environment: &Environment) -> &'static str {
+pub fn default_key_file(folder: &Path, environment: &Environment) -> &'static str {
     let is_inherited = variable(environment, PRIVATE_KEY).is_none()
         && is_absent(&folder.join(DEFAULT_PRIVATE_KEY_PATH))
         && !is_absent(&folder.join(ORIGINAL_KEY_FILE));

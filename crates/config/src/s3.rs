@@ -1,7 +1,7 @@
 //! Decodes the `s3` section's write options, and the key filters of bucket entries.
 
 use rhio_core::object::MAX_KEY_LEN;
-use rhio_router::settings::{KeyFilter, KeyPatterns, S3};
+use rhio_core::settings::router::{KeyFilter, KeyPatterns, S3};
 
 use super::reader::Table;
 use super::units::parse_size;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rhio::config::{self, ConfigError, Credentials, Environment, Loaded, Overrides, Secret};
+use rhio_config::{ConfigError, Credentials, Environment, Loaded, Overrides, Secret};
 
-use crate::config::{load, load_with};
+use crate::support::{load, load_with};
 
 fn load_file(name: &str, bytes: &[u8]) -> Result<Loaded, ConfigError> {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join(name), bytes).unwrap();
-    config::load_from(
+    rhio_config::load_from(
         &Overrides { config: Some(name.into()), ..Overrides::default() },
         &Environment::new(),
         folder.path(),
@@ -140,7 +140,7 @@ fn the_file_may_have_a_byte_order_mark_crlf_or_utf_16() {
 #[test]
 fn a_no_break_space_is_named_instead_of_the_syntax_error_that_it_causes() {
     for text in ["bind_port:\u{a0}1\naccess: open\n", "\"bind_port\":\u{a0}1\n\n# x\naccess: open\n"] {
-        for error in [load_with(text, &[]).unwrap_err(), config::validate(text).unwrap_err()] {
+        for error in [load_with(text, &[]).unwrap_err(), rhio_config::validate(text).unwrap_err()] {
             assert_eq!(error.problems().len(), 1, "{error}");
             assert!(error.to_string().contains(":1: the line contains a no-break space (U+00A0)"), "{error}");
         }
@@ -227,8 +227,10 @@ fn other_formats_are_named() {
     for (name, fix) in [("config.toml", "migration.md"), ("config.yml", "--config")] {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(name), "").unwrap();
-        let said =
-            config::load_from(&Overrides::default(), &Environment::new(), folder.path()).unwrap().warnings.concat();
+        let said = rhio_config::load_from(&Overrides::default(), &Environment::new(), folder.path())
+            .unwrap()
+            .warnings
+            .concat();
         assert!(said.contains(&format!("{name}: is ignored")) && said.contains(fix), "{said}");
     }
 }
@@ -248,7 +250,7 @@ fn a_damaged_file_causes_no_panic_and_only_one_line_errors() {
             bytes.splice(at..at + random.usize(..2), parts[random.usize(..parts.len())].bytes());
         }
         std::fs::write(folder.path().join("config.yaml"), &bytes).unwrap();
-        match config::load_from(&Overrides::default(), &Environment::new(), folder.path()) {
+        match rhio_config::load_from(&Overrides::default(), &Environment::new(), folder.path()) {
             Ok(_) => loaded += 1,
             Err(error) => assert_eq!(error.to_string().lines().count(), error.problems().len(), "{bytes:?}: {error}"),
         }

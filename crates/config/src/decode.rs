@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use reqwest::Url;
-use reqwest::header::{HeaderName, HeaderValue};
+use http::header::{HeaderName, HeaderValue};
+use rhio_core::settings::address;
 use rhio_core::subject::Filter;
-use rhio_nats::address;
+use url::Url;
 
-use crate::otlp;
-use rhio_router::traces::Sample;
+use rhio_core::settings::traces::Sample;
 
 use super::network::{bind_address, parse_node_endpoint};
 use super::reader::{Item, Notes, Table};
@@ -86,7 +85,7 @@ pub(super) fn config(notes: &Notes, root: &Tree, defaults: Config) -> Config {
     config.validation = section(&table, "validation").map(|section| collections::validation(&context, section));
     context.has_validation = config.validation.is_some();
     for Collection { name, .. } in config.all_collections() {
-        let [view, deltas, index] = rhio_collections::store::streams(&name);
+        let [view, deltas, index] = rhio_crdt::names::streams(&name);
         let streams = [(view.0, true), (deltas.0, false), (index.0, false)];
         context.collection_streams.extend(streams.map(|(stream, is_view)| (stream, (name.clone(), is_view))));
     }
@@ -421,9 +420,14 @@ fn header_lines(text: &str) -> Result<Vec<(String, Secret)>, String> {
 fn check_header_name(name: &str) -> Result<(), &'static str> {
     match name.parse::<HeaderName>() {
         Err(_) => Err("is not a valid HTTP header name"),
-        Ok(own) if otlp::is_own_header(&own) => Err("is a header that rhio sets itself; remove it"),
+        Ok(own) if is_own_header(&own) => Err("is a header that rhio sets itself; remove it"),
         Ok(_) => Ok(()),
     }
+}
+
+/// Whether a header is for rhio itself to set.
+fn is_own_header(name: &HeaderName) -> bool {
+    ["content-type", "content-length", "content-encoding", "transfer-encoding", "host"].contains(&name.as_str())
 }
 
 fn header_value(text: &str) -> Result<Secret, &'static str> {

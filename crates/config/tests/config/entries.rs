@@ -1,8 +1,8 @@
 //! Names, `start` and `local_subject` in the configuration.
 
-use rhio::config::{PeerRef, Start};
+use rhio_config::{PeerRef, Start};
 
-use crate::config::{KEY_A, KEY_B, assert_problem, load, load_with};
+use crate::support::{KEY_A, KEY_B, assert_problem, load, load_with};
 
 /// A node `hamburg`, and subscriptions into one stream from line 4 on.
 fn subscriptions(entries: &[&str]) -> String {

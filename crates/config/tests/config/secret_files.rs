@@ -1,6 +1,6 @@
 //! The `_file` form of secrets.
 
-use rhio::config::{self, ConfigError, Credentials, Loaded, Overrides, S3Credentials, Secret};
+use rhio_config::{ConfigError, Credentials, Loaded, Overrides, S3Credentials, Secret};
 
 /// Loads a configuration beside these files.
 fn load(text: &str, files: &[(&str, &[u8])], variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
@@ -9,7 +9,7 @@ fn load(text: &str, files: &[(&str, &[u8])], variables: &[(&str, &str)]) -> Resu
         std::fs::write(folder.path().join(name), content).unwrap();
     }
     let environment = variables.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
-    config::load_from(&Overrides::default(), &environment, folder.path())
+    rhio_config::load_from(&Overrides::default(), &environment, folder.path())
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use rhio_nats::address::parse_host_port;
-use rhio_net::settings::{DEFAULT_BIND_PORT, NodeEndpoint};
+use rhio_core::settings::address::parse_host_port;
+use rhio_core::settings::net::{DEFAULT_BIND_PORT, NodeEndpoint};
 
 /// Reads the address of a node: `host` or `host:port`.
-pub(crate) fn parse_node_endpoint(text: &str) -> Result<NodeEndpoint, String> {
+pub fn parse_node_endpoint(text: &str) -> Result<NodeEndpoint, String> {
     if text.contains("://") {
         return Err("has a URL scheme, which a peer address (QUIC over UDP) does not take".into());
     }

@@ -5,7 +5,7 @@
 use std::collections::hash_map::{Entry, HashMap};
 
 use rhio_core::id::PublicKey;
-use rhio_router::settings::{
+use rhio_core::settings::router::{
     Conflict, Node, PeerRef, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject,
 };
 

@@ -1,6 +1,6 @@
 //! The settings of buckets: region, write options, prefixes and patterns.
 
-use crate::config::{KEY_A, assert_problem, load, load_with};
+use crate::support::{KEY_A, assert_problem, load, load_with};
 
 #[test]
 fn the_region_comes_from_the_file_then_from_the_aws_variables() {

@@ -1,20 +1,10 @@
 //! Every YAML example in the documentation loads with the real loader.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use rhio::config::{self, ConfigError, Loaded, Overrides, Problem};
+use rhio_config::Problem;
 
-/// Loads a configuration file with this text.
-pub fn load(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("config.yaml"), text).unwrap();
-    let environment = variables.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
-    config::load_from(&Overrides::default(), &environment, folder.path())
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
+use crate::support::{load_with, root};
 
 fn pages(path: PathBuf) -> Vec<PathBuf> {
     if path.is_dir() {
@@ -71,7 +61,7 @@ fn sections(block: &str) -> Vec<(&str, String)> {
 
 /// Whether a configuration is valid, given that its secret files exist.
 fn loads(text: &str) -> Result<(), String> {
-    let Err(error) = load(text, &[]) else { return Ok(()) };
+    let Err(error) = load_with(text, &[]) else { return Ok(()) };
     let is_absent = |problem: &Problem| problem.key().ends_with("_file") && problem.to_string().contains("cannot read");
     if error.problems().iter().all(is_absent) { Ok(()) } else { Err(error.to_string()) }
 }
@@ -119,7 +109,7 @@ fn every_yaml_example_loads() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(checked >= 15, "only {checked} examples were found");
-    assert_eq!(load(include_str!("../../../config.example.yaml"), &[]).unwrap().warnings, [""; 0]);
+    assert_eq!(load_with(include_str!("../../../../config.example.yaml"), &[]).unwrap().warnings, [""; 0]);
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rhio_core::settings::router::{PeerRef, check_name};
 use rhio_core::subject::check_subject;
 use rhio_crdt::{Resolver, Schema};
-use rhio_router::settings::{PeerRef, check_name};
 use serde_json::Value;
 
 use super::entries::{Context, PEERS};

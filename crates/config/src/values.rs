@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use rhio_core::id::PublicKey;
-use rhio_router::settings::check_name;
+use rhio_core::settings::router::check_name;
 
 use super::reader::{Item, Table};
 use super::units::boolean;

@@ -6,12 +6,12 @@ use std::collections::{HashMap, HashSet};
 use rhio_core::id::PublicKey;
 use rhio_core::messages::signed::Signatures;
 use rhio_core::messages::subject_map::SubjectMap;
-use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_core::subject::Filter;
-use rhio_router::settings::{
+use rhio_core::settings::router::{
     Deletes, Fetch, KeyFilter, Missing, Node, PeerRef, Publish, PublishBucket, PublishSubject, Start, Subscribe,
     SubscribeBucket, SubscribeSubject, check_name,
 };
+use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::subject::Filter;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

@@ -12,6 +12,7 @@ mod error;
 mod given;
 mod json;
 mod keys;
+mod logging;
 mod mistakes;
 mod names;
 mod network;
@@ -28,27 +29,29 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::{Desired, Settings};
 pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_router::settings::{Desired, Settings};
 
-pub use crate::logging::LogFormat;
-pub use crate::otlp::Tracing;
 pub use collections::{Collection, Validation};
 pub use error::{ConfigError, Problem};
 pub use given::{Environment, Overrides, PRIVATE_KEY, environment};
 pub use keys::{KEYS, KeyInfo, KeyKind};
-pub(crate) use network::parse_node_endpoint;
+pub use logging::{LogFilter, LogFilterError, LogFormat};
+pub use network::parse_node_endpoint;
 pub use original::KeyVariable;
-pub(crate) use original::{ORIGINAL_KEY_FILE, default_key_file};
+pub use original::{ORIGINAL_KEY_FILE, default_key_file};
 pub use rhio_core::messages::signed::Signatures;
 pub use rhio_core::secret::Secret;
-pub use rhio_nats::settings::{ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls};
-pub use rhio_net::settings::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
-pub use rhio_router::settings::{
+pub use rhio_core::settings::nats::{
+    ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls,
+};
+pub use rhio_core::settings::net::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
+pub use rhio_core::settings::router::{
     DEFAULT_S3_REGION, Deletes, Fetch, Forwarding, Import, KeyFilter, KeyPatterns, Missing, Node, PeerRef, Publish,
     PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket, SubscribeSubject,
 };
-pub(crate) use source::{FILE_NAME, load_text};
+pub use rhio_core::settings::traces::Sample;
+pub use source::{FILE_NAME, load_text};
 pub use source::{Loaded, load, load_from, read_file, validate};
 pub use units::parse_rate;
 
@@ -90,7 +93,7 @@ pub struct Config {
     pub network_id: String,
     /// File with the node's private key: 64 hex digits. Default `private-key.txt`.
     pub private_key_path: PathBuf,
-    /// Whether `PRIVATE_KEY` holds the key instead. [`crate::node_key`] reads either.
+    /// Whether `PRIVATE_KEY` holds the key instead.
     pub key_variable: KeyVariable,
     /// What is logged: a level, `=LEVEL` or a filter, as [`crate::logging::LogFilter`] reads it. Default `INFO`.
     pub log_level: String,
@@ -200,11 +203,22 @@ impl Default for Relay {
             tls: None,
             urls: Vec::new(),
             require_bound_login: false,
-            address_port: rhio_net::observer::DEFAULT_PORT,
+            address_port: rhio_core::settings::net::DEFAULT_ADDRESS_PORT,
             max_connections: 1024,
             max_rate: None,
         }
     }
+}
+
+/// Export of traces by OpenTelemetry's protocol, OTLP over HTTP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tracing {
+    /// The collector: `http://` or `https://`, host, and a path if `/v1/traces` is not at the root.
+    pub otlp_endpoint: String,
+    /// The share of batches that is traced. Default: all of them.
+    pub sample: Sample,
+    /// Headers of every request.
+    pub headers: Vec<(String, Secret)>,
 }
 
 /// The shape of the response of `/health`.

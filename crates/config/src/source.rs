@@ -13,7 +13,7 @@ use super::tree::{self, Origin};
 use super::{Config, decode, mistakes, original};
 
 /// Name of the file, where no path is given.
-pub(crate) const FILE_NAME: &str = "config.yaml";
+pub const FILE_NAME: &str = "config.yaml";
 
 /// Largest file that is read, in bytes.
 const MAX_FILE: u64 = 8 << 20;
@@ -72,7 +72,7 @@ pub fn validate(text: &str) -> Result<(), ConfigError> {
 }
 
 /// Loads a text as if `file` held it.
-pub(crate) fn load_text(
+pub fn load_text(
     text: &str,
     file: Option<PathBuf>,
     overrides: &Overrides,

@@ -1,0 +1,130 @@
+//! The values of `log_level` and `log_format`.
+
+use std::fmt;
+
+use thiserror::Error;
+
+/// What is logged when nothing is set.
+pub const DEFAULT_LEVEL: &str = "INFO";
+
+/// What other crates may say unless asked for more: warnings, but nothing at all where rhio speaks for them.
+///
+/// The NATS client and the network stack know neither which node or server a line is about nor whether it matters. Both
+/// call it an error when a process that was frozen, or a machine that was suspended, finds its timers long past, and
+/// settle it by themselves a moment later. What becomes of a connection is logged by rhio, once and with the peer or
+/// the server's address: in `peer` and `nats::connect`. The same holds for what works for them: the sockets that tell
+/// of the machine's addresses, and TLS, whose failures end the connection that they are about.
+const OTHERS: &[(&str, &str)] = &[
+    ("", "warn"),
+    ("async_nats", "off"),
+    ("iroh", "off"),
+    ("noq", "off"),
+    ("irpc", "off"),
+    ("netwatch", "off"),
+    ("netlink", "off"),
+    ("n0", "off"),
+    ("rustls", "off"),
+    ("reqsign", "off"),
+];
+
+const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
+
+/// How a log line looks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Which events are logged.
+///
+/// - `ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE`: from rhio at this level, from other crates little.
+/// - `=TRACE`: from everything at this level.
+/// - `rhio=INFO,async_nats=DEBUG`: by target, as prefixes of module paths; what is not named stays as it is by default.
+///
+/// Levels are read in any case; in a filter, `off` is one too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogFilter {
+    /// Target prefix and level; an empty target is everything that no other entry matches.
+    directives: Vec<(String, String)>,
+}
+
+/// A log level that is none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum LogFilterError {
+    /// Nothing at all.
+    #[error("is empty")]
+    Empty,
+    /// A word that is no level where only a level makes sense.
+    #[error("is not a log level")]
+    Level,
+    /// A part of a filter that is not `target=LEVEL`.
+    #[error("has a part that is not target=LEVEL")]
+    Part,
+}
+
+impl LogFilter {
+    /// Reads a level or a filter.
+    ///
+    /// # Errors
+    /// When it is neither.
+    pub fn parse(text: &str) -> Result<Self, LogFilterError> {
+        let text = text.trim();
+        if text.is_empty() {
+            return Err(LogFilterError::Empty);
+        }
+        if let Some(level) = level(text) {
+            return Ok(Self::with(vec![("rhio".into(), level.into())]));
+        }
+        if let Some(all) = text.strip_prefix('=').and_then(level) {
+            return Ok(Self { directives: vec![(String::new(), all.into())] });
+        }
+        if !text.contains('=') {
+            return Err(LogFilterError::Level);
+        }
+        let parts = text.split(',').map(|part| part_of_filter(part.trim()));
+        Ok(Self::with(parts.collect::<Result<_, _>>()?))
+    }
+
+    /// The defaults, but for targets that `chosen` has an opinion on.
+    fn with(chosen: Vec<(String, String)>) -> Self {
+        let defaults = OTHERS.iter().chain(&[("rhio", "info")]);
+        let silent = |target: &str| {
+            chosen
+                .iter()
+                .any(|(chosen, _)| if chosen.is_empty() { target.is_empty() } else { target.starts_with(chosen) })
+        };
+        let kept = defaults.filter(|(target, _)| !silent(target));
+        let kept = kept.map(|(target, level)| ((*target).to_owned(), (*level).to_owned())).collect::<Vec<_>>();
+        Self { directives: kept.into_iter().chain(chosen).collect() }
+    }
+}
+
+fn level(text: &str) -> Option<&'static str> {
+    LEVELS.iter().copied().find(|level| level.eq_ignore_ascii_case(text))
+}
+
+fn part_of_filter(part: &str) -> Result<(String, String), LogFilterError> {
+    if let Some(all) = level(part) {
+        return Ok((String::new(), all.into()));
+    }
+    let (target, name) = part.rsplit_once('=').ok_or(LogFilterError::Part)?;
+    let level = level(name.trim()).ok_or(LogFilterError::Level)?;
+    let target = target.trim();
+    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':' | '-' | '.');
+    if target.chars().all(good) { Ok((target.into(), level.into())) } else { Err(LogFilterError::Part) }
+}
+
+impl fmt::Display for LogFilter {
+    /// In `tracing`'s own notation.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (i, (target, level)) in self.directives.iter().enumerate() {
+            let comma = if i > 0 { "," } else { "" };
+            if target.is_empty() { write!(f, "{comma}{level}")? } else { write!(f, "{comma}{target}={level}")? }
+        }
+        Ok(())
+    }
+}

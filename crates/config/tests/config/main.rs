@@ -1,0 +1,18 @@
+//! The loader, and the files that are generated from the key declarations.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by a panic"
+)]
+
+mod buckets;
+mod entries;
+mod examples;
+mod loading;
+mod notations;
+mod reference;
+mod secret_files;
+mod support;
