@@ -190,7 +190,7 @@ def restarts(chart, work):
         "network.relay_ca": "/a",
         "network.compression": "never",
     }
-    source = (ROOT / "crates/config/src/lib.rs").read_text().partition("pub fn needs_restart")[2]
+    source = (ROOT / "crates/config/src/sections/root.rs").read_text().partition("pub fn needs_restart")[2]
     fixed_by_chart = {"private_key_path", "blobs_dir", "ha", "ha.enabled"}
     keys = set(re.findall(r'^ +\("([a-z_.0-9]+)", ', source.partition("\n    }\n")[0], re.M)) - fixed_by_chart
     check(keys == changes.keys(), f"the chart and Config::needs_restart disagree on {keys ^ changes.keys()}")

@@ -5,16 +5,16 @@
 use rhio_key::redact::REDACTED;
 
 use super::given::{Environment, Overrides};
-use super::keys::{self, KeyInfo, KeyKind};
-use super::names;
+use super::key_info::{KeyInfo, KeyKind};
 use super::reader::{Notes, nearest};
 use super::tree::{self, Key, Node, Origin, Value};
+use super::{names, sections};
 
 const PREFIX: &str = "RHIO_";
 
 /// Every key that a variable can set.
 fn settable() -> impl Iterator<Item = &'static KeyInfo> {
-    keys::all().filter(|key| matches!(key.kind, KeyKind::Text | KeyKind::Yaml))
+    sections::keys().filter(|key| matches!(key.kind(), KeyKind::Text | KeyKind::Yaml))
 }
 
 /// The ways to authenticate at NATS: a variable that sets one takes the place of whatever the file has.
@@ -40,7 +40,7 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
             Some(_) if text.contains(char::REPLACEMENT_CHARACTER) => {
                 notes.problem(&Origin::Env(name.clone()), &key, "is not valid UTF-8; re-encode the value".into());
             }
-            Some(known) => found.push((known.path, known.kind, name, text)),
+            Some(known) => found.push((known.path, known.kind(), name, text)),
             None => unknown(notes, name, &key),
         }
     }
@@ -105,7 +105,7 @@ fn is_foreign(rest: &str, text: &str) -> bool {
 /// Anything else may belong to somebody else's script: a warning.
 fn unknown(notes: &Notes, name: &str, key: &str) {
     // A mistyped assignment can leave the value in the name.
-    if names::shown(name, names::Context::default()) == REDACTED {
+    if names::shown(name, names::Context::default(), &notes.keys) == REDACTED {
         let origin = Origin::Env(format!("{PREFIX}{REDACTED}"));
         let message = "sets no key in the configuration; its name is hidden because it may contain a secret".to_owned();
         return if key.contains('.') {

@@ -4,9 +4,6 @@ use std::fmt;
 
 use thiserror::Error;
 
-/// What is logged when nothing is set.
-pub const DEFAULT_LEVEL: &str = "INFO";
-
 /// What other crates may say unless asked for more: warnings, but nothing at all where rhio speaks for them.
 ///
 /// The NATS client and the network stack know neither which node or server a line is about nor whether it matters. Both

@@ -2,7 +2,7 @@
 
 use rhio_key::redact::{self, REDACTED};
 
-use super::keys;
+use super::key_info::KeyInfo;
 
 /// What names of credentials are made of, here and in other programs.
 const CREDENTIAL_WORDS: &[&str] = &[
@@ -22,11 +22,11 @@ pub(super) struct Context {
 }
 
 /// The name of a key, unless it may be a secret.
-pub(super) fn shown(name: &str, context: Context) -> &str {
+pub(super) fn shown<'n>(name: &'n str, context: Context, keys: &[&KeyInfo]) -> &'n str {
     let is_identifier = name.len() <= 64
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
         && redact::quotable(name).is_some();
-    let is_vocabulary = || name.split(['_', '-']).all(is_known_word);
+    let is_vocabulary = || name.split(['_', '-']).all(|word| is_known_word(word, keys));
     let is_safe = is_identifier
         && match context {
             Context { in_credentials: true, is_bare, is_near_miss } => !is_bare && (is_near_miss || is_vocabulary()),
@@ -36,8 +36,8 @@ pub(super) fn shown(name: &str, context: Context) -> &str {
 }
 
 /// Whether a word occurs in the name of a credential or of any configuration key. Such a word is public.
-fn is_known_word(word: &str) -> bool {
-    let of_keys = keys::all().flat_map(|key| key.path.split(['.', '_', '[', ']']));
+fn is_known_word(word: &str, keys: &[&KeyInfo]) -> bool {
+    let of_keys = keys.iter().flat_map(|key| key.path.split(['.', '_', '[', ']']));
     CREDENTIAL_WORDS.iter().copied().chain(of_keys).any(|known| known.eq_ignore_ascii_case(word))
 }
 

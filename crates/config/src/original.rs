@@ -5,12 +5,13 @@ use std::path::Path;
 
 use rhio_core::secret::Secret;
 
-use super::DEFAULT_PRIVATE_KEY_PATH;
 use super::given::{Environment, Overrides, PRIVATE_KEY};
-use super::keys::{self, KeyKind};
+use super::key_info::KeyKind;
 use super::reader::Notes;
 use super::tree::Origin;
 
+/// The default key file, relative to the working directory.
+pub const DEFAULT_PRIVATE_KEY_PATH: &str = "private-key.txt";
 /// The original's default key file.
 pub const ORIGINAL_KEY_FILE: &str = "private.key";
 
@@ -79,9 +80,9 @@ pub(super) fn warn_of_ignored(notes: &Notes, overrides: &Overrides, environment:
         if !is_original || text.is_empty() || is_service_link && path.ends_with("_port") {
             continue;
         }
-        let Some(key) = keys::all().find(|key| key.path == path) else { continue };
+        let Some(key) = notes.keys.iter().find(|key| key.path == path) else { continue };
         let ours = format!("RHIO_{}", path.to_ascii_uppercase().replace('.', "__"));
-        let fix = match key.kind {
+        let fix = match key.kind() {
             KeyKind::Text => format!("set {ours} instead"),
             KeyKind::Yaml => format!("set {ours} instead, as YAML or JSON"),
             KeyKind::Field | KeyKind::Legacy => "it has no replacement".to_owned(),

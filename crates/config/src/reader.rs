@@ -11,20 +11,25 @@ use rhio_key::home::expand_with;
 use rhio_key::redact;
 
 use super::error::{Problem, Problems};
+use super::key_info::KeyInfo;
 use super::tree::{Key, Node, Origin, Swallowed, Value};
-use super::{keys, mistakes, names, units};
+use super::{mistakes, names, units};
 
 /// Longest value that is parsed, in bytes.
 pub(super) const MAX_PARSED: usize = 64 << 10;
 
-/// What reading leaves behind besides values.
+/// The context of one load, and the errors and warnings that it collects.
 #[derive(Default)]
 pub(super) struct Notes {
+    /// Every declared key, for hints.
+    pub keys: Vec<&'static KeyInfo>,
     pub file: Option<PathBuf>,
     /// What a path's `~` stands for.
     pub home: Option<PathBuf>,
     /// The default for `s3.region`, from the environment.
     pub aws_region: Option<String>,
+    /// The default for `private_key_path`, which depends on the files that exist.
+    pub default_key_file: Option<PathBuf>,
     /// The working directory.
     pub folder: PathBuf,
     /// The files that secrets were read from.
@@ -76,6 +81,7 @@ pub(super) struct Table<'a> {
 }
 
 /// A value at a key.
+#[derive(Clone)]
 pub(super) struct Item<'a> {
     notes: &'a Notes,
     at: At,
@@ -86,6 +92,12 @@ pub(super) struct Item<'a> {
 }
 
 impl<'a> Table<'a> {
+    /// Stands in for the absent section at `path`.
+    pub fn empty(notes: &'a Notes, path: &str) -> Self {
+        let at = At { origin: Origin::File(1), key: path.to_owned() };
+        Self { notes, at, entries: &[], asked: RefCell::default() }
+    }
+
     pub fn root(notes: &'a Notes, node: &'a Node) -> Option<Self> {
         let at = At { origin: node.origin.clone(), key: String::new() };
         match &node.value {
@@ -106,9 +118,15 @@ impl<'a> Table<'a> {
         &self.at
     }
 
+    pub fn notes(&self) -> &'a Notes {
+        self.notes
+    }
+
     /// The value of a key; `None` when it is not there or null.
     pub fn get(&self, key: &'static str) -> Option<Item<'a>> {
-        self.asked.borrow_mut().push(key);
+        if !self.asked.borrow().contains(&key) {
+            self.asked.borrow_mut().push(key);
+        }
         #[cfg(test)]
         self.notes.asked.borrow_mut().push(self.path(key));
         let (_, node) = self.entries.iter().find(|(entry, _)| entry.name == key)?;
@@ -147,20 +165,9 @@ impl<'a> Table<'a> {
         self.entries.iter().map(item).collect()
     }
 
-    /// The value of a key that must be there.
-    pub fn require(&self, key: &'static str, expected: &str) -> Option<Item<'a>> {
-        let item = self.get(key);
-        if item.is_none() {
-            self.notes.problem(&self.at.origin, &self.at.key, format!("has no \"{key}\", expected {expected}"));
-        }
-        item
-    }
-
-    /// A key that the original rhio knew and that has no meaning here.
-    pub fn accept(&self, key: &'static str, why: &str) {
-        if let Some(item) = self.get(key) {
-            self.notes.warning(&item.at.origin, &item.at.key, format!("has no effect and can be removed: {why}"));
-        }
+    /// Reports that a required key is absent.
+    pub fn missing(&self, key: &str, expected: &str) {
+        self.problem(format!("has no \"{key}\", expected {expected}"));
     }
 
     pub fn problem(&self, message: String) {
@@ -179,7 +186,8 @@ impl<'a> Table<'a> {
         if self.entries.iter().all(|(key, _)| asked.contains(&key.name.as_str())) {
             return;
         }
-        let known: Vec<&str> = asked.iter().copied().filter(|key| !keys::is_legacy(&self.path(key))).collect();
+        let is_legacy = |name: &str| self.notes.keys.iter().any(|key| key.is_legacy && key.path == self.path(name));
+        let known: Vec<&str> = asked.iter().copied().filter(|key| !is_legacy(key)).collect();
         for (key, node) in self.entries.iter().filter(|(key, _)| !asked.contains(&key.name.as_str())) {
             // Guessing is slow, and of no use for a problem that is only counted.
             let guess = if self.notes.problems.borrow().is_full() { None } else { nearest(&key.name, &known) };
@@ -215,7 +223,7 @@ impl<'a> Table<'a> {
     fn name<'k>(&self, key: &'k Key, node: &Node, is_near_miss: bool) -> &'k str {
         let is_bare = matches!(node.value, Value::Null);
         let in_credentials = self.at.key.ends_with(".credentials") || self.at.key == "api";
-        names::shown(&key.name, names::Context { is_bare, in_credentials, is_near_miss })
+        names::shown(&key.name, names::Context { is_bare, in_credentials, is_near_miss }, &self.notes.keys)
     }
 
     fn path(&self, key: &str) -> String {
@@ -224,6 +232,12 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> Item<'a> {
+    /// A value that belongs to no section.
+    pub fn detached(notes: &'a Notes, node: &'a Node) -> Self {
+        let at = At { origin: node.origin.clone(), key: String::new() };
+        Self { notes, at, node, secret: false, verbatim: false }
+    }
+
     pub fn at(&self) -> &At {
         &self.at
     }

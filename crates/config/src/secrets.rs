@@ -8,6 +8,7 @@ use std::path::Path;
 use rhio_core::secret::Secret;
 use rhio_key::{encoding, redact};
 
+use super::key::Key;
 use super::reader::{Item, MAX_PARSED, Table};
 use super::values;
 
@@ -21,20 +22,20 @@ pub(super) enum Given<'a> {
 }
 
 /// The secret under `key`, or in the file that `file_key` names.
-pub(super) fn either<'a>(table: &Table<'a>, key: &'static str, file_key: &'static str) -> Option<Given<'a>> {
-    match (inline(table, key), table.get(file_key)) {
+pub(super) fn either<'a>(table: &Table<'a>, key: &Key, file_key: &Key) -> Option<Given<'a>> {
+    match (inline(table, key), file_key.item(table)) {
         (given, None) => given,
         (None, Some(item)) => Some(from_file(item).unwrap_or(Given::Invalid)),
         (Some(_), Some(item)) => {
-            item.problem(format!("is set together with \"{key}\", expected only one of them"));
+            item.problem(format!("is set together with \"{}\", expected only one of them", key.name()));
             Some(Given::Invalid)
         }
     }
 }
 
 /// The secret under a key that has no `_file` form.
-pub(super) fn inline<'a>(table: &Table<'a>, key: &'static str) -> Option<Given<'a>> {
-    table.get_secret(key).map(Given::Inline).or_else(|| table.is_swallowed(key).then_some(Given::Invalid))
+pub(super) fn inline<'a>(table: &Table<'a>, key: &Key) -> Option<Given<'a>> {
+    table.get_secret(key.name()).map(Given::Inline).or_else(|| table.is_swallowed(key.name()).then_some(Given::Invalid))
 }
 
 impl Given<'_> {
@@ -87,7 +88,7 @@ impl Given<'_> {
 
 fn from_file(item: Item) -> Option<Given> {
     let item = item.verbatim();
-    let written = item.path(values::PATH)?;
+    let written = item.path(values::PATH.expected)?;
     let path = item.notes().folder.join(&written);
     match read(&path) {
         Ok(text) => {

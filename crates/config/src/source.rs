@@ -8,9 +8,10 @@ use rhio_key::encoding;
 use super::env::{overlay_environment, overlay_options};
 use super::error::{ConfigError, Problem};
 use super::given::{Environment, Overrides};
-use super::reader::Notes;
+use super::reader::{Notes, Table};
+use super::sections::root::Config;
 use super::tree::{self, Origin};
-use super::{Config, decode, mistakes, original};
+use super::{mistakes, original, sections};
 
 /// Name of the file, where no path is given.
 pub const FILE_NAME: &str = "config.yaml";
@@ -82,15 +83,21 @@ pub fn load_text(
     let home = environment.get("HOME").map(PathBuf::from);
     let regions = ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter_map(|name| environment.get(name));
     let aws_region = regions.map(|region| region.trim().to_owned()).find(|region| !region.is_empty());
-    let notes = Notes { file: file.clone(), home, aws_region, folder: folder.to_owned(), ..Notes::default() };
+    let notes = Notes {
+        keys: sections::keys().collect(),
+        default_key_file: Some(original::default_key_file(folder, environment).into()),
+        file: file.clone(),
+        home,
+        aws_region,
+        folder: folder.to_owned(),
+        ..Notes::default()
+    };
     let mut root = tree::parse(text, Origin::File).map_err(|error| {
         explain(file.as_ref(), text, vec![Problem::new(file.as_ref(), &Origin::File(error.line), "", error.message)])
     })?;
     overlay_environment(&notes, &mut root, environment);
     overlay_options(&mut root, overrides);
-    let defaults =
-        Config { private_key_path: original::default_key_file(folder, environment).into(), ..Config::default() };
-    let mut config = decode::config(&notes, &root, defaults);
+    let mut config = Table::root(&notes, &root).map(sections::root::decode).unwrap_or_default();
     config.key_variable = original::key_variable(&folder.join(&config.private_key_path), overrides, environment);
     original::warn_of_ignored(&notes, overrides, environment);
     let problems = notes.problems.into_inner().into_vec();

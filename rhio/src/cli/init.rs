@@ -9,7 +9,7 @@ use rhio_router::settings::check_name;
 use serde_json::json;
 
 use crate::cli::output::{print, print_error, print_json};
-use crate::config::{self, Config, DEFAULT_BIND_PORT, DEFAULT_HTTP_BIND_PORT, Overrides};
+use crate::config::{self, Config, DEFAULT_BIND_PORT, Overrides};
 use crate::node_key::{self, NodeKey, Source};
 use crate::terminal;
 
@@ -156,7 +156,7 @@ fn text(name: Option<&str>, key: &Path, overrides: &Overrides) -> String {
             "Port of the dashboard, status and metrics.",
             "http_bind_port",
             json!(http_bind_port),
-            json!(DEFAULT_HTTP_BIND_PORT),
+            json!(Config::default().http_bind_port),
         ),
         setting(
             "Cache for the hash trees of large objects.",

@@ -1,9 +1,10 @@
-//! Every YAML example in the documentation loads with the real loader.
+//! Every YAML example in the documentation loads with the real loader and satisfies the JSON Schema.
 
 use std::path::PathBuf;
 
 use rhio_config::Problem;
 
+use crate::reference::editor;
 use crate::support::{load_with, root};
 
 fn pages(path: PathBuf) -> Vec<PathBuf> {
@@ -61,9 +62,9 @@ fn sections(block: &str) -> Vec<(&str, String)> {
 
 /// Whether a configuration is valid, given that its secret files exist.
 fn loads(text: &str) -> Result<(), String> {
-    let Err(error) = load_with(text, &[]) else { return Ok(()) };
+    let Err(error) = load_with(text, &[]) else { return editor::validate(text) };
     let is_absent = |problem: &Problem| problem.key().ends_with("_file") && problem.to_string().contains("cannot read");
-    if error.problems().iter().all(is_absent) { Ok(()) } else { Err(error.to_string()) }
+    if error.problems().iter().all(is_absent) { editor::validate(text) } else { Err(error.to_string()) }
 }
 
 /// Loads a configuration, or the `config` section of Helm values, whose other sections must be the chart's.

@@ -1,8 +1,9 @@
-//! The configuration reference is generated from `rhio_config::KEYS`, and the defaults that it states are the real ones.
+//! Generates the configuration reference, and checks the descriptions and defaults that it states.
 
-use rhio_config::{KEYS, KeyInfo, KeyKind};
+use rhio_config::{CHAPTERS, DEFAULT_BIND_PORT, DEFAULT_MAX_DIRECT, Forwarding, KeyInfo, KeyKind, Nats, S3, keys};
+use rhio_core::settings::net::DEFAULT_ADDRESS_PORT;
 
-use crate::support::{check_generated, load_with};
+use crate::support::{check_generated, load, load_with};
 
 const INTRODUCTION: &str = r#"<!-- Generated from the source by `make docs`. -->
 # Configuration
@@ -18,6 +19,14 @@ its file, line and key.
 A variable is `RHIO_` plus the key in capitals, with `__` between levels: `RHIO_NATS__CREDENTIALS__PASSWORD=secret`. Lists and
 sections are YAML or JSON: `RHIO_NODES='[{public_key: "…"}]'`. An empty variable is unset. A variable that sets a NATS login
 method replaces the file's method. The original rhio's variables without the prefix, such as `BIND_PORT`, are ignored with a warning.
+
+## Editor support
+
+[`config.schema.json`](../config.schema.json) is a JSON Schema for completion and validation in editors. With the YAML language
+server, copy it beside the file and add the first line `# yaml-language-server: $schema=config.schema.json`.
+
+The schema expects canonical values, such as `9102` and `true`, although rhio also reads `"9102"` and `Yes`. It does not cover every
+rule, such as overlapping entries; `rhio check --offline` does.
 
 ## Private key
 
@@ -109,45 +118,64 @@ the source in use.
 | 5 | Instance | An EC2 instance role; from a container, the metadata hop limit must be 2. `AWS_EC2_METADATA_DISABLED=true` skips it. |
 ";
 
-fn keys() -> impl Iterator<Item = &'static KeyInfo> {
-    KEYS.iter().flat_map(|(_, keys)| keys.iter())
+fn table(heading: &str, keys: impl Iterator<Item = &'static KeyInfo>) -> String {
+    let mut table = format!("\n## {heading}\n\n| Key | Default | Meaning |\n| --- | --- | --- |\n");
+    for key in keys.filter(|key| !key.description.is_empty()) {
+        let default = match (key.default_doc, key.default) {
+            (Some(doc), _) => doc,
+            (None, Some(literal)) => &format!("`{literal}`"),
+            (None, None) if key.is_required => "required",
+            (None, None) => "none",
+        };
+        table += &format!("| `{}` | {default} | {} |\n", key.path, key.description);
+    }
+    table
 }
 
 #[test]
 fn the_configuration_reference_is_current() {
     let mut page = INTRODUCTION.to_owned();
-    for (heading, keys) in KEYS {
-        page += &format!("\n## {heading}\n\n| Key | Default | Meaning |\n| --- | --- | --- |\n");
-        for key in keys.iter().filter(|key| !key.meaning.is_empty()) {
-            page += &format!("| `{}` | {} | {} |\n", key.path, key.default, key.meaning);
-        }
+    for (heading, sections) in CHAPTERS {
+        page += &table(heading, sections.iter().copied().flatten().filter(|key| !key.is_legacy));
     }
+    page += &table("Keys of the original rhio", keys().filter(|key| key.is_legacy));
     check_generated("docs/reference/configuration.md", &(page + APPENDIX));
 }
 
 #[test]
 fn every_key_has_a_description_and_an_example() {
-    let example = include_str!("../../../../config.example.yaml");
+    let example = include_str!("../../../../../config.example.yaml");
     for key in keys() {
         let is_section = keys().any(|other| other.path.starts_with(&format!("{}.", key.path)));
-        assert!(is_section || !(key.meaning.is_empty() || key.default.is_empty()), "{} is not described", key.path);
-        let name = key.path.rsplit('.').next().unwrap();
-        let has_example = example.contains(&format!("{name}:"));
-        assert!(has_example || key.kind == KeyKind::Legacy, "config.example.yaml lacks {}", key.path);
+        assert!(is_section || !key.description.is_empty(), "{} is not described", key.path);
+        let has_example = example.contains(&format!("{}:", key.name()));
+        assert!(has_example || key.is_legacy, "config.example.yaml lacks {}", key.path);
     }
 }
 
 #[test]
 fn setting_a_documented_default_changes_nothing() {
-    let base = "s3: {}\ntracing: {otlp_endpoint: 'http://collector'}\n";
+    let base = "s3: {}\nvalidation: {}\ntracing: {otlp_endpoint: 'http://collector'}\n";
     let defaults = load_with(base, &[]).unwrap().config;
     let mut compared = 0;
-    for key in keys().filter(|key| key.kind == KeyKind::Text) {
-        let literal = key.default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
-        let Some(literal) = literal.filter(|text| !text.contains('`')) else { continue };
+    for key in keys().filter(|key| key.kind() == KeyKind::Text) {
+        let Some(literal) = key.default else { continue };
         let variable = format!("RHIO_{}", key.path.to_uppercase().replace('.', "__"));
         assert_eq!(load_with(base, &[(&variable, literal)]).unwrap().config, defaults, "{}", key.path);
         compared += 1;
     }
     assert!(compared > 20, "{compared}");
+}
+
+/// Crates that load no configuration take their defaults from the core.
+#[test]
+fn the_defaults_in_the_core_match_the_declared_ones() {
+    let config = load("s3: {}\npublish: {s3_buckets: [b], nats_subjects: [{subject: s, stream: S}]}");
+    assert_eq!(config.nats, Nats::default());
+    assert_eq!(config.s3, Some(S3::default()));
+    assert_eq!(config.forwarding, Forwarding::default());
+    assert_eq!(config.bind_port, DEFAULT_BIND_PORT);
+    assert_eq!(config.relay.address_port, DEFAULT_ADDRESS_PORT);
+    assert_eq!(config.publish.s3_buckets[0].max_direct, DEFAULT_MAX_DIRECT);
+    assert_eq!(config.publish.nats_subjects[0].max_direct, DEFAULT_MAX_DIRECT);
 }

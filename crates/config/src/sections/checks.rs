@@ -1,4 +1,4 @@
-//! What entries must not do to each other.
+//! Detects conflicts between the entries of a list.
 
 #![expect(clippy::indexing_slicing, reason = "an index of the same list")]
 
@@ -9,7 +9,7 @@ use rhio_core::settings::router::{
     Conflict, Node, PeerRef, PublishBucket, PublishSubject, SubscribeBucket, SubscribeSubject,
 };
 
-use super::reader::{At, Located, Notes};
+use crate::reader::{At, Located, Notes};
 
 /// Bytes of names that are compared in one list. It is enough for about 2,000 subjects of one stream that are equal up to
 /// their first wildcard; other names are hardly compared at all.

@@ -1,0 +1,53 @@
+//! The prefixes and patterns that select a bucket's keys.
+
+use rhio_core::object::MAX_KEY_LEN;
+use rhio_core::settings::router::KeyPatterns;
+use serde_json::json;
+
+use crate::reader::Item;
+use crate::types::{Custom, array_of, extended};
+use crate::values;
+
+pub const PREFIX: Custom<String> = Custom {
+    expected: "a key prefix such as \"team/\"",
+    parse: |item, expected| prefix(item, expected, "it also matches longer names"),
+    schema: || json!({"type": "string", "maxLength": MAX_KEY_LEN - 1, "pattern": "^([^/].*)?$"}),
+};
+
+pub const LOCAL_PREFIX: Custom<String> =
+    Custom { parse: |item, expected| prefix(item, expected, "keys are appended to it directly"), ..PREFIX };
+
+pub const PATTERNS: Custom<KeyPatterns> = Custom {
+    expected: "a list of patterns",
+    parse: patterns,
+    schema: || extended(array_of(values::non_empty_string()), json!({"maxItems": 256})),
+};
+
+/// `without_slash` is the effect of a prefix that does not end in '/'.
+fn prefix(item: &Item, expected: &str, without_slash: &str) -> Option<String> {
+    let prefix = item.parse(expected, check_prefix)?;
+    if prefix.contains('*') {
+        item.warning("is matched literally, so its '*' is no wildcard");
+    } else if !prefix.is_empty() && !prefix.ends_with('/') {
+        item.warning(&format!("does not end in '/', so {without_slash}; add a '/' for a folder"));
+    }
+    Some(prefix)
+}
+
+fn check_prefix(text: &str) -> Result<String, &'static str> {
+    let mut folders = text.rsplit_once('/').into_iter().flat_map(|(folders, _)| folders.split('/'));
+    match text {
+        _ if text.len() >= MAX_KEY_LEN => Err("leaves no room for a key"),
+        _ if text.starts_with('/') => Err("starts with '/'"),
+        _ if text.contains(char::is_control) => Err("contains a control character"),
+        _ if folders.any(|name| matches!(name, "" | "." | "..")) => Err("has an empty, '.' or '..' path segment"),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+fn patterns(list: &Item, expected: &str) -> Option<KeyPatterns> {
+    let check = |text: &str| KeyPatterns::new(&[text.to_owned()]).map(|_| text.to_owned());
+    let pattern = |item: &Item| item.parse("a pattern such as \"*.tmp\" or \"logs/**\"", check);
+    let patterns: Vec<_> = list.list(expected).iter().filter_map(pattern).collect();
+    KeyPatterns::new(&patterns).inspect_err(|error| list.problem(error.to_string())).ok()
+}

@@ -1,0 +1,78 @@
+//! One module per section, with its keys, its decoder and the types that only it uses.
+//!
+//! A decoder reads all of its keys even after an error, then calls `Table::done`, which reports any others. The hint for an
+//! unknown key lists the known ones in the order in which they were read.
+
+mod checks;
+pub mod collections;
+mod context;
+mod filters;
+mod forwarding;
+mod import;
+mod nats;
+pub mod network;
+mod nodes;
+mod obsolete;
+mod publish;
+pub mod relay;
+pub mod root;
+mod s3;
+mod subscribe;
+pub mod tracing;
+
+use crate::key_info::KeyInfo;
+
+/// The keys under each heading of the reference page, which lists legacy keys separately.
+pub const CHAPTERS: &[(&str, &[&[KeyInfo]])] = &[
+    ("Node", &[root::KEYS, tracing::KEYS]),
+    ("Peers and network", &[nodes::KEYS, network::KEYS, forwarding::KEYS]),
+    ("NATS", &[nats::KEYS]),
+    ("S3", &[s3::KEYS, root::BLOBS_KEYS, import::KEYS]),
+    (
+        "Publications and subscriptions",
+        &[
+            publish::KEYS,
+            publish::subjects::KEYS,
+            publish::buckets::KEYS,
+            subscribe::KEYS,
+            subscribe::subjects::KEYS,
+            subscribe::buckets::KEYS,
+        ],
+    ),
+    ("Collections and validation", &[collections::KEYS]),
+    ("Relay", &[relay::KEYS]),
+];
+
+/// Every key.
+pub fn keys() -> impl Iterator<Item = &'static KeyInfo> {
+    CHAPTERS.iter().flat_map(|(_, sections)| sections.iter().copied().flatten()).chain(obsolete::KEYS)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::reader::{Notes, Table};
+    use crate::tree::{self, Origin};
+
+    /// Opens every declared key as a section and as a list of sections, so the decoder asks for all that is below it.
+    #[test]
+    fn the_decoder_reads_exactly_the_keys_that_are_declared() {
+        let notes = Notes::default();
+        for key in keys() {
+            for leaf in ["{}", "[{}]"] {
+                let text = key.path.rsplit('.').fold(leaf.to_owned(), |inner, name| match name.strip_suffix("[]") {
+                    Some(list) => format!("{{{list}: [{inner}]}}"),
+                    None => format!("{{{name}: {inner}}}"),
+                });
+                let tree = tree::parse(&text, Origin::File).unwrap();
+                root::decode(Table::root(&notes, &tree).unwrap());
+            }
+        }
+        let read: BTreeSet<String> = notes.asked.take().iter().map(|path| path.replace("[0]", "[]")).collect();
+        let declared: BTreeSet<String> = keys().map(|key| key.path.to_owned()).collect();
+        let different: Vec<_> = read.symmetric_difference(&declared).collect();
+        assert!(different.is_empty(), "declared but not read, or read in the wrong section: {different:?}");
+    }
+}

@@ -1,0 +1,65 @@
+//! The section `network`.
+
+use std::path::PathBuf;
+
+use rhio_core::settings::net::{Compression, NodeEndpoint};
+
+use crate::key::{Key, key, keys, raw};
+use crate::reader::Table;
+use crate::types::Choice;
+use crate::values;
+
+keys! {
+    pub KEYS;
+    SECTION: Key = raw("network", &values::SECTION);
+    /// Send rate to all peers together, such as `500kbit/s` or `2MB/s`.
+    MAX_RATE: Key<u64> = key("network.max_rate", &values::RATE).default_doc("unlimited");
+    /// Compression of sent messages and objects: `auto` (on slow paths), `always` or `never`.
+    COMPRESSION: Key<Compression> = key("network.compression", &COMPRESSIONS).default("auto");
+    /// Advertise which logs this node holds to those who may read them.
+    GOSSIP: Key<bool> = key("network.gossip", &values::BOOLEAN).default("true");
+    /// Exchange peer addresses; see [discovery](../guides/discovery-and-relays.md#discovery).
+    DISCOVERY: Key<bool> = key("network.discovery", &values::BOOLEAN).default("false");
+    /// Find known peers on the local network.
+    MDNS: Key<bool> = key("network.mdns", &values::BOOLEAN).default("false");
+    /// This node's public addresses, `host` or `host:port`.
+    ADDRESSES: Key<Vec<NodeEndpoint>> = key("network.addresses", &values::NODE_ADDRESSES);
+    /// [Relay](../guides/discovery-and-relays.md#relays) URLs. Credentials in them are ignored.
+    RELAYS: Key<Vec<String>> = key("network.relays", &values::RELAY_URLS);
+    /// PEM file with the relays' CA.
+    RELAY_CA: Key<PathBuf> = key("network.relay_ca", &values::PATH).default_doc("public web PKI roots");
+}
+
+/// How peers are reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the keys describe the fields")]
+pub struct Network {
+    pub gossip: bool,
+    pub discovery: bool,
+    pub mdns: bool,
+    pub addresses: Vec<NodeEndpoint>,
+    pub relays: Vec<String>,
+    pub relay_ca: Option<PathBuf>,
+    pub compression: Compression,
+    /// In bytes per second.
+    pub max_rate: Option<u64>,
+}
+
+pub fn decode(root: &Table) -> Network {
+    let table = SECTION.section_or_empty(root);
+    let network = Network {
+        relays: RELAYS.value(&table),
+        addresses: ADDRESSES.value(&table),
+        gossip: GOSSIP.value(&table),
+        discovery: DISCOVERY.value(&table),
+        mdns: MDNS.value(&table),
+        relay_ca: RELAY_CA.get(&table),
+        compression: COMPRESSION.value(&table),
+        max_rate: MAX_RATE.get(&table),
+    };
+    table.done();
+    network
+}
+
+const COMPRESSIONS: Choice<Compression> =
+    Choice(&[("auto", Compression::Auto), ("always", Compression::Always), ("never", Compression::Never)]);

@@ -1,0 +1,70 @@
+//! The entries of `publish.s3_buckets`.
+
+use rhio_core::settings::router::{KeyFilter, KeyPatterns, PublishBucket};
+use serde_json::json;
+
+use super::{SUBSCRIBERS, allow};
+use crate::key::{Key, key, keys, raw};
+use crate::reader::{At, Item, Table};
+use crate::sections::context::Context;
+use crate::sections::filters;
+use crate::types::{Raw, array_of};
+use crate::values;
+
+keys! {
+    pub KEYS;
+    /// Published buckets. An entry may also be just the name.
+    pub LIST: Key = raw("publish.s3_buckets", &ENTRIES);
+    /// As for subjects.
+    NAME: Key<String> = key("publish.s3_buckets[].name", &values::NAME);
+    /// Source bucket.
+    BUCKET: Key<String> = key("publish.s3_buckets[].bucket", &values::BUCKET).required();
+    /// Publishes only keys with this [prefix](../guides/buckets.md#prefixes-and-filters).
+    PREFIX: Key<String> = key("publish.s3_buckets[].prefix", &filters::PREFIX);
+    /// [Patterns](../guides/buckets.md#prefixes-and-filters) of keys that are not published.
+    EXCLUDE: Key<KeyPatterns> = key("publish.s3_buckets[].exclude", &filters::PATTERNS);
+    /// Patterns of [keys that are published after their data](../guides/buckets.md#commit-markers); `[]` turns the
+    /// ordering off.
+    COMMIT_MARKERS: Key<KeyPatterns> = key("publish.s3_buckets[].commit_markers", &filters::PATTERNS)
+        .default_doc("Spark, Delta and Iceberg");
+    /// As for subjects.
+    ALLOW: Key = raw("publish.s3_buckets[].allow", &values::PEERS).default_doc("per `access`");
+    /// As for subjects.
+    MAX_DIRECT: Key<u32> = key("publish.s3_buckets[].max_direct", &SUBSCRIBERS).default("8");
+}
+
+/// Also returns the place at which conflicts with other entries are reported.
+pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishBucket)> {
+    // A bare name stands for an entry in which every other key has its default.
+    let table = if item.is_text() {
+        Table::empty(item.notes(), &item.at().key)
+    } else {
+        item.table("the name of a bucket, or bucket and allow")?
+    };
+    let name = NAME.get(&table);
+    let bucket = if item.is_text() { BUCKET.decode(item) } else { BUCKET.get(&table) };
+    let allow = allow(&table, &ALLOW, context);
+    let max_direct = MAX_DIRECT.value(&table);
+    let filter = filter(&table);
+    let commit_markers = COMMIT_MARKERS.get(&table);
+    table.done();
+    Some((item.at().clone(), PublishBucket { name, bucket: bucket?, filter, commit_markers, allow, max_direct }))
+}
+
+/// A publication's `prefix` and `exclude`.
+fn filter(table: &Table) -> KeyFilter {
+    let prefix = PREFIX.value(table);
+    let exclude = EXCLUDE.value(table);
+    for pattern in exclude.outside(&prefix) {
+        table.warning(&format!(
+            "the exclude pattern {pattern:?} matches no key with the prefix {prefix:?}; a pattern with a '/' starts at the \
+             bucket's root, so begin it with the prefix"
+        ));
+    }
+    KeyFilter { prefix, exclude }
+}
+
+const ENTRIES: Raw = Raw {
+    expected: "a list of buckets",
+    schema: |entry| array_of(json!({"if": {"type": "string"}, "then": (values::BUCKET.schema)(), "else": entry})),
+};

@@ -1,0 +1,94 @@
+//! The section `relay`.
+
+use std::path::PathBuf;
+
+use crate::key::{Key, key, keys, raw};
+use crate::reader::Table;
+use crate::types::{Integer, Type};
+use crate::values;
+
+keys! {
+    pub KEYS;
+    /// Applies only to `rhio relay`, which admits the peers in `nodes`.
+    SECTION: Key = raw("relay", &values::SECTION);
+    /// TCP port.
+    BIND_PORT: Key<u16> = key("relay.bind_port", &Integer("a TCP port", 1, 65535)).default("9443");
+    /// Without it the relay serves plain HTTP.
+    TLS: Key = raw("relay.tls", &values::SECTION);
+    /// PEM file with the certificate chain.
+    TLS_CERT: Key<PathBuf> = key("relay.tls.cert", &values::PATH).required();
+    /// PEM file with the certificate's key.
+    TLS_KEY: Key<PathBuf> = key("relay.tls.key", &values::PATH).required();
+    /// The URLs under which nodes list this relay, for [bound logins](../guides/discovery-and-relays.md#logins) through
+    /// a TLS proxy.
+    URLS: Key = raw("relay.urls", &values::RELAY_URLS);
+    /// Refuse logins that another relay could have obtained from a node.
+    REQUIRE_BOUND_LOGIN: Key<bool> = key("relay.require_bound_login", &values::BOOLEAN).default("false");
+    /// UDP port for address discovery. `0` disables it.
+    ADDRESS_PORT: Key<u16> = key("relay.address_port", &values::UDP_PORT).default("7842");
+    /// Concurrent connections.
+    MAX_CONNECTIONS: Key<usize> = key("relay.max_connections", &Integer("a number of connections", 1, 100_000))
+        .default("1024");
+    /// Send rate per node. Excess packets are dropped.
+    MAX_RATE: Key<u64> = key("relay.max_rate", &values::RATE).default_doc("unlimited");
+}
+
+/// The settings of `rhio relay`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the keys describe the fields")]
+pub struct Relay {
+    pub bind_port: u16,
+    pub tls: Option<RelayTls>,
+    pub urls: Vec<String>,
+    pub require_bound_login: bool,
+    /// Unused without a certificate.
+    pub address_port: u16,
+    pub max_connections: usize,
+    /// In bytes per second.
+    pub max_rate: Option<u64>,
+}
+
+/// Where a relay's certificate is. Both files are read again when they change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayTls {
+    /// PEM file with the certificate and those between it and its authority.
+    pub cert: PathBuf,
+    /// PEM file with its private key.
+    pub key: PathBuf,
+}
+
+pub fn decode(root: &Table) -> Relay {
+    let table = SECTION.section_or_empty(root);
+    let bind_port = BIND_PORT.value(&table);
+    let address_port = ADDRESS_PORT.value(&table);
+    let tls = TLS.section(&table).and_then(tls);
+    // An invalid URL counts, so that it causes only one error.
+    let urls = URLS.items(&table);
+    let can_bind_logins = tls.is_some() || !urls.is_empty();
+    let relay = Relay {
+        bind_port,
+        address_port,
+        tls,
+        urls: urls.iter().filter_map(|item| values::RELAY_URL.parse_item(item)).collect(),
+        require_bound_login: require_bound_login(&table, can_bind_logins),
+        max_connections: MAX_CONNECTIONS.value(&table),
+        max_rate: MAX_RATE.get(&table),
+    };
+    table.done();
+    relay
+}
+
+fn tls(table: Table) -> Option<RelayTls> {
+    let cert = TLS_CERT.get(&table);
+    let key = TLS_KEY.get(&table);
+    table.done();
+    Some(RelayTls { cert: cert?, key: key? })
+}
+
+fn require_bound_login(table: &Table, can_bind_logins: bool) -> bool {
+    let is_required = REQUIRE_BOUND_LOGIN.value(table);
+    if is_required && !can_bind_logins {
+        REQUIRE_BOUND_LOGIN.problem(table, "needs relay.tls or relay.urls; without them no node can log in".into());
+    }
+    is_required
+}
