@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::id::BlobHash;
+use rhio_core::settings::nats::Nats;
 use rhio_nats::raw::exchange::AskError;
 use rhio_nats::sender::{RequestError, Sender};
-use rhio_nats::settings::Nats;
 use serde::Deserialize;
 use serde_json::json;
 use thiserror::Error;

@@ -1,8 +1,8 @@
 //! Verifies what a stream holds.
 
 use rhio_core::messages::signed::SubjectMapping;
+use rhio_core::settings::nats::Nats;
 use rhio_nats::connect::{ConnectSettings, connect};
-use rhio_nats::settings::Nats;
 
 use crate::reading::{InspectError, Reader};
 use crate::received::{Received, Report, Verifier};

@@ -54,11 +54,11 @@ pub use received::{Received, Report, Verdict};
 pub use resume::LookError;
 pub use rhio_core::id::{BlobHash, OpHash, PublicKey};
 pub use rhio_core::messages::signed::{Flaw, Invalid, MappingError, Place, Proof, SubjectMapping};
+pub use rhio_core::settings::nats::{ClientCert, Credentials, Nats, Tls};
 pub use rhio_key::memory::MemoryError;
 pub use rhio_key::{Identity, IdentityError};
 pub use rhio_nats::raw::exchange::AskError;
 pub use rhio_nats::sender::Kept;
-pub use rhio_nats::settings::{ClientCert, Credentials, Nats, Tls};
 pub use subscription::{Event, Subscription};
 
 /// The private key in a file of 64 hex digits; a new one where there is no file.
@@ -78,7 +78,7 @@ pub fn key(path: impl AsRef<Path>) -> Result<Identity, IdentityError> {
 pub fn nats(addresses: &str) -> Result<Nats, String> {
     let mut settings = Nats { endpoint: Vec::new(), ..Nats::default() };
     for address in addresses.split(',') {
-        let (endpoint, credentials) = rhio_nats::address::parse(address.trim())?;
+        let (endpoint, credentials) = rhio_core::settings::address::parse(address.trim())?;
         settings.endpoint.push(endpoint);
         settings.credentials = settings.credentials.or(credentials);
     }

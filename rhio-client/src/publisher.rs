@@ -7,13 +7,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rhio_core::id::{OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::messages::signed::{self, Forked, HEADER, MessageRef, Unsignable};
+use rhio_core::settings::nats::Nats;
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 use rhio_nats::raw::connection::Lost;
 use rhio_nats::raw::exchange::AskError;
 use rhio_nats::raw::js::AnswerError;
 use rhio_nats::sender::{Captor, Kept, Outgoing, Sender};
-use rhio_nats::settings::Nats;
 use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -272,7 +272,7 @@ impl Own {
             search.begin(&mut self.sender, ends.head, self.key.generated).await?
         } else {
             let own = search.newest(&mut self.sender).await?.and_then(|(_, own)| own);
-            signed::is_alone(ends.head, own.as_ref()).map(|()| ends.head)
+            signed::check_sole_signer(ends.head, own.as_ref()).map(|()| ends.head)
         };
         found.map_err(|Forked| PublishError::Forked(subject.to_owned()))
     }
@@ -336,8 +336,8 @@ impl Own {
             let subject = &*ready.outgoing.subject;
             let there = self.sender.next(&kept.stream, subject, kept.seq).await;
             let there = there.map_err(LookError::of)?.filter(|there| there.seq == kept.seq);
-            let own =
-                there.and_then(|there| signed::said_by(self.key.public_key(), subject.as_bytes(), &there.headers));
+            let own = there
+                .and_then(|there| signed::verify_header(self.key.public_key(), subject.as_bytes(), &there.headers));
             if own.map(|own| own.head) != Some(ready.head) {
                 return Err(PublishError::Repeated { stream: kept.stream, seq: kept.seq });
             }

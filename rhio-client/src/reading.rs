@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use rhio_core::settings::nats::Nats;
 use rhio_nats::client::Client;
 use rhio_nats::connect::ConnectError;
 use rhio_nats::raw::exchange::AskError;
 use rhio_nats::reader::{ReadError, Scanned};
 use rhio_nats::scan::Scan;
 use rhio_nats::sender::Sender;
-use rhio_nats::settings::Nats;
 use rhio_nats::survey::{Retention, StreamError, Survey};
 use thiserror::Error;
 

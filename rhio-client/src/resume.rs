@@ -6,10 +6,10 @@ use std::time::Duration;
 use rhio_core::id::PublicKey;
 use rhio_core::log::operation::Head;
 use rhio_core::messages::signed::{self, Forked, Proof};
+use rhio_core::settings::nats::Nats;
 use rhio_key::memory::Ends;
 use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::sender::{Captor, Sender};
-use rhio_nats::settings::Nats;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
@@ -64,16 +64,16 @@ impl Search<'_> {
             _ => false,
         };
         if !is_unclear {
-            return Ok(signed::go_on(noted, own.as_ref()));
+            return Ok(signed::resume_head(noted, own.as_ref()));
         }
         let (mut best, mut forked) = (own, None);
         let looking = self.look_back(end, |proof| {
-            forked = forked.or(signed::go_on(noted, Some(&proof)).err());
+            forked = forked.or(signed::resume_head(noted, Some(&proof)).err());
             best = best.into_iter().chain([proof]).max_by_key(|proof| proof.head.seq);
             noted.is_none_or(|noted| proof.head.seq <= noted.seq.next())
         });
         timeout(LOOK, looking).await.unwrap_or(Ok(()))?;
-        Ok(forked.map_or_else(|| signed::go_on(noted, best.as_ref()), Err))
+        Ok(forked.map_or_else(|| signed::resume_head(noted, best.as_ref()), Err))
     }
 
     /// Where the log goes on when it is not known what became of its last messages.
@@ -91,7 +91,7 @@ impl Search<'_> {
                     break;
                 }
             }
-            Ok(signed::survived(ends.taken, ends.head, found.as_ref()))
+            Ok(signed::head_after_loss(ends.taken, ends.head, found.as_ref()))
         };
         timeout(LOOK, looking).await.unwrap_or(Ok(Ok(ends.head)))
     }
@@ -99,7 +99,7 @@ impl Search<'_> {
     /// Where the stream's last message under the subject is, and what it says when it is one of the log.
     pub async fn newest(&self, sender: &mut Sender) -> Result<Option<(u64, Option<Proof>)>, LookError> {
         let last = sender.last(&self.stream.name, self.subject).await.map_err(LookError::of)?;
-        Ok(last.map(|last| (last.seq, signed::said_by(self.me, self.subject.as_bytes(), &last.headers))))
+        Ok(last.map(|last| (last.seq, signed::verify_header(self.me, self.subject.as_bytes(), &last.headers))))
     }
 
     /// The last message of the log that the stream holds.
@@ -122,7 +122,7 @@ impl Search<'_> {
             let reader = Reader::open(&client, self.settings, &self.stream.name, self.subject, from, true).await;
             let mut reader = reader.map_err(LookError::of)?;
             while let Some(found) = reader.next().await.map_err(LookError::of)?.filter(|found| found.seq <= until) {
-                let own = signed::said_by(self.me, self.subject.as_bytes(), &found.headers);
+                let own = signed::verify_header(self.me, self.subject.as_bytes(), &found.headers);
                 is_enough |= own.is_some_and(&mut tell);
             }
             if is_enough {

@@ -1,9 +1,9 @@
 //! Listens and verifies.
 
 use rhio_core::messages::signed::SubjectMapping;
+use rhio_core::settings::nats::Nats;
 use rhio_nats::listener::{Heard, Listener};
 use rhio_nats::raw::exchange::AskError;
-use rhio_nats::settings::Nats;
 
 use crate::received::{Received, Verifier};
 

@@ -8,15 +8,16 @@ mod peers;
 #[deprecated(note = "use `rhio_core::peers::address_book`")]
 pub mod address_book {
     pub use crate::peers::address_book::{
-        AddressBook, GOOD_FOR, GossipState as Listener, MAX_STRANGERS, RecordOutcome as Heard,
+        AddressBook, GossipState as Listener, MAX_UNKNOWN_RECORDS as MAX_STRANGERS, PEER_RECORD_TTL_MS as GOOD_FOR,
+        RecordOutcome as Heard,
     };
 }
 
 #[deprecated(note = "use `rhio_core::messages::subscriber::applier`")]
 pub mod apply {
     pub use crate::messages::subscriber::applier::{
-        Applier, Conceded, Cursor, FoundRecords, Last, LastWriteDecision as Verdict, Lost, MAX_STAGED,
-        MAX_STAGED_BYTES, Outgoing, PartialOperations as Pieces, Violation, Write, Written,
+        Applier, Cursor, FoundRecords, LastValue as Last, LastWriteDecision as Verdict, LossBounds as Conceded, Lost,
+        MAX_STAGED, MAX_STAGED_BYTES, Outgoing, PartialOperations as Pieces, ValueVersion as Written, Violation, Write,
     };
 
     #[deprecated(note = "use `rhio_core::messages::subscriber::burst`")]
@@ -30,7 +31,7 @@ pub mod apply {
     #[deprecated(note = "use `rhio_core::messages::subscriber::resume`")]
     pub mod standing {
         pub use crate::messages::subscriber::resume::{
-            Committed, Copies, Earlier, LocalStream, ResumePoint as Standing, end, is_done, load,
+            Committed, Copies, EarlierSubscription as Earlier, LocalStream, ResumePoint as Standing, end, is_done, load,
         };
     }
 
@@ -45,7 +46,7 @@ pub mod catalog {
     pub use crate::log::catalog::{
         Catalog, CatalogEntry, MAX_ENTRIES, MAX_OBJECT_SIZE, MAX_REASON_LEN, Put, TARGET_LEN, Unread,
     };
-    pub use crate::objects::Known;
+    pub use crate::objects::ObjectVersion as Known;
 
     #[deprecated(note = "use `rhio_core::objects::publisher::scan`")]
     pub mod census {
@@ -56,7 +57,9 @@ pub mod catalog {
 
     #[deprecated(note = "use `rhio_core::objects::subscriber::concurrency`")]
     pub mod depth {
-        pub use crate::objects::subscriber::concurrency::{ConcurrencyLimit as Depth, LEAST, MOST};
+        pub use crate::objects::subscriber::concurrency::{
+            ConcurrencyLimit as Depth, MAX_CONCURRENCY as MOST, MIN_CONCURRENCY as LEAST,
+        };
     }
 
     #[deprecated(note = "use `rhio_core::objects::subscriber::replica`")]
@@ -68,14 +71,16 @@ pub mod catalog {
 
     #[deprecated(note = "use `rhio_core::objects::publisher::inventory`")]
     pub mod inventory {
-        pub use crate::objects::publisher::inventory::{Ended, Inventory, Observed};
+        pub use crate::objects::publisher::inventory::{Inventory, ListingOutcome as Ended, Observed};
     }
 
     #[deprecated(note = "use `rhio_core::objects::subscriber::transfer_plan`")]
     pub mod landing {
         pub use crate::objects::subscriber::transfer_plan::{
-            Backlog, Before, Deletes, FEW_DELETES, FIRST_RETRY_MS, HeldBack, LAST_RETRY_MS, LONGEST_QUIET_MS, Lag,
-            Listed, MAX_LARGE, Outcome, QUIET_MS, Refusal, SMALL, Task, TransferPlan as Plan,
+            Backlog, DELETE_DEBOUNCE_MS as QUIET_MS, Deletes, Lag, MASS_DELETE_THRESHOLD as FEW_DELETES,
+            MAX_BACKOFF_MS as LAST_RETRY_MS, MAX_DELETE_DELAY_MS as LONGEST_QUIET_MS, MAX_LARGE_TRANSFERS as MAX_LARGE,
+            MAX_SMALL_OBJECT_SIZE as SMALL, MIN_BACKOFF_MS as FIRST_RETRY_MS, Outcome, PlannedObject as Listed,
+            PriorState as Before, Refusal, Task, TransferPlan as Plan, UnconfirmedDeletes as HeldBack,
         };
     }
 
@@ -101,23 +106,26 @@ pub mod catalog {
 
     #[deprecated(note = "use `rhio_core::objects::writer::ownership`")]
     pub mod whose {
-        pub use crate::objects::writer::ownership::{Occupant, Ruling, judge};
+        pub use crate::objects::writer::ownership::{
+            ExistingObject as Occupant, OwnershipDecision as Ruling, decide_ownership as judge,
+        };
     }
 }
 
 #[deprecated(note = "use `rhio_core::peers::grant`")]
 pub mod charter {
     pub use crate::peers::grant::{
-        Admission, Grant as Charter, LogTerms, MAX_LOGS, MAX_READERS, Mark, Offer, SignedGrant as SignedCharter,
-        Trimmed, governing, listed,
+        Admission, Grant as Charter, LogTerms, MAX_GRANTEES as MAX_READERS, MAX_LOGS, Offer, RetainedRange as Trimmed,
+        SaltedKeyHash as Mark, SignedGrant as SignedCharter, governing, listed,
     };
 }
 
 #[deprecated(note = "use `rhio_core::peers::advertisement`")]
 pub mod claims {
     pub use crate::peers::advertisement::{
-        Advertisement as Claim, Advertisements as Claims, GOOD_FOR, MAX_CLAIMS, MAX_FORWARDED as MAX_HANDED_ON,
-        MAX_OF_HOLDER, MAX_TOLD, PeerVersions as Told, SignedAdvertisement as SignedClaim, Visibility as Discretion,
+        ADVERTISEMENT_TTL_MS as GOOD_FOR, Advertisement as Claim, Advertisements as Claims,
+        MAX_ADVERTISEMENTS as MAX_CLAIMS, MAX_FORWARDED as MAX_HANDED_ON, MAX_LOGS_PER_SIGNER as MAX_OF_HOLDER,
+        MAX_PER_ROUND as MAX_TOLD, PeerVersions as Told, SignedAdvertisement as SignedClaim, Visibility as Discretion,
     };
 }
 
@@ -134,16 +142,17 @@ pub mod fork {
 #[deprecated(note = "use `rhio_core::messages::headers`")]
 pub mod headers {
     pub use crate::messages::headers::{
-        BLOB, CRLF, Lifetimes, Line, MSG_ID, Marks, OPERATION, PREFIX, PUBLIC_KEY, SIGNATURE, SOURCE, Stamp, Stamped,
-        Unsendable, VERSION, block, check, ends_by_age, get, lines, read_source, restore,
+        BLOB, CRLF, HeaderFlags as Marks, Line, MSG_ID, OPERATION, PREFIX, PUBLIC_KEY, SIGNATURE, SOURCE, Stamp,
+        Stamped, TtlPolicy as Lifetimes, Unsendable, VERSION, block, check, get, is_max_age_marker as ends_by_age,
+        lines, read_source, restore,
     };
 }
 
 #[deprecated(note = "use `rhio_core::peers::introduction`")]
 pub mod invitation {
     pub use crate::peers::introduction::{
-        GOOD_FOR, Introduction as Invitation, Introductions as Invitations, MAX_NAMED, MAX_OWN,
-        SignedIntroduction as SignedInvitation,
+        INTRODUCTION_TTL_MS as GOOD_FOR, Introduction as Invitation, Introductions as Invitations,
+        MAX_INTRODUCED as MAX_NAMED, MAX_OWN_REPLICAS as MAX_OWN, SignedIntroduction as SignedInvitation,
     };
 }
 
@@ -155,7 +164,7 @@ pub mod manifest {
 #[deprecated(note = "use `rhio_core::peers::mdns`")]
 pub mod nearby {
     pub use crate::peers::mdns::{
-        GROUP, MAX_LEN, Neighbour, PORT, Packet as Said, TTL, answer, network_mark, question, read,
+        GROUP, MAX_LEN, Neighbour, PORT, Packet as Said, TTL, answer, network_id_hash as network_mark, question, read,
     };
 }
 
@@ -185,18 +194,19 @@ pub mod record {
 #[deprecated(note = "use `rhio_core::wire::relay`")]
 pub mod relaying {
     pub use crate::wire::relay::{
-        CHALLENGE_LEN, DecodeError as Nonsense, MAX_MESSAGE, RelayFrame as Said, admitted, challenge, gone, ping,
-        proven, read, refused,
+        CHALLENGE_LEN, DecodeError as Nonsense, MAX_MESSAGE, RelayFrame as Said, admitted, challenge, gone, ping, read,
+        refused, verify_challenge as proven,
     };
 }
 
 #[deprecated(note = "use `rhio_core::messages::publisher::signer`")]
 pub mod seal {
     pub use crate::messages::publisher::signer::{
-        Continuity, Evidence, HELD, Held, KnownLog, MAX_CLOSED, Origin, OwnLog, OwnLogs, QUEUE_BYTES, QUEUE_RECORDS,
-        ReclaimOutcome as Answer, RemoteReplica as Holder, ReplicaResponse as Given, RolloverReason as Unsettled,
-        SeenCheckpoint, SignedBatch as Sealed, Signer as Sealer, SourceEnd, Tail, TailRecord, Unseen, WantedLog,
-        Writable, find_log, recover, shown, tail_record, take_back,
+        Continuity, Evidence, KnownLog, LossCheckpoint as SeenCheckpoint, LossEstimator as Unseen, MAX_CLOSED,
+        MAX_RECLAIM_PAUSE as HELD, Origin, OwnLog, OwnLogs, QUEUE_BYTES, QUEUE_RECORDS, ReclaimOutcome as Answer,
+        RemoteReplica as Holder, ReplicaResponse as Given, RolloverReason as Unsettled, SignedBatch as Sealed,
+        Signer as Sealer, SourceEnd, SourceSnapshot as Held, Tail, TailRecord, WantedLog, Writable, find_log, recover,
+        shown, tail_record, take_back,
     };
 }
 
@@ -209,8 +219,9 @@ pub mod select {
 pub mod signed {
     pub use crate::messages::signed::{
         Flaw, Forked, HEADER, Inadmissible, Invalid, MAX_LOGS, MappingError, MessageRef, Order, Place, Proof,
-        Signature, Signatures, SubjectMapping, Unsignable, check_target, claimed_subject, go_on, is_alone, said_by,
-        sign, survived, verify, verify_block,
+        Signature, Signatures, SubjectMapping, Unsignable, check_sole_signer as is_alone, check_target,
+        claimed_subject, head_after_loss as survived, resume_head as go_on, sign, verify, verify_block,
+        verify_header as said_by,
     };
 }
 
@@ -227,7 +238,8 @@ pub mod subject_map {
 #[deprecated(note = "use `rhio_core::peers::record`")]
 pub mod whereabouts {
     pub use crate::peers::record::{
-        MAX_ACQUAINTANCES, MAX_ADDRESSES, PeerRecord as Whereabouts, SignedPeerRecord as SignedWhereabouts, is_usable,
+        MAX_ADDRESSES, MAX_AUDIENCE as MAX_ACQUAINTANCES, PeerRecord as Whereabouts,
+        SignedPeerRecord as SignedWhereabouts, is_usable,
     };
 }
 

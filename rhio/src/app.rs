@@ -18,6 +18,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use p2panda_core::SigningKey;
 use rhio_blobs::outboard::OutboardStore;
+use rhio_config::{Config, Loaded, Overrides};
 use rhio_core::id::PublicKey;
 use rhio_router::Metrics;
 use tokio::sync::watch;
@@ -25,7 +26,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
 
-use crate::config::{Config, Loaded, Overrides};
 use crate::server::http;
 use crate::shutdown::Signals;
 use crate::status::checks::Subject;

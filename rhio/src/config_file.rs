@@ -86,7 +86,7 @@ impl FileWatcher {
 
 fn read(path: &Path) -> Option<Hash> {
     // Reading a pipe would block, or take its content away.
-    let bytes = path.is_file().then(|| crate::config::read_file(path).ok())??;
+    let bytes = path.is_file().then(|| rhio_config::read_file(path).ok())??;
     Some(blake3::hash(&bytes))
 }
 

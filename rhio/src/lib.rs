@@ -6,14 +6,11 @@ pub mod app;
 pub mod cli;
 pub mod config_file;
 mod error_chain;
-pub mod logging;
 pub mod node_key;
-pub mod otlp;
 pub mod relay;
 pub mod server;
 pub mod shutdown;
 pub mod status;
+pub mod telemetry;
 pub mod terminal;
 pub mod validation;
-
-pub use rhio_config as config;

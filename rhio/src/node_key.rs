@@ -4,11 +4,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use p2panda_core::SigningKey;
+use rhio_config::{Config, DEFAULT_PRIVATE_KEY_PATH, KeyVariable, ORIGINAL_KEY_FILE, PRIVATE_KEY, Secret};
 use rhio_core::id::PublicKey;
 use rhio_key::{Identity, IdentityError};
 use thiserror::Error;
-
-use crate::config::{Config, DEFAULT_PRIVATE_KEY_PATH, KeyVariable, ORIGINAL_KEY_FILE, PRIVATE_KEY, Secret};
 
 /// Why there is no key. Never shows one.
 #[derive(Debug, Error)]

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use p2panda_core::SigningKey;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
+use rhio_core::settings::nats;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
-use rhio_nats::settings;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -98,7 +98,7 @@ impl Running {
 pub struct Collections {
     key: SigningKey,
     client: Client,
-    state: settings::State,
+    state: nats::State,
     lease: Lease,
     peers: Arc<dyn Peers>,
     stop: CancellationToken,
@@ -119,7 +119,7 @@ impl Collections {
     pub fn start(
         key: SigningKey,
         client: Client,
-        state: settings::State,
+        state: nats::State,
         lease: Lease,
         peers: Arc<dyn Peers>,
         stop: CancellationToken,

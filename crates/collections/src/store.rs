@@ -14,6 +14,7 @@ use parking_lot::RwLock;
 
 use bytes::Bytes;
 use rhio_core::messages::headers;
+use rhio_core::settings::nats;
 use rhio_crdt::entity_token;
 use rhio_nats::client::Client;
 use rhio_nats::fault::ServerFault;
@@ -22,7 +23,6 @@ use rhio_nats::managed::{self, Layout, Lookup, ManagedStream, Put, Spec};
 pub use rhio_nats::managed::{Error as StoreError, Rejection, StreamInfo};
 pub use rhio_nats::reader::{Scanned as Record, StreamReader};
 pub use rhio_nats::scan::Scan;
-use rhio_nats::settings;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 mod subjects;
@@ -118,7 +118,7 @@ pub struct Store(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     client: Client,
-    state: settings::State,
+    state: nats::State,
     name: String,
     lease: Lease,
     /// `rhio-deltas.C.`
@@ -129,7 +129,7 @@ struct Shared {
 
 impl Store {
     /// Does no IO.
-    pub fn new(client: &Client, state: &settings::State, name: &str, lease: Lease) -> Self {
+    pub fn new(client: &Client, state: &nats::State, name: &str, lease: Lease) -> Self {
         Self(Arc::new(Shared {
             client: client.clone(),
             state: state.clone(),

@@ -10,6 +10,7 @@ use async_nats::connection::State;
 use async_nats::{HeaderMap, RequestErrorKind, Subject, jetstream};
 use bytes::Bytes;
 use futures_util::Stream;
+use rhio_core::settings::nats::Credentials;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 
@@ -18,7 +19,6 @@ use crate::inbound::{Inbound, Messages};
 use crate::polling::Polls;
 use crate::raw::exchange::Pool;
 use crate::server_errors::ServerErrors;
-use crate::settings::Credentials;
 
 /// NATS did not do what it was asked for, in the words of the library.
 #[derive(Debug, Error)]

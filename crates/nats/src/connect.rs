@@ -17,13 +17,13 @@ use async_nats::{Auth, AuthError, ClientError, ConnectErrorKind, ConnectOptions,
 use data_encoding::BASE64URL_NOPAD;
 use rhio_core::backoff::Backoff;
 use rhio_core::secret::Secret;
+use rhio_core::settings::nats::{Credentials, Endpoint, Nats, Tls, Transport};
 
 use super::raw::connection::Denied;
 use super::raw::exchange::Pool;
 use super::raw::servers::Servers;
 use super::raw::{auth, handshake, tls};
 use super::server_errors::ServerErrors;
-use super::settings::{Credentials, Endpoint, Nats, Tls, Transport};
 
 /// The backoff between rounds of attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));

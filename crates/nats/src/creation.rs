@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use async_nats::jetstream::Context;
 use async_nats::jetstream::stream::{Config as StreamConfig, StorageType, Stream};
+use rhio_core::settings::nats;
 use tokio::time::timeout;
 
 use crate::account::{AccountFacts, LEAST_STATE_BYTES};
 use crate::fault::{Limit, ServerFault, Setting};
-use crate::settings;
 
 /// The fewest replicas that survive the loss of a server. Two need both servers.
 pub(crate) const FAULT_TOLERANT: usize = 3;
 /// How long the account's limits may take to come. A user that may not ask gets no answer.
 const LIMITS_WITHIN: Duration = Duration::from_secs(2);
 
-pub(crate) fn storage_type(storage: settings::Storage) -> StorageType {
+pub(crate) fn storage_type(storage: nats::Storage) -> StorageType {
     match storage {
-        settings::Storage::File => StorageType::File,
-        settings::Storage::Memory => StorageType::Memory,
+        nats::Storage::File => StorageType::File,
+        nats::Storage::Memory => StorageType::Memory,
     }
 }
 
@@ -94,8 +94,8 @@ async fn create_limited(
     on_limit: impl FnOnce(u64),
 ) -> Result<Stream, async_nats::Error> {
     let storage = match wanted.storage {
-        StorageType::File => settings::Storage::File,
-        StorageType::Memory => settings::Storage::Memory,
+        StorageType::File => nats::Storage::File,
+        StorageType::Memory => nats::Storage::Memory,
     };
     let account = match timeout(LIMITS_WITHIN, context.query_account()).await {
         Ok(Ok(account)) => AccountFacts::of(&account, wanted.num_replicas, storage),

@@ -46,5 +46,3 @@ mod tests {
         assert!(sizes.iter().all(|size| *size <= 1024), "{sizes:?}");
     }
 }
-
-pub use rhio_core::settings::{address, nats as settings};

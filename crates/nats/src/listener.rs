@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
+use rhio_core::settings::nats::Nats;
 use tokio::time::sleep;
 
 use super::raw::connect::{ConnectError, connect};
@@ -12,7 +13,6 @@ use super::raw::connection::{Incoming, ReadHalf, WriteHalf};
 use super::raw::exchange::AskError;
 use super::raw::parse::Message;
 use super::raw::servers::Servers;
-use super::settings::Nats;
 
 /// The backoff between attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use futures_util::{StreamExt, stream};
+use rhio_core::settings::nats::State;
 
 use crate::creation::{FAULT_TOLERANT, preferred};
-use crate::settings::State;
 use crate::survey::Survey;
 
 /// Requests in flight at once.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::messages::headers;
+use rhio_core::settings::nats::Nats;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
@@ -18,7 +19,6 @@ use super::raw::js::{AnswerError, Api, GetRequest, PubAck, Single, is_nobody};
 use super::raw::servers::Servers;
 use super::reader::ReadError;
 use super::reader::single::{get_over, last_over};
-use super::settings::Nats;
 
 /// How long a server may take to answer.
 const ANSWER: Duration = Duration::from_secs(5);

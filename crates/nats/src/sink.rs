@@ -484,7 +484,7 @@ impl Sink {
         }
         let lifetimes = self.lifetimes();
         self.block.clear();
-        stamp.put_behind(&mut self.block, &record.parts.headers, record.index, record.position, lifetimes, last);
+        stamp.put_conditional(&mut self.block, &record.parts.headers, record.index, record.position, lifetimes, last);
         let len = self.block.len() + record.parts.payload.len();
         if let Some(max) = self.max_message.filter(|max| len > *max) {
             // The server would say so too, and take what is sent behind it.

@@ -6,7 +6,7 @@ use async_nats::jetstream::stream::{Config, Info, RetentionPolicy, Stream};
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position, RecordError, SourceRecord};
-use rhio_core::messages::headers::Marks;
+use rhio_core::messages::headers::HeaderFlags;
 use rhio_core::messages::publisher::ingest::gaps::GapCounter;
 use rhio_core::messages::publisher::ingest::recovery::Bounds;
 use rhio_core::subject::Filter;
@@ -421,14 +421,14 @@ fn is_queue(config: &Config) -> bool {
 }
 
 fn delivered(message: &Scanned, pending: u64, ack: Option<Ack>) -> Delivered {
-    let marks = Marks::of(&message.headers);
+    let marks = HeaderFlags::of(&message.headers);
     let record = canonical(message, marks);
     let stamped = marks.came_through_rhio.then(|| Box::new(message.clone()));
     Delivered { position: message.position(), record, stamped, is_signed: marks.is_signed, gone: 0, pending, ack }
 }
 
 /// `None` for a message that came through rhio: it is never published again. And for a schedule, which stays.
-fn canonical(message: &Scanned, marks: Marks) -> Result<Option<CanonicalRecord>, RecordError> {
+fn canonical(message: &Scanned, marks: HeaderFlags) -> Result<Option<CanonicalRecord>, RecordError> {
     if marks.came_through_rhio || marks.is_schedule {
         return Ok(None);
     }
@@ -436,7 +436,7 @@ fn canonical(message: &Scanned, marks: Marks) -> Result<Option<CanonicalRecord>,
 }
 
 fn recorded(message: &Scanned) -> Option<SourceRecord> {
-    let record = canonical(message, Marks::of(&message.headers)).ok().flatten()?;
+    let record = canonical(message, HeaderFlags::of(&message.headers)).ok().flatten()?;
     Some(SourceRecord { position: message.position(), record })
 }
 

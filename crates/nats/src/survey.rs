@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream::context::{AccountErrorKind, GetStreamErrorKind};
 use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, StorageType};
 use async_nats::jetstream::{Context, ErrorCode};
+use rhio_core::settings::nats::State;
 use thiserror::Error;
 
 use super::account::AccountFacts;
@@ -12,7 +13,6 @@ use super::client::Client;
 use super::fault::ServerFault;
 use super::raw::exchange::AskError;
 use super::refusal::refusal;
-use super::settings::State;
 use super::state::is_missing;
 use super::subjects::replaces;
 

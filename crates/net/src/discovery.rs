@@ -118,7 +118,7 @@ impl Discovery {
             let version = book.next_version(now);
             let said = PeerRecord::new(version, &own.known, self.salt(version), &own.addresses);
             debug!(addresses = ?said.addresses, "advertising this node's addresses");
-            book.say(SignedPeerRecord::sign(&self.key, said), now);
+            book.set_own(SignedPeerRecord::sign(&self.key, said), now);
         });
     }
 
@@ -136,17 +136,17 @@ impl Discovery {
     /// When nobody has signed it.
     pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<SignedPeerRecord, DecodeError> {
         let is_known = |by: &PublicKey, _: &_| self.book.borrow().has(by, &raw);
-        let signed = SignedPeerRecord::read_again(raw.clone(), is_known).map_err(|error| match error {
+        let signed = SignedPeerRecord::read_cached(raw.clone(), is_known).map_err(|error| match error {
             StatementError::Decode(error) => error,
             StatementError::Signature(_) => DecodeError::Invalid("peer record signature"),
         })?;
         let mut heard = RecordOutcome::Known;
         self.book.send_if_modified(|book| {
-            heard = book.hear(from, signed.clone(), now());
+            heard = book.receive(from, signed.clone(), now());
             heard == RecordOutcome::News
         });
         if heard == RecordOutcome::News {
-            let (of, addresses) = (signed.by(), &signed.said().addresses);
+            let (of, addresses) = (signed.by(), &signed.statement().addresses);
             debug!(peer = %of, from = %from, ?addresses, "received a peer record");
             self.show();
         }
@@ -158,12 +158,12 @@ impl Discovery {
         self.meet(&self.links.acquaintances());
         let (of, mut is_new) = (signed.by(), false);
         self.book.send_if_modified(|book| {
-            is_new = book.hear(self.me, signed, now()) == RecordOutcome::News;
+            is_new = book.receive(self.me, signed, now()) == RecordOutcome::News;
             is_new
         });
         self.show();
         // Something newer may have come meanwhile.
-        is_new || self.book.borrow().said().any(|signed| signed.by() == of)
+        is_new || self.book.borrow().known_records().any(|signed| signed.by() == of)
     }
 
     /// Has nodes dialled where they say that they are.

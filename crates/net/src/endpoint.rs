@@ -14,6 +14,7 @@ use iroh::endpoint::{
 use iroh::tls::CaTlsConfig;
 use iroh::{RelayMode, RelayUrl, SecretKey};
 use p2panda_core::SigningKey;
+use rhio_core::settings::net::NodeEndpoint;
 use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -25,7 +26,7 @@ use super::detour::Detour;
 use super::port_search::PortSearch;
 use super::protocol::{Alpns, Version};
 use super::registry::Registry;
-use super::settings::{LibraryController, NodeEndpoint, Transport};
+use super::settings::{LibraryController, Transport};
 use super::windows::Windows;
 use super::{relay, udp};
 

@@ -16,13 +16,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use noq_proto::RttEstimator;
 use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
+use rhio_core::settings::net::Compression;
 use rhio_core::wire::packed::Effort;
 use tokio::sync::Notify;
 
 use super::estimate::{Estimate, FIRST};
 use super::pace::Limit;
 use super::priority::{Priority, WriteQueue};
-use super::settings::{Compression, LibraryController};
+use super::settings::LibraryController;
 
 /// Frames that are smaller are urgent, whatever their stream's priority: questions, answers, single messages.
 pub(crate) const SMALL: usize = 4 * 1024;

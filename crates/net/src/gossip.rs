@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::address_book::GossipState;
-use rhio_core::peers::advertisement::{MAX_TOLD, PeerVersions};
+use rhio_core::peers::advertisement::{MAX_PER_ROUND, PeerVersions};
 use rhio_core::peers::introduction::SignedIntroduction;
 use rhio_core::wire::{CloseCode, Frame};
 use tokio::sync::watch;
@@ -222,14 +222,14 @@ impl Gossip {
             let due = book.as_mut().map(|book| book.borrow_and_update().due(&peer, &mut has.whereabouts, now()));
             for signed in due.unwrap_or_default() {
                 tell(&mut writer, Frame::Whereabouts(signed.raw().clone())).await?;
-                has.whereabouts.has(&signed);
+                has.whereabouts.mark_known(&signed);
             }
             claims.iter_mut().for_each(|claims| drop(claims.borrow_and_update()));
             let due = self.advertiser().map(|advertiser| advertiser.due(&peer, &mut has.claims)).unwrap_or_default();
-            let has_more = due.len() >= MAX_TOLD;
+            let has_more = due.len() >= MAX_PER_ROUND;
             for signed in due {
                 tell(&mut writer, Frame::Claim(signed.raw().clone())).await?;
-                has.claims.has(&signed);
+                has.claims.mark_known(&signed);
             }
             if let Some(signed) =
                 self.introducer().and_then(|introducer| introducer.due(&peer, has.invitation.as_ref()))
@@ -258,12 +258,12 @@ impl Gossip {
             Frame::Hello { seen_at } => self.note_seen(peer, connection, seen_at),
             Frame::Whereabouts(raw) => {
                 if let Some(discovery) = &self.topics.discovery {
-                    has.whereabouts.has(&discovery.hear(peer, raw)?);
+                    has.whereabouts.mark_known(&discovery.hear(peer, raw)?);
                 }
             }
             Frame::Claim(raw) => {
                 if let Some(advertiser) = self.advertiser() {
-                    has.claims.has(&advertiser.receive(peer, raw)?);
+                    has.claims.mark_known(&advertiser.receive(peer, raw)?);
                 }
             }
             Frame::Invitation(raw) => {

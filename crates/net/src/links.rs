@@ -18,6 +18,7 @@ use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::throttle::Throttle;
 use rhio_core::wire::CloseCode;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -30,7 +31,6 @@ use super::connection::{Connection, Ended};
 use super::discovered::{Discovered, Origin};
 use super::endpoint::Network;
 use super::records::{Live, PeerRecords, PeerReport, Unconnected, traffic};
-use super::settings::NodeEndpoint;
 use super::stream::{FrameReader, FrameWriter, close};
 
 pub use incoming::Incoming;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::peers::mdns::{GROUP, MAX_LEN, Neighbour, PORT, Packet, TTL, answer, network_mark, question, read};
+use rhio_core::peers::mdns::{GROUP, MAX_LEN, Neighbour, PORT, Packet, TTL, answer, network_id_hash, question, read};
 use rhio_core::peers::record::MAX_ADDRESSES;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Announces this node and discovers peers, until stopped.
 pub async fn run(me: PublicKey, network_id: &str, links: Links, stop: CancellationToken) {
-    let network = network_mark(network_id);
+    let network = network_id_hash(network_id);
     while !stop.is_cancelled() {
         let failed = tokio::select! {
             () = stop.cancelled() => return,

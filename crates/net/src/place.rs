@@ -8,12 +8,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::record::is_usable;
+use rhio_core::settings::net::NodeEndpoint;
 use tokio::time::Instant;
 use tracing::debug;
 
 use super::endpoint::resolve;
 use super::links::Links;
-use super::settings::NodeEndpoint;
 
 /// How often the names are resolved that this node has.
 const RESOLVE: Duration = Duration::from_secs(60);

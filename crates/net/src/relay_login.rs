@@ -1,6 +1,6 @@
 //! Verifies the logins of iroh's relay protocol that are valid at one relay only.
 //!
-//! The plain challenge of protocol versions 1 and 2, [`rhio_core::wire::relay::proven`], names no relay, so a relay can have its
+//! The plain challenge of protocol versions 1 and 2, [`rhio_core::wire::relay::verify_challenge`], names no relay, so a relay can have its
 //! own client sign another relay's challenge. A signature over the TLS session or over the relay's URL rules that out.
 
 use data_encoding::BASE64URL_NOPAD;

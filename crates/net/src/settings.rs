@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-pub use rhio_core::settings::net::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
+use rhio_core::settings::net::Compression;
 use rustls_pki_types::CertificateDer;
 
 /// How this node takes part in the network. The default is directly, as fast as it can.

@@ -16,10 +16,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use iroh::endpoint::{MtuDiscoveryConfig, QuicTransportConfig, VarInt};
+use rhio_core::settings::net::Compression;
 
 use super::flow::{Control, Flow};
 use super::pace::Limit;
-use super::settings::{Compression, LibraryController};
+use super::settings::LibraryController;
 
 /// Bytes of one stream that may be under way to us.
 const STREAM_WINDOW: u32 = 24 * MIB;

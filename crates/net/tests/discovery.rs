@@ -19,6 +19,7 @@ use rhio_core::log::total::Total;
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::advertisement::{Advertisement, SignedAdvertisement};
 use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::advertiser::{AdvertisedLogs, Advertiser, Held};
 use rhio_net::connection::{Connection, Ended};
@@ -30,7 +31,6 @@ use rhio_net::introducer::Introducer;
 use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
 use rhio_net::mdns;
 use rhio_net::place::Place;
-use rhio_net::settings::NodeEndpoint;
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -194,7 +194,7 @@ async fn two_nodes_of_which_one_moves_need_no_third() {
     eventually("b to reach a", || b.is_connected(1)).await;
     // What a would have kept over a restart: where the others are.
     eventually("a to hear where b is", || a.links.can_dial(&public(2))).await;
-    let kept: Vec<_> = a.discovery.book().borrow().said().map(|signed| (**signed).clone()).collect();
+    let kept: Vec<_> = a.discovery.book().borrow().known_records().map(|signed| (**signed).clone()).collect();
     drop(a);
     let a = Node::new(1, &[(2, None)], &[]).await;
     assert!(kept.into_iter().all(|signed| a.discovery.remember(signed)));

@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use p2panda_core::SigningKey;
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::{Connection, Ended};
 use rhio_net::endpoint::Network;
 use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
-use rhio_net::settings::NodeEndpoint;
 use rhio_net::stream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

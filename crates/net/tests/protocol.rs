@@ -16,12 +16,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use p2panda_core::SigningKey;
 use rhio_core::codec::DecodeError;
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, VERSION};
 use rhio_net::connection::{Connection, Ended};
 use rhio_net::endpoint::Network;
 use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
 use rhio_net::protocol::{Capabilities, Header, MAX_FIELDS_LEN, UNSUPPORTED, Version};
-use rhio_net::settings::NodeEndpoint;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -29,7 +29,6 @@ pub use objects::transfers::{Direction, Transfer};
 pub use objects::validation::{Candidate, HeldBack, Verdict, Verdicts};
 pub use replication::readership::Reader;
 pub use rhio_core::receipts::missing::{Missing, Reason as MissingReason};
-pub use rhio_core::settings::router as settings;
 pub use router::CandidateCursor;
 pub use router::{AuditState, NodeAudit, ReaderReceipts, WaitPart, WaitProgress, WaitRequest};
 pub use router::{CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};

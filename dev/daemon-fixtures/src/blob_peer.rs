@@ -24,7 +24,7 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant, Trimmed};
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, RetainedRange, SignedGrant};
 use rhio_core::wire::{Batch, Frame, LogState, Pull};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::content;
@@ -96,7 +96,8 @@ impl CatalogLog {
 
     /// What its author lets others do, as a frame: they may forward it to anybody, for long.
     pub fn charter(&self) -> Bytes {
-        let terms = LogTerms { epoch: self.descriptor.epoch, created: 0, closed: None, trimmed: Trimmed::default() };
+        let terms =
+            LogTerms { epoch: self.descriptor.epoch, created: 0, closed: None, trimmed: RetainedRange::default() };
         let (offer, admission) = (Offer::of(&self.descriptor), Admission::Anyone);
         let charter = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
         Frame::Charter(SignedGrant::sign(&self.key, charter).raw().clone()).encode()

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
-use rhio::config::NodeEndpoint;
+use rhio_config::NodeEndpoint;
 use rhio_core::id::PublicKey;
 use rhio_core::log::body::Body;
 use rhio_core::log::descriptor::{LogDescriptor, Source};

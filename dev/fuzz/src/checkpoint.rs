@@ -81,7 +81,7 @@ pub fn run(input: &[u8]) {
     let Poll::Ready(Ok(followed)) = loading.poll(&mut Context::from_waker(Waker::noop())) else {
         panic!("nothing here waits");
     };
-    assert_eq!((followed.plan.progress().count(), followed.plan.landed()), (0, 0));
+    assert_eq!((followed.plan.progress().count(), followed.plan.stored_objects()), (0, 0));
 }
 
 /// Each layout: progress alone, with a prefix, and with a selection.

@@ -15,7 +15,7 @@ use rhio_core::log::omission::{Omission, SignedOmission};
 use rhio_core::log::operation::MAX_OPERATION_LEN;
 use rhio_core::log::record::{CanonicalRecord, Position, RecordParts};
 use rhio_core::log::total::Total;
-use rhio_core::messages::headers::{Lifetimes, Stamp, restore};
+use rhio_core::messages::headers::{Stamp, TtlPolicy, restore};
 use rhio_core::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, OWN_PREFIX};
 use rhio_core::peers::advertisement::{Advertisement, Advertisements, SignedAdvertisement};
 use rhio_core::peers::grant::{Grant, MAX_LOGS as MAX_CHARTERED, Offer, SignedGrant};
@@ -95,7 +95,7 @@ fn check_record(record: &CanonicalRecord, parts: &RecordParts) {
 fn check_headers(block: &[u8]) {
     let author = world::author();
     let (life, operation) = ("0123456789abcdef", OpHash::from_bytes([9; 32]));
-    for lifetimes in [Lifetimes::None, Lifetimes::OfValues, Lifetimes::OfAll] {
+    for lifetimes in [TtlPolicy::None, TtlPolicy::OfValues, TtlPolicy::OfAll] {
         let mut stored = Vec::new();
         Stamp::new(author, life, operation).put(&mut stored, block, 1, Position::default(), lifetimes);
         let (restored, _) = restore(&stored).expect("what was written can be read");
@@ -267,7 +267,7 @@ pub fn claim(input: &[u8]) {
     let (mut claims, signed) =
         (Advertisements::default(), SignedAdvertisement::sign(&SigningKey::from_bytes(&[1; 32]), claim));
     let by = signed.by();
-    assert!(claims.hear(by, signed.clone(), 0) && !claims.hear(by, signed, 0), "each version is news once");
+    assert!(claims.receive(by, signed.clone(), 0) && !claims.receive(by, signed, 0), "each version is news once");
 }
 
 /// Where an author's readers find a holder, with and without a signature around it.
@@ -283,9 +283,9 @@ pub fn invitation(input: &[u8]) {
     said.put(&mut written);
     assert_eq!(written.freeze(), bytes.slice(..bytes.len() - reader.remaining()));
     let (author, signed) = (said.author, SignedIntroduction::sign(&SigningKey::from_bytes(&[1; 32]), said));
-    let (by, until) = (signed.by(), signed.said().until);
+    let (by, until) = (signed.by(), signed.statement().until);
     let mut known = Introductions::new(author);
-    assert_eq!(known.hear(by, signed, 0), by != author && until > 0);
+    assert_eq!(known.receive(by, signed, 0), by != author && until > 0);
 }
 
 /// What an author says to have left out, with and without a signature around it.

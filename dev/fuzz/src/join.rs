@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
 use p2panda_core::{Hash, SigningKey};
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_net::protocol::join::{MAX_FRAME_LEN, Proof, Verdict, is_request};
 use rhio_net::protocol::token::Token;
-use rhio_net::settings::NodeEndpoint;
 
 use crate::protocol::with_fields;
 

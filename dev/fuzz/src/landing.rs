@@ -102,7 +102,7 @@ impl Game {
 
     fn succeed(&mut self) {
         let old = std::mem::replace(&mut self.landing, TransferPlan::new(self.deletes));
-        self.landing = TransferPlan::succeed(old);
+        self.landing = TransferPlan::next_epoch(old);
     }
 
     /// With whatever progress the storage has, and a log that is another one.
@@ -122,9 +122,9 @@ impl Game {
         let lag = self.landing.lag();
         assert!(lag.objects >= self.landing.conflicts() as u64);
         assert_eq!(self.landing.conflicting().count(), self.landing.conflicts());
-        assert!(lag.objects + lag.removals <= 16 && self.landing.landed() <= 16);
+        assert!(lag.objects + lag.removals <= 16 && self.landing.stored_objects() <= 16);
         let held = self.landing.deletes_held();
-        assert!(held.is_none_or(|held| held.count as u64 <= lag.removals && held.of == self.landing.landed()));
+        assert!(held.is_none_or(|held| held.count as u64 <= lag.removals && held.of == self.landing.stored_objects()));
         let progress = self.landing.progress();
         assert!(progress.low() <= progress.received() && self.landing.received() <= progress.received());
     }

@@ -2,14 +2,14 @@
 
 use bytes::BytesMut;
 use data_encoding::BASE64URL_NOPAD;
-use rhio_core::wire::relay::{CHALLENGE_LEN, MAX_MESSAGE, RelayFrame, gone, ping, proven, read};
+use rhio_core::wire::relay::{CHALLENGE_LEN, MAX_MESSAGE, RelayFrame, gone, ping, read, verify_challenge};
 use rhio_net::relay_login::{verify_session, verify_url};
 
 const FROM: [u8; 32] = [0xa5; 32];
 
 pub fn run(input: &[u8]) {
     // Nobody can sign by chance.
-    assert!(proven(input, &[1; CHALLENGE_LEN]).is_err());
+    assert!(verify_challenge(input, &[1; CHALLENGE_LEN]).is_err());
     assert!(verify_url(input, &[1; CHALLENGE_LEN], &["https://relay.example.org/".to_owned()]).is_err());
     for header in [input, BASE64URL_NOPAD.encode(input).as_bytes()] {
         assert!(verify_session(header, |_, _| Some([9; 32])).is_none());

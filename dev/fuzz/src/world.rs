@@ -83,7 +83,7 @@ impl World {
                 let position = Position { seq: SourceSeq(seq), time };
                 sealer.deliver(SourceRecord { position, record: record(u, &filter)? });
             }
-            sealer.seal(log.len() as u64).expect("records wait");
+            sealer.sign_batch(log.len() as u64).expect("records wait");
             log.push(sealer.appended().expect("an operation is under way"));
         }
         Ok(Self { descriptor, filter, log })

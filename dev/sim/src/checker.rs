@@ -127,7 +127,7 @@ fn check_without_author(
         let Some(charter) = state.filter_map(|m| SignedGrant::read(m.payload.clone()).ok()).next_back() else {
             continue;
         };
-        let covered = covered(world, other, author, |log| charter.said().terms(charter.by(), log).is_some());
+        let covered = covered(world, other, author, |log| charter.statement().terms(charter.by(), log).is_some());
         for id in world.sites[other].data.from(0).filter(|message| is_replica(message)).map(id_of) {
             let published = &history.published[id];
             let is_wanted = published.site == author && wanted.is_some_and(|wanted| wanted.matches(&published.subject));

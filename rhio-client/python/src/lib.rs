@@ -296,11 +296,11 @@ impl Log {
         let Some(page) = &mut self.page else { return Ok(()) };
         let Ends { head, taken } = page.ends;
         let went_on = if !page.ends.is_settled() {
-            signed::survived(taken, head, stored.as_ref())
+            signed::head_after_loss(taken, head, stored.as_ref())
         } else if is_first {
-            signed::go_on(head, stored.as_ref())
+            signed::resume_head(head, stored.as_ref())
         } else {
-            signed::is_alone(head, stored.as_ref()).map(|()| head)
+            signed::check_sole_signer(head, stored.as_ref()).map(|()| head)
         };
         let head = went_on.map_err(|forked: Forked| ForkedError::new_err(forked.to_string()))?;
         page.ends = Ends::settled(head);
@@ -327,7 +327,7 @@ impl Log {
 impl Log {
     fn proof(&self, key: &Key, signature: &str) -> Option<Proof> {
         let me: PublicKey = key.0.public_key();
-        signed::said_by(me, self.subject.as_bytes(), &block([(HEADER, signature)]))
+        signed::verify_header(me, self.subject.as_bytes(), &block([(HEADER, signature)]))
     }
 
     fn change(&mut self, change: impl FnOnce(&mut Ends)) -> PyResult<()> {

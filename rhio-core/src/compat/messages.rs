@@ -5,10 +5,10 @@ use crate::log::descriptor::LogDescriptor;
 use crate::log::omission::Omission;
 use crate::log::operation::Operation;
 use crate::log::record::{Position, SourceRecord};
-use crate::messages::headers::{Lifetimes, Stamp};
-use crate::messages::publisher::signer::{Held, ReclaimOutcome, SeenCheckpoint, Signer, Unseen};
+use crate::messages::headers::{Stamp, TtlPolicy};
+use crate::messages::publisher::signer::{LossCheckpoint, LossEstimator, ReclaimOutcome, Signer, SourceSnapshot};
 use crate::messages::select::{Selected, Selection};
-use crate::messages::subscriber::applier::{Applier, Conceded, FoundRecords, Lost};
+use crate::messages::subscriber::applier::{Applier, FoundRecords, LossBounds, Lost};
 use crate::messages::subscriber::window::Window;
 
 impl LogDescriptor {
@@ -26,14 +26,14 @@ impl Stamp {
         block: &[u8],
         index: usize,
         position: Position,
-        lifetimes: Lifetimes,
+        lifetimes: TtlPolicy,
         last: Option<LocalSeq>,
     ) {
         self.put_conditional(out, block, index, position, lifetimes, last);
     }
 
     #[deprecated(note = "use `fits`")]
-    pub fn has_room(&self, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) -> bool {
+    pub fn has_room(&self, block: &[u8], index: usize, position: Position, lifetimes: TtlPolicy) -> bool {
         self.fits(block, index, position, lifetimes)
     }
 }
@@ -65,19 +65,19 @@ impl Signer {
     }
 }
 
-impl Unseen {
+impl LossEstimator {
     #[deprecated(note = "use `delivered`")]
     pub fn came(&mut self, seq: SourceSeq) {
         self.delivered(seq);
     }
 
     #[deprecated(note = "use `poll`")]
-    pub fn look(&mut self, held: Held, is_idle: bool) -> u64 {
+    pub fn look(&mut self, held: SourceSnapshot, is_idle: bool) -> u64 {
         self.poll(held, is_idle)
     }
 
     #[deprecated(note = "use `checkpoint`")]
-    pub fn seen(&self) -> SeenCheckpoint {
+    pub fn seen(&self) -> LossCheckpoint {
         self.checkpoint()
     }
 }
@@ -114,7 +114,7 @@ impl Selection {
 impl Applier {
     #[deprecated(note = "use `with_replica_provider`")]
     #[must_use]
-    pub fn fed_by_holder(self, conceded: Conceded) -> Self {
+    pub fn fed_by_holder(self, conceded: LossBounds) -> Self {
         self.with_replica_provider(conceded)
     }
 

@@ -131,7 +131,7 @@ mod tests {
         omission.put(&mut out);
         assert_eq!(hex::encode(&out), format!("{}0003612e2a0001020102", "07".repeat(32)));
         let signed = SignedOmission::sign(&SigningKey::from_bytes(&[1; 32]), omission.clone());
-        assert_eq!(SignedOmission::read(signed.raw().clone()).unwrap().said(), &omission);
+        assert_eq!(SignedOmission::read(signed.raw().clone()).unwrap().statement(), &omission);
         let mut altered = signed.raw().to_vec();
         altered[40] ^= 1;
         assert!(SignedOmission::read(Bytes::from(altered)).is_err());

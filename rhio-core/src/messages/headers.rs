@@ -9,7 +9,7 @@ mod sendable;
 mod transform;
 
 pub use sendable::{Unsendable, check};
-pub use transform::{Lifetimes, Stamp, Stamped, read_source, restore};
+pub use transform::{Stamp, Stamped, TtlPolicy, read_source, restore};
 
 /// Names the author: 64 hex digits. A message that carries it came through rhio and is never published again.
 pub const PUBLIC_KEY: &str = "X-Rhio-PublicKey";
@@ -72,7 +72,7 @@ pub fn get<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
 /// The header flags that decide whether a message is replicated. rhio's and the signature's names are matched
 /// case-insensitively, because some clients normalize header names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks {
+pub struct HeaderFlags {
     /// rhio replicated the message here, so it is never published again.
     pub came_through_rhio: bool,
     /// The message is a JetStream schedule. It is not replicated, or it would run at both sites; the messages that it
@@ -83,7 +83,7 @@ pub struct Marks {
     pub is_signed: bool,
 }
 
-impl Marks {
+impl HeaderFlags {
     /// Scans a block in one pass.
     pub fn of(block: &[u8]) -> Self {
         let (mut marks, mut schedule) = (Self::default(), None);
@@ -105,7 +105,7 @@ impl Marks {
 /// value only, and not to a later one from another writer. `block` is the source's header block.
 ///
 /// A marker must also have a TTL and no payload, because applications may copy its headers to other messages.
-pub fn ends_by_age(block: &[u8], payload: &[u8]) -> bool {
+pub fn is_max_age_marker(block: &[u8], payload: &[u8]) -> bool {
     payload.is_empty() && get(block, "Nats-Marker-Reason") == Some(b"MaxAge") && get(block, "Nats-TTL").is_some()
 }
 
@@ -147,25 +147,33 @@ mod tests {
 
     #[test]
     fn flags_detect_replicated_scheduled_and_signed_messages() {
-        let marks = |came_through_rhio, is_schedule, is_signed| Marks { came_through_rhio, is_schedule, is_signed };
-        assert_eq!(Marks::of(b"NATS/1.0\r\nA: 1\r\nx-rhio-publickey: 0\r\n\r\n"), marks(true, false, false));
-        assert_eq!(Marks::of(b"NATS/1.0\r\nNats-Schedule: @daily\r\np2panda-header\r\n\r\n"), marks(false, true, true));
+        let marks =
+            |came_through_rhio, is_schedule, is_signed| HeaderFlags { came_through_rhio, is_schedule, is_signed };
+        assert_eq!(HeaderFlags::of(b"NATS/1.0\r\nA: 1\r\nx-rhio-publickey: 0\r\n\r\n"), marks(true, false, false));
+        assert_eq!(
+            HeaderFlags::of(b"NATS/1.0\r\nNats-Schedule: @daily\r\np2panda-header\r\n\r\n"),
+            marks(false, true, true)
+        );
         for plain in ["nats-schedule: @daily", "Nats-Schedule:", "Nats-Schedule", "Nats-Schedule-Target: a"] {
             let block = format!("NATS/1.0\r\n{plain}\r\n\r\n");
-            assert_eq!(Marks::of(block.as_bytes()), Marks::default(), "a server does not treat {plain} as a schedule");
+            assert_eq!(
+                HeaderFlags::of(block.as_bytes()),
+                HeaderFlags::default(),
+                "a server does not treat {plain} as a schedule"
+            );
         }
-        assert_eq!(Marks::of(b"NATS/1.0\r\nA: X-Rhio-PublicKey: 0\r\n\r\n"), Marks::default());
-        assert_eq!(Marks::of(b""), Marks::default());
+        assert_eq!(HeaderFlags::of(b"NATS/1.0\r\nA: X-Rhio-PublicKey: 0\r\n\r\n"), HeaderFlags::default());
+        assert_eq!(HeaderFlags::of(b""), HeaderFlags::default());
     }
 
     #[test]
     fn expiry_marker_is_distinguished_from_explicit_deletes() {
         let end = "NATS/1.0\r\nNats-Marker-Reason: MaxAge\r\nNats-TTL: 1s\r\nNats-Rollup: sub\r\n\r\n";
-        assert!(ends_by_age(end.as_bytes(), b""));
-        assert!(!ends_by_age(end.as_bytes(), b"an order"), "an application copied the headers");
+        assert!(is_max_age_marker(end.as_bytes(), b""));
+        assert!(!is_max_age_marker(end.as_bytes(), b"an order"), "an application copied the headers");
         let others = [end.replace("MaxAge", "Purge"), end.replace("MaxAge", "Remove"), end.replace("Nats-TTL", "A")];
         for other in others.iter().map(String::as_str).chain(["", "NATS/1.0\r\nKV-Operation: DEL\r\n\r\n"]) {
-            assert!(!ends_by_age(other.as_bytes(), b""), "{other}");
+            assert!(!is_max_age_marker(other.as_bytes(), b""), "{other}");
         }
     }
 

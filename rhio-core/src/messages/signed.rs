@@ -46,7 +46,7 @@ use crate::subject::{MAX_SUBJECT_LEN, SubjectError, check_subject};
 pub use mapping::{MappingError, SubjectMapping, claimed_subject};
 pub use order::{MAX_LOGS, Order, Place};
 pub use requirement::{Inadmissible, Signatures};
-pub use resume::{Forked, go_on, is_alone, survived};
+pub use resume::{Forked, check_sole_signer, head_after_loss, resume_head};
 
 /// The NATS header that holds the signed p2panda header, in Base64.
 pub const HEADER: &str = headers::SIGNATURE;
@@ -230,7 +230,7 @@ pub fn verify_block(subject: &[u8], block: &[u8], payload: &[u8]) -> Result<Opti
 ///
 /// Returns `None` unless `signer` signed it for `subject`. A signature for another subject belongs to another log, and
 /// any publisher could have copied it.
-pub fn said_by(signer: PublicKey, subject: &[u8], block: &[u8]) -> Option<Proof> {
+pub fn verify_header(signer: PublicKey, subject: &[u8], block: &[u8]) -> Option<Proof> {
     let (header, hash) = read(headers::get(block, HEADER)?)?;
     let is_own = PublicKey::from(header.verifying_key) == signer
         && header.extensions.subject.0 == subject

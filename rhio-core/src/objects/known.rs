@@ -14,7 +14,7 @@ use file_etag::FileEtag;
 
 /// One version of an object: a compact [`Put`] without its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct ObjectVersion {
     hash: BlobHash,
     size: u64,
     modified: u64,
@@ -22,7 +22,7 @@ pub struct Known {
     attributes: PackedAttributes,
 }
 
-impl Known {
+impl ObjectVersion {
     pub(super) fn new(put: &Put, pool: &mut AttributePool) -> Self {
         Self {
             hash: put.hash,
@@ -217,7 +217,7 @@ mod tests {
             let hash = BlobHash::from_bytes([7; 32]);
             let (etag, attributes) = ((*etag).to_owned(), attributes.clone());
             let put = Put { key: key.clone(), hash, size: 1, modified: 2, etag, attributes };
-            let known = Known::new(&put, &mut pool);
+            let known = ObjectVersion::new(&put, &mut pool);
             assert_eq!(known.put(key), put);
             assert!(known.is_version(1, 2, &put.etag));
             assert!(!known.is_version(1, 2, "d41d8cd98f00b204e9800998ecf8427f"));

@@ -13,4 +13,4 @@ pub mod shard;
 pub mod subscriber;
 pub mod writer;
 
-pub use known::Known;
+pub use known::ObjectVersion;

@@ -11,9 +11,9 @@ use crate::id::PublicKey;
 use crate::peers::record::SignedPeerRecord;
 
 /// Lifetime of a peer record, in milliseconds. Expiry compares the signer's clock with the local one.
-pub const GOOD_FOR: u64 = 7 * 86_400_000;
+pub const PEER_RECORD_TTL_MS: u64 = 7 * 86_400_000;
 /// Maximum stored records of unknown peers. In an open network, any node can connect.
-pub const MAX_STRANGERS: usize = 256;
+pub const MAX_UNKNOWN_RECORDS: usize = 256;
 
 /// The result of [`AddressBook::receive`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +104,7 @@ impl AddressBook {
     /// At the limit for unknown peers, evicts the least recently received of their records.
     fn evict_unknown_peer(&mut self) {
         let unknown = self.entries.iter().filter(|(node, _)| !self.known.contains(node) && **node != self.me);
-        if unknown.clone().count() >= MAX_STRANGERS
+        if unknown.clone().count() >= MAX_UNKNOWN_RECORDS
             && let Some(oldest) = unknown.min_by_key(|(_, entry)| entry.received_at).map(|(node, _)| *node)
         {
             self.entries.remove(&oldest);
@@ -189,7 +189,7 @@ impl AddressBook {
 }
 
 fn is_fresh(version: u64, now: u64) -> bool {
-    now < version.saturating_add(GOOD_FOR)
+    now < version.saturating_add(PEER_RECORD_TTL_MS)
 }
 
 #[cfg(test)]
@@ -200,7 +200,7 @@ mod tests {
     use crate::peers::access::Readers;
     use crate::peers::record::PeerRecord;
 
-    const NOW: u64 = 2 * GOOD_FOR;
+    const NOW: u64 = 2 * PEER_RECORD_TTL_MS;
 
     fn key(fill: u8) -> PublicKey {
         SigningKey::from_bytes(&[fill; 32]).verifying_key().into()
@@ -239,7 +239,7 @@ mod tests {
     fn the_newest_record_wins_regardless_of_sender_and_order() {
         let mut book = book(&[2, 3]);
         assert_eq!(book.receive(key(3), signed_record(2, NOW + 5, 5, &[1]), NOW), RecordOutcome::News);
-        for (from, version) in [(2, NOW + 4), (3, NOW + 5), (3, NOW - GOOD_FOR)] {
+        for (from, version) in [(2, NOW + 4), (3, NOW + 5), (3, NOW - PEER_RECORD_TTL_MS)] {
             assert_eq!(book.receive(key(from), signed_record(2, version, 4, &[1]), NOW), RecordOutcome::Known);
         }
         assert_eq!(port(&book, 2), Some(5));
@@ -297,14 +297,14 @@ mod tests {
     fn records_of_unknown_peers_are_bounded() {
         let mut book = book(&[2]);
         book.receive(key(2), signed_record(2, NOW, 2, &[1]), NOW);
-        for n in 0..=MAX_STRANGERS as u64 {
+        for n in 0..=MAX_UNKNOWN_RECORDS as u64 {
             let mut seed = [3; 32];
             seed[..8].copy_from_slice(&n.to_be_bytes());
             let unknown_peer = SigningKey::from_bytes(&seed);
             let signed = SignedPeerRecord::sign(&unknown_peer, signed_record(9, NOW, 9, &[1]).statement().clone());
             assert_eq!(book.receive(signed.by(), signed, NOW + n), RecordOutcome::News);
         }
-        assert_eq!(book.entries.len(), 2 + MAX_STRANGERS);
+        assert_eq!(book.entries.len(), 2 + MAX_UNKNOWN_RECORDS);
         assert_eq!(port(&book, 2), Some(2), "known peers are not evicted");
     }
 
@@ -312,7 +312,7 @@ mod tests {
     fn expired_records_are_neither_dialled_nor_forwarded() {
         let mut book = book(&[2, 3]);
         book.receive(key(3), signed_record(3, NOW, 3, &[1, 2]), NOW);
-        book.receive(key(2), signed_record(2, NOW - GOOD_FOR + 1, 2, &[1, 3]), NOW);
+        book.receive(key(2), signed_record(2, NOW - PEER_RECORD_TTL_MS + 1, 2, &[1, 3]), NOW);
         assert_eq!(port(&book, 2), Some(2));
         assert!(!book.addresses(NOW + 1).contains_key(&key(2)));
         let due = book.due(&key(3), &mut GossipState::default(), NOW + 1);

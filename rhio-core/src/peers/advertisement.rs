@@ -23,16 +23,16 @@ use crate::log::total::Total;
 use crate::statement::{Signed, Statement};
 
 /// Lifetime of an advertisement from its receipt, in milliseconds. The signer refreshes it earlier.
-pub const GOOD_FOR: u64 = 180_000;
+pub const ADVERTISEMENT_TTL_MS: u64 = 180_000;
 /// Maximum stored advertisements.
-pub const MAX_CLAIMS: usize = 4096;
+pub const MAX_ADVERTISEMENTS: usize = 4096;
 /// Maximum stored advertisements per signer.
-pub const MAX_OF_HOLDER: usize = 64;
+pub const MAX_LOGS_PER_SIGNER: usize = 64;
 /// Maximum advertisements of a log that its author forwards to each subscriber in ten seconds. The most complete
 /// replicas are chosen.
 pub const MAX_FORWARDED: usize = 8;
 /// Maximum advertisements sent to one peer at a time.
-pub const MAX_TOLD: usize = 16;
+pub const MAX_PER_ROUND: usize = 16;
 /// Minimum version difference before another node's advertisement is forwarded again, in milliseconds. Also the length
 /// of a [`Window`].
 const FORWARD_INTERVAL: u64 = 10_000;
@@ -144,7 +144,7 @@ impl PeerVersions {
         // The clock may have been set back.
         let current = self.windows.get(&log).copied().filter(|window| newest.abs_diff(window.start) < FORWARD_INTERVAL);
         let mut window = current.unwrap_or(Window { start: newest, sent: 0 });
-        let capacity = (MAX_FORWARDED - window.sent).min(MAX_TOLD.saturating_sub(due.len()));
+        let capacity = (MAX_FORWARDED - window.sent).min(MAX_PER_ROUND.saturating_sub(due.len()));
         if capacity == 0 {
             return;
         }
@@ -216,9 +216,9 @@ impl Advertisements {
         let all =
             || self.logs.iter().flat_map(|(log, entries)| entries.iter().map(move |(by, entry)| (*log, *by, entry)));
         let has_signer = |(_, of, _): &(LogId, PublicKey, &Entry)| *of == by;
-        let oldest = if all().filter(has_signer).count() >= MAX_OF_HOLDER {
+        let oldest = if all().filter(has_signer).count() >= MAX_LOGS_PER_SIGNER {
             all().filter(has_signer).min_by_key(|(.., entry)| entry.received_at)
-        } else if all().count() >= MAX_CLAIMS {
+        } else if all().count() >= MAX_ADVERTISEMENTS {
             let mut per_source: BTreeMap<PublicKey, usize> = BTreeMap::new();
             all().for_each(|(.., entry)| *per_source.entry(entry.source).or_default() += 1);
             all().min_by_key(|(.., entry)| {
@@ -241,7 +241,7 @@ impl Advertisements {
 
     /// Removes expired advertisements.
     pub fn forget(&mut self, now: u64) {
-        self.retain(|_, _, entry| now < entry.received_at.saturating_add(GOOD_FOR));
+        self.retain(|_, _, entry| now < entry.received_at.saturating_add(ADVERTISEMENT_TTL_MS));
     }
 
     /// The advertisement of `by` for `log`.
@@ -268,7 +268,7 @@ impl Advertisements {
         self.logs.keys().flat_map(|log| self.of(*log)).map(|signed| (signed.by(), signed.statement()))
     }
 
-    /// At most [`MAX_TOLD`] advertisements to send to the peer `to`: this node's own, the author's for logs that the
+    /// At most [`MAX_PER_ROUND`] advertisements to send to the peer `to`: this node's own, the author's for logs that the
     /// peer pulls from this node, and those of replicas of this node's logs.
     pub fn due(
         &self,
@@ -293,7 +293,7 @@ impl Advertisements {
                         && visibility.may_know(advertisement)
                         && visibility.is_fed(advertisement)
                 };
-                if is_due && due.len() < MAX_TOLD {
+                if is_due && due.len() < MAX_PER_ROUND {
                     due.push(Arc::clone(signed));
                 }
             }
@@ -303,7 +303,7 @@ impl Advertisements {
                 let replicas = entries.iter().filter(|(by, entry)| is_replica(by, entry)).map(|(_, entry)| entry);
                 peer.forward_replicas((me, *log), replicas, visibility, &mut due);
             }
-            if due.len() >= MAX_TOLD {
+            if due.len() >= MAX_PER_ROUND {
                 break;
             }
         }
@@ -386,9 +386,9 @@ mod tests {
         assert!(receive(&mut table, advertisement(3, 0, 1, 20), 200));
         let order: Vec<_> = table.all().map(|(by, advertisement)| (by, advertisement.head.seq.0)).collect();
         assert_eq!(order, [(key(3), 20), (key(2), 9)]);
-        table.forget(100 + GOOD_FOR);
+        table.forget(100 + ADVERTISEMENT_TTL_MS);
         assert_eq!(table.all().map(|(by, _)| by).collect::<Vec<_>>(), [key(3)]);
-        table.forget(200 + GOOD_FOR);
+        table.forget(200 + ADVERTISEMENT_TTL_MS);
         assert!(table.logs.is_empty());
     }
 
@@ -441,17 +441,18 @@ mod tests {
         for log in 0..=u8::MAX {
             assert!(receive(&mut table, advertisement(2, log, 1, 1), log.into()), "the newest is stored");
         }
-        assert_eq!(of(&table, 2), MAX_OF_HOLDER);
+        assert_eq!(of(&table, 2), MAX_LOGS_PER_SIGNER);
         assert!(table.get(LogId::from_bytes([255; 32]), &key(2)).is_some());
-        assert_eq!(table.due(&key(2), &key(90), &mut PeerVersions::default(), &SUBSCRIBER).len(), MAX_TOLD);
+        assert_eq!(table.due(&key(2), &key(90), &mut PeerVersions::default(), &SUBSCRIBER).len(), MAX_PER_ROUND);
 
         // The author invents replicas, each with its own key.
-        let invented = |count| (10..).take(count).flat_map(|by| (0..MAX_OF_HOLDER as u8).map(move |log| (by, log)));
-        for (by, log) in invented(MAX_CLAIMS / MAX_OF_HOLDER + 2) {
+        let invented =
+            |count| (10..).take(count).flat_map(|by| (0..MAX_LOGS_PER_SIGNER as u8).map(move |log| (by, log)));
+        for (by, log) in invented(MAX_ADVERTISEMENTS / MAX_LOGS_PER_SIGNER + 2) {
             table.receive(key(1), advertisement(by, log, 1, 1), 1_000);
         }
-        assert_eq!(table.all().count(), MAX_CLAIMS);
-        assert_eq!(of(&table, 2), MAX_OF_HOLDER, "older entries of another source are kept");
+        assert_eq!(table.all().count(), MAX_ADVERTISEMENTS);
+        assert_eq!(of(&table, 2), MAX_LOGS_PER_SIGNER, "older entries of another source are kept");
         assert!(receive(&mut table, advertisement(3, 0, 1, 1), 0) && of(&table, 3) == 1);
     }
 

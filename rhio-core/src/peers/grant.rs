@@ -37,7 +37,7 @@ use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Maximum subscribers that a grant lists, which exceeds any expected deployment. Replicas do not serve those beyond
 /// the limit, in hash order.
-pub const MAX_READERS: usize = 4096;
+pub const MAX_GRANTEES: usize = 4096;
 /// Maximum logs in a grant, counting the open log and closed ones.
 pub const MAX_LOGS: usize = 64;
 
@@ -63,7 +63,7 @@ pub enum Offer {
 }
 
 /// A salted hash of a public key. Only a node that already knows the key can recognize it.
-pub type Mark = [u8; KEY_HASH_LEN];
+pub type SaltedKeyHash = [u8; KEY_HASH_LEN];
 
 /// The nodes that a grant admits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,13 +75,13 @@ pub enum Admission {
         /// The salt.
         salt: [u8; 16],
         /// The key hashes, in ascending order.
-        marks: Vec<Mark>,
+        marks: Vec<SaltedKeyHash>,
     },
 }
 
 /// The range of a log that its author retains. Records outside of it are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trimmed {
+pub struct RetainedRange {
     /// The first operation.
     pub first: OpSeq,
     /// The first sequence number in the source stream.
@@ -90,14 +90,14 @@ pub struct Trimmed {
     pub to: SourceSeq,
 }
 
-impl Default for Trimmed {
+impl Default for RetainedRange {
     /// Everything is retained.
     fn default() -> Self {
         Self { first: OpSeq(0), from: SourceSeq(0), to: SourceSeq(u64::MAX) }
     }
 }
 
-impl Trimmed {
+impl RetainedRange {
     /// Nothing is retained: the author is gone permanently.
     pub const ALL: Self = Self { first: OpSeq(u64::MAX), from: SourceSeq(u64::MAX), to: SourceSeq(u64::MAX) };
 
@@ -117,7 +117,7 @@ pub struct LogTerms {
     /// `None` while the log is open. Once it is closed, its last operation, or `Some(None)` if it is empty.
     pub closed: Option<Option<Head>>,
     /// The range that the author retains.
-    pub trimmed: Trimmed,
+    pub trimmed: RetainedRange,
 }
 
 /// An author's forwarding terms for one publication.
@@ -218,7 +218,7 @@ impl Admission {
                 let mut marks: Vec<_> = keys.iter().map(|key| hash_key(&salt, key)).collect();
                 marks.sort_unstable();
                 marks.dedup();
-                marks.truncate(MAX_READERS);
+                marks.truncate(MAX_GRANTEES);
                 Self::Marked { salt, marks }
             }
         }
@@ -238,7 +238,7 @@ impl Admission {
             (_, Readers::Anyone) => true,
             (Self::Anyone, Readers::Listed(_)) => false,
             (Self::Marked { salt, marks }, Readers::Listed(keys)) => {
-                let kept: BTreeSet<Mark> = keys.iter().map(|key| hash_key(salt, key)).collect();
+                let kept: BTreeSet<SaltedKeyHash> = keys.iter().map(|key| hash_key(salt, key)).collect();
                 marks.iter().all(|key_hash| kept.contains(key_hash))
             }
         }
@@ -264,7 +264,7 @@ impl Admission {
             Self::Marked { salt, marks } => {
                 out.put_u8(1);
                 out.put_slice(salt);
-                let marks = marks.iter().take(MAX_READERS);
+                let marks = marks.iter().take(MAX_GRANTEES);
                 out.put_u16(marks.len() as u16);
                 marks.for_each(|key_hash| out.put_slice(key_hash));
             }
@@ -279,10 +279,10 @@ impl Admission {
         }
         let salt = read_hash(reader, "salt")?;
         let count = usize::from(reader.u16("reader count")?);
-        if count > MAX_READERS {
-            return Err(DecodeError::TooLarge { what: "reader count", got: count as u64, max: MAX_READERS as u64 });
+        if count > MAX_GRANTEES {
+            return Err(DecodeError::TooLarge { what: "reader count", got: count as u64, max: MAX_GRANTEES as u64 });
         }
-        let marks: Vec<Mark> = (0..count).map(|_| read_hash(reader, "reader")).collect::<Result<_, _>>()?;
+        let marks: Vec<SaltedKeyHash> = (0..count).map(|_| read_hash(reader, "reader")).collect::<Result<_, _>>()?;
         if marks.windows(2).any(|pair| pair[0] >= pair[1]) {
             return Err(DecodeError::Invalid("order of readers"));
         }
@@ -290,7 +290,7 @@ impl Admission {
     }
 }
 
-fn hash_key(salt: &[u8; 16], subscriber: &PublicKey) -> Mark {
+fn hash_key(salt: &[u8; 16], subscriber: &PublicKey) -> SaltedKeyHash {
     let mut hasher = blake3::Hasher::new_derive_key("rhio charter reader 1");
     hasher.update(salt).update(subscriber.as_bytes());
     let mut key_hash = [0; KEY_HASH_LEN];
@@ -298,7 +298,7 @@ fn hash_key(salt: &[u8; 16], subscriber: &PublicKey) -> Mark {
     key_hash
 }
 
-fn read_hash(reader: &mut Decoder, what: &'static str) -> Result<Mark, DecodeError> {
+fn read_hash(reader: &mut Decoder, what: &'static str) -> Result<SaltedKeyHash, DecodeError> {
     let bytes = reader.take(KEY_HASH_LEN, what)?;
     bytes.as_ref().try_into().map_err(|_| DecodeError::Invalid(what))
 }
@@ -338,7 +338,7 @@ impl LogTerms {
             _ => return Err(DecodeError::Invalid("closed")),
         };
         let first = OpSeq(reader.u64("first operation")?);
-        let mut trimmed = Trimmed { first, ..Trimmed::default() };
+        let mut trimmed = RetainedRange { first, ..RetainedRange::default() };
         if kind == Kind::Messages {
             trimmed.from = SourceSeq(reader.u64("first record")?);
             trimmed.to = SourceSeq(reader.u64("last record")?);
@@ -349,7 +349,7 @@ impl LogTerms {
 
 impl Statement for Grant {
     const CONTEXT: &'static str = "rhio charter 1";
-    const MAX_LEN: usize = MAX_OFFER_LEN + 16 + Admission::max_len(MAX_READERS) + 1 + MAX_LOGS * MAX_TERMS_LEN;
+    const MAX_LEN: usize = MAX_OFFER_LEN + 16 + Admission::max_len(MAX_GRANTEES) + 1 + MAX_LOGS * MAX_TERMS_LEN;
 
     fn put(&self, out: &mut BytesMut) {
         self.offer.put(out);

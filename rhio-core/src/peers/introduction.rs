@@ -24,11 +24,11 @@ use crate::peers::record::{ADDRESS_LEN, MAX_ADDRESSES, put_addresses, read_addre
 use crate::statement::{Signed, Statement};
 
 /// Lifetime of an introduction, in milliseconds. Expiry compares the signer's clock with the local one.
-pub const GOOD_FOR: u64 = 86_400_000;
+pub const INTRODUCTION_TTL_MS: u64 = 86_400_000;
 /// Maximum introductions that an author stores from its own replicas.
-pub const MAX_OWN: usize = 1024;
+pub const MAX_OWN_REPLICAS: usize = 1024;
 /// Maximum introductions that a subscriber stores per author.
-pub const MAX_NAMED: usize = 64;
+pub const MAX_INTRODUCED: usize = 64;
 
 /// An introduction with the replica's signature.
 pub type SignedIntroduction = Signed<Introduction>;
@@ -49,7 +49,7 @@ pub struct Introduction {
 impl Introduction {
     /// Creates an introduction that is valid from `now`. Drops addresses that peers cannot dial.
     pub fn new(author: PublicKey, now: u64, to_anyone: bool, addresses: &[SocketAddr]) -> Self {
-        Self { author, until: now.saturating_add(GOOD_FOR), to_anyone, addresses: usable(addresses) }
+        Self { author, until: now.saturating_add(INTRODUCTION_TTL_MS), to_anyone, addresses: usable(addresses) }
     }
 
     /// Whether the audience or the addresses differ from `previous`, or half of its lifetime has passed.
@@ -57,7 +57,7 @@ impl Introduction {
         // Ignore the order: it follows how often peers observe each address, and changes constantly.
         let address_set = |body: &Self| body.addresses.iter().copied().collect::<BTreeSet<_>>();
         self.to_anyone != previous.to_anyone
-            || self.until > previous.until.saturating_add(GOOD_FOR / 2)
+            || self.until > previous.until.saturating_add(INTRODUCTION_TTL_MS / 2)
             || address_set(self) != address_set(previous)
     }
 }
@@ -88,7 +88,7 @@ impl Statement for Introduction {
 #[derive(Clone, Debug)]
 struct Entry {
     signed: SignedIntroduction,
-    /// The signed expiry time, capped at [`GOOD_FOR`] after receipt.
+    /// The signed expiry time, capped at [`INTRODUCTION_TTL_MS`] after receipt.
     until: u64,
 }
 
@@ -114,13 +114,13 @@ impl Introductions {
     pub fn receive(&mut self, from: PublicKey, signed: SignedIntroduction, now: u64) -> bool {
         let (by, author) = (signed.by(), signed.statement().author);
         let expected_sender = if author == self.me { by } else { author };
-        let until = signed.statement().until.min(now.saturating_add(GOOD_FOR));
+        let until = signed.statement().until.min(now.saturating_add(INTRODUCTION_TTL_MS));
         if from != expected_sender || by == author || by == self.me || until <= now {
             return false;
         }
         self.known.retain(|_, entry| now < entry.until);
         let of_author = self.known.iter().filter(|((of, _), _)| *of == author);
-        let max = if author == self.me { MAX_OWN } else { MAX_NAMED };
+        let max = if author == self.me { MAX_OWN_REPLICAS } else { MAX_INTRODUCED };
         if !self.known.contains_key(&(author, by))
             && of_author.clone().count() >= max
             && let Some(oldest) = of_author.min_by_key(|(_, entry)| entry.until).map(|(name, _)| *name)
@@ -255,16 +255,19 @@ mod tests {
         let endless = Introduction { until: u64::MAX, ..Introduction::new(key(1), NOW, false, &[at(7)]) };
         assert!(subscriber.receive(key(1), sign(2, endless), NOW));
         assert!(subscriber.receive(key(1), introduction(2, 1, 8), NOW));
-        assert_eq!(ports(&subscriber, 1, NOW + GOOD_FOR - 1), [(key(2), 8)]);
-        assert!(ports(&subscriber, 1, NOW + GOOD_FOR).is_empty() && subscriber.named(NOW + GOOD_FOR).is_empty());
-        assert!(!subscriber.receive(key(1), introduction(2, 1, 9), NOW + GOOD_FOR), "expired");
+        assert_eq!(ports(&subscriber, 1, NOW + INTRODUCTION_TTL_MS - 1), [(key(2), 8)]);
+        assert!(
+            ports(&subscriber, 1, NOW + INTRODUCTION_TTL_MS).is_empty()
+                && subscriber.named(NOW + INTRODUCTION_TTL_MS).is_empty()
+        );
+        assert!(!subscriber.receive(key(1), introduction(2, 1, 9), NOW + INTRODUCTION_TTL_MS), "expired");
     }
 
     #[test]
     fn the_limit_applies_per_author() {
         let mut subscriber = Introductions::new(key(3));
         subscriber.receive(key(4), introduction(2, 4, 7), NOW);
-        for n in 0..=MAX_NAMED as u64 {
+        for n in 0..=MAX_INTRODUCED as u64 {
             let mut seed = [9; 32];
             seed[..8].copy_from_slice(&n.to_be_bytes());
             let body = Introduction::new(key(1), NOW, false, &[at(8)]);
@@ -274,7 +277,7 @@ mod tests {
                 NOW + n
             ));
         }
-        assert_eq!(ports(&subscriber, 1, NOW).len(), MAX_NAMED);
+        assert_eq!(ports(&subscriber, 1, NOW).len(), MAX_INTRODUCED);
         assert_eq!(ports(&subscriber, 4, NOW), [(key(2), 7)]);
     }
 
@@ -285,8 +288,8 @@ mod tests {
             Introduction::new(key(1), now, to_anyone, &addresses)
         };
         let previous = body(NOW, false, &[7, 8]);
-        assert!(!body(NOW + GOOD_FOR / 2, false, &[8, 7]).should_replace(&previous));
-        assert!(body(NOW + GOOD_FOR / 2 + 1, false, &[7, 8]).should_replace(&previous));
+        assert!(!body(NOW + INTRODUCTION_TTL_MS / 2, false, &[8, 7]).should_replace(&previous));
+        assert!(body(NOW + INTRODUCTION_TTL_MS / 2 + 1, false, &[7, 8]).should_replace(&previous));
         assert!(body(NOW, true, &[7, 8]).should_replace(&previous) && body(NOW, false, &[7]).should_replace(&previous));
     }
 }

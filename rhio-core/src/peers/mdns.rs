@@ -48,7 +48,7 @@ const ANY: u16 = 255;
 pub struct Neighbour {
     /// Its public key.
     pub key: PublicKey,
-    /// The hash of its network id; see [`network_mark`].
+    /// The hash of its network id; see [`network_id_hash`].
     pub network: [u8; 8],
     /// Its listening addresses, all with the same port; at most [`MAX_ADDRESSES`].
     pub addresses: Vec<SocketAddr>,
@@ -64,7 +64,7 @@ pub enum Packet {
 }
 
 /// The hash that represents a network id in announcements.
-pub fn network_mark(network_id: &str) -> [u8; 8] {
+pub fn network_id_hash(network_id: &str) -> [u8; 8] {
     let mut hash = [0; 8];
     hash.copy_from_slice(&blake3::derive_key("rhio nearby network 1", network_id.as_bytes())[..8]);
     hash
@@ -246,7 +246,7 @@ mod tests {
     fn node() -> Neighbour {
         Neighbour {
             key: SigningKey::from_bytes(&[1; 32]).verifying_key().into(),
-            network: network_mark("n"),
+            network: network_id_hash("n"),
             addresses: vec!["192.0.2.7:9102".parse().unwrap(), "[2001:db8::1]:9102".parse().unwrap()],
         }
     }

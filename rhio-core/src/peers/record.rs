@@ -23,7 +23,7 @@ use crate::statement::{Signed, Statement};
 /// Maximum addresses in a record.
 pub const MAX_ADDRESSES: usize = 16;
 /// Maximum peers that a record lists. The record is not forwarded to those beyond the limit, in hash order.
-pub const MAX_ACQUAINTANCES: usize = 1024;
+pub const MAX_AUDIENCE: usize = 1024;
 /// Length of an encoded address.
 pub(crate) const ADDRESS_LEN: usize = 16 + 2;
 
@@ -69,7 +69,7 @@ impl PeerRecord {
     pub fn new(version: u64, known: &Readers, salt: [u8; 16], addresses: &[SocketAddr]) -> Self {
         let mut acquaintances = Admission::of(known, salt);
         if let Admission::Marked { marks, .. } = &mut acquaintances {
-            marks.truncate(MAX_ACQUAINTANCES);
+            marks.truncate(MAX_AUDIENCE);
         }
         Self { version, acquaintances, addresses: usable(addresses) }
     }
@@ -82,7 +82,7 @@ impl PeerRecord {
 
 impl Statement for PeerRecord {
     const CONTEXT: &'static str = "rhio whereabouts 1";
-    const MAX_LEN: usize = 8 + Admission::max_len(MAX_ACQUAINTANCES) + 1 + MAX_ADDRESSES * ADDRESS_LEN;
+    const MAX_LEN: usize = 8 + Admission::max_len(MAX_AUDIENCE) + 1 + MAX_ADDRESSES * ADDRESS_LEN;
 
     fn put(&self, out: &mut BytesMut) {
         out.put_u64(self.version);

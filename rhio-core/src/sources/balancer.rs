@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::backoff::Backoff;
 use crate::id::{LogId, PublicKey};
 use crate::log::catalog::progress::Progress;
-use crate::objects::subscriber::transfer_plan::SMALL;
+use crate::objects::subscriber::transfer_plan::MAX_SMALL_OBJECT_SIZE;
 
 #[allow(deprecated)]
 pub use deferral::Deferral;
@@ -81,7 +81,7 @@ pub struct Request {
 
 impl Request {
     fn is_small(&self) -> bool {
-        self.len <= SMALL
+        self.len <= MAX_SMALL_OBJECT_SIZE
     }
 }
 
@@ -138,7 +138,7 @@ impl Balancer {
         let best = self.best(sources.keys(), now);
         let rank = |(key, availability): &(&PublicKey, &Availability)| {
             let peer = self.peer(key);
-            let (is_full, cost, in_flight) = match len <= SMALL {
+            let (is_full, cost, in_flight) = match len <= MAX_SMALL_OBJECT_SIZE {
                 true => (peer.latency.is_full(now), peer.latency.cost(best.latency, now), peer.latency.in_flight()),
                 false => (false, peer.throughput.transfer_time(len, best.rate, now), peer.throughput.in_flight()),
             };

@@ -1,7 +1,7 @@
 //! Chooses the provider of an author's logs: the author if possible, else a replica.
 //!
 //! When a replica reports a gap at the next operation, the subscriber tries the other replicas in turn. Only if all
-//! report it does the subscriber skip what the author has declared gone (see [`crate::peers::grant::Trimmed`]), and
+//! report it does the subscriber skip what the author has declared gone (see [`crate::peers::grant::RetainedRange`]), and
 //! only to the end of the shortest gap. If that replica also lacks what follows, its gap is extended and the others are
 //! tried again. If the author has not declared the data gone, the subscriber waits and then retries all replicas.
 //!

@@ -70,7 +70,7 @@ pub fn challenge(random: &[u8; CHALLENGE_LEN]) -> Bytes {
 ///
 /// # Errors
 /// If the response is malformed or its signature is invalid.
-pub fn proven(message: &[u8], challenge: &[u8; CHALLENGE_LEN]) -> Result<PublicKey, DecodeError> {
+pub fn verify_challenge(message: &[u8], challenge: &[u8; CHALLENGE_LEN]) -> Result<PublicKey, DecodeError> {
     let (kind, rest) = message.split_first().ok_or(DecodeError::Message)?;
     let (key, rest) = rest.split_first_chunk::<KEY_LEN>().ok_or(DecodeError::Message)?;
     let (length, signature) = rest.split_first().ok_or(DecodeError::Message)?;
@@ -157,12 +157,12 @@ mod tests {
     fn a_login_is_valid_only_for_its_challenge() {
         let (key, challenge) = (SigningKey::from_bytes(&[7; 32]), [3; CHALLENGE_LEN]);
         let good = proof(&key, &challenge);
-        assert_eq!(proven(&good, &challenge), Ok(key.verifying_key().into()));
-        assert_eq!(proven(&good, &[4; CHALLENGE_LEN]), Err(DecodeError::Signature));
+        assert_eq!(verify_challenge(&good, &challenge), Ok(key.verifying_key().into()));
+        assert_eq!(verify_challenge(&good, &[4; CHALLENGE_LEN]), Err(DecodeError::Signature));
         for cut in 0..good.len() {
-            assert_eq!(proven(&good[..cut], &challenge), Err(DecodeError::Message), "{cut} bytes");
+            assert_eq!(verify_challenge(&good[..cut], &challenge), Err(DecodeError::Message), "{cut} bytes");
         }
-        assert_eq!(proven(&[&good[..], &[0]].concat(), &challenge), Err(DecodeError::Message));
+        assert_eq!(verify_challenge(&[&good[..], &[0]].concat(), &challenge), Err(DecodeError::Message));
     }
 
     #[test]

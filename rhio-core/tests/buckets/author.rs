@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::objects::publisher::inventory::{Ended, Inventory, Observed};
+use rhio_core::objects::publisher::inventory::{Inventory, ListingOutcome, Observed};
 
 use crate::random::Random;
 
@@ -212,7 +212,9 @@ impl Author {
                 if random.one_in(2) { self.change(random) } else { self.import(random) }
             }
         }
-        let Ended::Gone(gone) = self.inventory.end_listing(true) else { panic!("expected a complete listing") };
+        let ListingOutcome::Gone(gone) = self.inventory.end_listing(true) else {
+            panic!("expected a complete listing")
+        };
         for key in gone {
             // The object may have been recreated.
             if self.bucket.get(&key).is_none_or(|object| object.foreign) {
@@ -226,14 +228,14 @@ impl Author {
         keys.truncate(random.below(keys.len() as u64) as usize);
         self.inventory.begin_listing();
         self.observe(&keys);
-        assert_eq!(self.inventory.end_listing(false), Ended::Incomplete);
+        assert_eq!(self.inventory.end_listing(false), ListingOutcome::Incomplete);
     }
 
     /// The server wrongly returns an empty listing.
     fn empty_listing(&mut self) {
         self.inventory.begin_listing();
         let known = self.inventory.len();
-        assert_eq!(self.inventory.end_listing(true), Ended::Empty { known });
+        assert_eq!(self.inventory.end_listing(true), ListingOutcome::Empty { known });
     }
 
     fn begin_epoch(&mut self, random: &mut Random) {

@@ -7,7 +7,7 @@ use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::objects::subscriber::transfer_plan::{Before, Deletes, Lag, Outcome, Refusal, Task, TransferPlan};
+use rhio_core::objects::subscriber::transfer_plan::{Deletes, Lag, Outcome, PriorState, Refusal, Task, TransferPlan};
 
 use crate::author::{Author, random_key};
 use crate::random::Random;
@@ -220,7 +220,7 @@ impl Subscriber {
                 assert_ne!(self.certain.get(key), Some(put), "{task:?} is done already");
                 // An identical rewrite.
                 let same = self.certain.get(key).map(identity) == Some(identity(put));
-                assert!(*before == Before::Same || !same, "{task:?} ignores an identical copy");
+                assert!(*before == PriorState::Same || !same, "{task:?} ignores an identical copy");
             }
             Task::Remove { .. } => {
                 assert_eq!(self.deletes, Deletes::Follow);

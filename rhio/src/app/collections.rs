@@ -8,16 +8,15 @@ use parking_lot::Mutex;
 use rhio_api::model::CollectionStatus;
 use rhio_collections::store::{Store, deltas_stream, published_filter};
 use rhio_collections::{Collections, Member, Spec};
+use rhio_config::{Collection, Config, DEFAULT_MAX_DIRECT, Node, PeerRef, PublishSubject, SubscribeSubject};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::Desired;
 use rhio_core::subject::Filter;
 use rhio_crdt::Schema;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
-use rhio_router::settings::Desired;
 use tokio::sync::watch;
 use tracing::debug;
-
-use crate::config::{Collection, Config, DEFAULT_MAX_DIRECT, Node, PeerRef, PublishSubject, SubscribeSubject};
 
 /// How long replication waits for the streams of new collections.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);

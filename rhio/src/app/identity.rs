@@ -2,9 +2,8 @@
 
 use std::fs;
 
+use rhio_config::Config;
 use rhio_nats::lease::Record;
-
-use crate::config::Config;
 
 /// This process's lease record, before its first term. `port` is the UDP port that it has bound.
 pub fn record(port: u16) -> Record {

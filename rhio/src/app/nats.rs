@@ -15,7 +15,6 @@ use rhio_nats::{fence, version};
 use rhio_router::Diagnostic;
 use tracing::{debug, error, info, warn};
 
-use crate::config;
 use crate::status::checks::{Checks, Subject};
 
 /// How often the same error is logged.
@@ -37,7 +36,7 @@ impl Connection {
     /// # Errors
     /// With `fail_fast`, when the first attempt cannot use a file that the settings name.
     pub async fn wait_for(
-        config: &config::Nats,
+        config: &rhio_config::Nats,
         me: PublicKey,
         replica_id: Option<&str>,
         checks: &Checks,
@@ -71,7 +70,7 @@ impl Connection {
     ///
     /// # Errors
     /// Why the settings do not work.
-    pub async fn test(config: &config::Nats, me: PublicKey, required: &BTreeSet<String>) -> Result<Self, String> {
+    pub async fn test(config: &rhio_config::Nats, me: PublicKey, required: &BTreeSet<String>) -> Result<Self, String> {
         let attempt = async {
             let client = open_client(config).await.map_err(|error| error.to_string())?;
             for name in required {
@@ -100,7 +99,7 @@ pub fn adopt(client: &Client, replica_id: Option<&str>) {
     }
 }
 
-async fn open_client(config: &config::Nats) -> Result<Client, ConnectError> {
+async fn open_client(config: &rhio_config::Nats) -> Result<Client, ConnectError> {
     let settings = ConnectSettings { subscription_capacity: 256 * 1024, ..ConnectSettings::default() };
     Box::pin(connect(config, "reads", settings)).await
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use rhio_api::model::CheckState;
+use rhio_config::Config;
 use rhio_router::Buckets;
 use rhio_router::traces::Traces;
 use tokio::sync::watch;
@@ -21,10 +22,9 @@ use super::reload_health::ReloadHealth;
 use super::replica::Replica;
 use super::revision::{self, Change, Revision, Update};
 use super::{collections, s3, summary};
-use crate::config::Config;
-use crate::otlp::Export;
 use crate::status::checks::{self, Dependencies, Subject};
 use crate::status::overview::Overview;
+use crate::telemetry::otlp::Export;
 
 /// How often settings that do not work are tested again. It bounds the outage when a server changes a password last.
 const RETRY: Duration = Duration::from_secs(2);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use p2panda_core::SigningKey;
+use rhio_config::Config;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::{Network, NetworkError};
 use rhio_net::forwarder::Forwarder;
@@ -13,7 +14,6 @@ use rhio_net::settings::Transport;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
 
-use crate::config::Config;
 use crate::relay;
 
 /// How long peer connections may take to close. Over a slow link it takes a few round trips.

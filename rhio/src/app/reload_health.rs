@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rhio_config::ConfigError;
 use tracing::{error, warn};
 
-use crate::config::ConfigError;
 use crate::status::overview::Overview;
 
 /// Merges what loading and applying report.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rhio_config::Config;
 use rhio_nats::lease::{Election, Lease, Record, Standing};
 use tracing::warn;
 
 use super::instance::{Clients, Host, Instance};
 use super::port::Port;
 use super::{collections, identity};
-use crate::config::Config;
 use crate::status::role::{Leader, Role};
 
 /// How long a departing standby keeps forwarding, so that the leader's close reaches the peers behind it.

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use blake3::Hash;
-use rhio_router::settings::Settings;
-
-use crate::config::{Config, Credentials, Nats, S3, S3Endpoint};
+use rhio_config::{Config, Credentials, Nats, S3, S3Endpoint};
+use rhio_core::settings::router::Settings;
 
 /// A configuration, with the hashes of the files that it names by path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,8 +136,9 @@ fn s3_ca(config: &Config) -> Option<&PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use rhio_config::{Access, S3Credentials, Secret, Tls};
+
     use super::*;
-    use crate::config::{Access, S3Credentials, Secret, Tls};
 
     /// A change to a configuration in which every file holds `content`.
     fn revision(content: &str, change: impl FnOnce(&mut Config)) -> Revision {

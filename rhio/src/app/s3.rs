@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use rhio_config::{Config, SubscribeBucket};
 use rhio_router::{Buckets, Diagnostic};
-
-use crate::config::{Config, SubscribeBucket};
 
 /// Timeout for all buckets together.
 const TIMEOUT: Duration = Duration::from_secs(10);

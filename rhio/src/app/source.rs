@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rhio_config::{Config, ConfigError, Loaded, Overrides};
 use tokio::sync::watch;
 
 use super::reload_health::ReloadHealth;
 use super::revision::{Revision, Update};
-use crate::config::{self, Config, ConfigError, Loaded, Overrides};
 use crate::config_file::FileWatcher;
-use crate::logging;
 use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals};
 use crate::status::overview::Overview;
+use crate::telemetry::logging;
 
 /// How often the files are polled.
 const POLL: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ impl<'a> Source<'a> {
         // A secret may have changed since it was loaded.
         let is_current = |again: Loaded| again.config == loaded.config;
         let has_secret_files = loaded.secret_files.iter().any(|path| path.is_file());
-        if has_secret_files && !config::load(&overrides, &config::environment()).is_ok_and(is_current) {
+        if has_secret_files && !rhio_config::load(&overrides, &rhio_config::environment()).is_ok_and(is_current) {
             files.mark_changed();
         }
         let revision = Revision::new(loaded.config.clone(), |path| files.hash(path));
@@ -81,7 +81,7 @@ impl<'a> Source<'a> {
         let mut loads = 1..MAX_LOADS;
         loop {
             self.files.mark_seen();
-            let loaded = config::load(&self.overrides, &config::environment())?;
+            let loaded = rhio_config::load(&self.overrides, &rhio_config::environment())?;
             if !self.files.watch(watched(&loaded)) || loads.next().is_none() {
                 return Ok(loaded.config);
             }

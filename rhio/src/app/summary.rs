@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use rhio_config::{Access, Config};
 use rhio_core::id::PublicKey;
 use rhio_router::BucketUse;
 use tracing::{info, warn};
 
 use super::revision;
-use crate::config::{self, Access, Config};
 use crate::status::checks::{Checks, Subject};
 
 pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
     let source = file.map_or_else(|| "defaults (no config.yaml found)".to_owned(), |path| path.display().to_string());
     info!(code = "config_loaded", public_key = %me, configuration = source, network = config.network_id, "configuration loaded");
-    let readers = |allow: &Option<Vec<config::PeerRef>>| match (allow, config.access) {
+    let readers = |allow: &Option<Vec<rhio_config::PeerRef>>| match (allow, config.access) {
         (Some(keys), _) => format!("{} listed nodes", keys.len()),
         (None, Access::Known) => format!("{} known nodes", config.nodes.len()),
         (None, Access::Open) => "any node".to_owned(),
@@ -37,7 +37,8 @@ pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
     for entry in &config.subscribe.s3_buckets {
         info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, fetch = entry.fetch.name(), author = %entry.author, "subscribing to bucket");
     }
-    let nodes = |listed: &[config::PeerRef]| 1 + listed.iter().filter(|peer| !config.is_own(peer, Some(me))).count();
+    let nodes =
+        |listed: &[rhio_config::PeerRef]| 1 + listed.iter().filter(|peer| !config.is_own(peer, Some(me))).count();
     for entry in &config.collections {
         info!(
             code = "config_collection",

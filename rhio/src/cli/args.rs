@@ -7,11 +7,11 @@ use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use rhio_api::model::{InviteRequest, Ttl};
 use rhio_api::operations::Verb;
+use rhio_config::NodeEndpoint;
 
 use super::client::Target;
 use super::receipts::{WaitOptions, parse_timeout};
 use super::status::StatusOptions;
-use crate::config::NodeEndpoint;
 use crate::server::request::{Request, parse_endpoint, parse_ttl};
 
 /// How a command reaches the daemon.
@@ -168,7 +168,9 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
 }
 
 pub fn name(text: &str) -> Result<String, String> {
-    rhio_router::settings::check_name(text).map(|()| text.to_owned()).map_err(|problem| format!("the name {problem}"))
+    rhio_core::settings::router::check_name(text)
+        .map(|()| text.to_owned())
+        .map_err(|problem| format!("the name {problem}"))
 }
 
 pub fn kubernetes_name(text: &str) -> Result<String, &'static str> {

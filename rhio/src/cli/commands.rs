@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
+use rhio_config::Config;
 
 use super::args::{
     InviteArgs, PinArgs, StatusArgs, SubscriptionArgs, TargetArgs, WaitArgs, kubernetes_name, name, path,
@@ -13,7 +14,6 @@ use super::args::{
 use super::client::Target;
 use super::invocation::Invocation;
 use super::{check, control, daemon, datasets, help, init, key, kubernetes, proof, receipts, status};
-use crate::config::Config;
 use crate::node_key;
 use crate::server::request::Request;
 

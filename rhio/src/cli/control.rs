@@ -5,13 +5,13 @@ use std::process::ExitCode;
 
 use rhio_api::model::{JoinRequest, Outcome, Peer};
 use rhio_api::operations::Verb;
+use rhio_config::Node;
 use rhio_router::Command;
 use serde_json::{Value, json};
 
 use super::client::NodeClient;
 use super::output::{self, failed, print, print_json};
 use super::render::{self, View};
-use crate::config::Node;
 use crate::server::request::{MAX_REQUEST_LEN, Request};
 use crate::terminal;
 

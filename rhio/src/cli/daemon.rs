@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rhio_config::Loaded;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::output::failed;
-use crate::config::{self, Loaded};
-use crate::logging::{self, LogFilter};
+use crate::telemetry::logging::{self, LogFilter};
 use crate::{app, node_key, relay};
 
 /// The log target of startup events.
@@ -16,15 +16,15 @@ const TARGET: &str = "rhio";
 const MAX_WORKERS: usize = 8;
 
 /// Starts logging, and makes a panic end the process.
-fn init_logging(config: &config::Config, json: bool) -> Result<(), ExitCode> {
+fn init_logging(config: &rhio_config::Config, json: bool) -> Result<(), ExitCode> {
     let filter = LogFilter::parse(&config.log_level).map_err(|error| failed(&error, json))?;
-    let format = if json { config::LogFormat::Json } else { config.log_format };
+    let format = if json { rhio_config::LogFormat::Json } else { config.log_format };
     logging::init(&filter, format).map_err(|error| failed(&error, json))?;
     logging::exit_on_panic();
     Ok(())
 }
 
-pub fn run_relay(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {
+pub fn run_relay(loaded: Loaded, overrides: rhio_config::Overrides, json: bool) -> ExitCode {
     if let Err(code) = init_logging(&loaded.config, json) {
         return code;
     }
@@ -33,7 +33,7 @@ pub fn run_relay(loaded: Loaded, overrides: config::Overrides, json: bool) -> Ex
     block_on(relay::run(loaded, overrides), json)
 }
 
-pub fn run(loaded: Loaded, overrides: config::Overrides, json: bool) -> ExitCode {
+pub fn run(loaded: Loaded, overrides: rhio_config::Overrides, json: bool) -> ExitCode {
     if let Err(code) = init_logging(&loaded.config, json) {
         return code;
     }

@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rhio_router::settings::check_name;
+use rhio_config::{Config, DEFAULT_BIND_PORT, Overrides};
+use rhio_core::settings::router::check_name;
 use serde_json::json;
 
 use crate::cli::output::{print, print_error, print_json};
-use crate::config::{self, Config, DEFAULT_BIND_PORT, Overrides};
 use crate::node_key::{self, NodeKey, Source};
 use crate::terminal;
 
@@ -53,7 +53,7 @@ enum Failure {
 
 /// Writes the configuration and, unless there is one, a key. Prints the public key and the next steps.
 pub fn run(overrides: &Overrides, name: Option<String>, json: bool) -> ExitCode {
-    let file = overrides.config.clone().unwrap_or_else(|| config::FILE_NAME.into());
+    let file = overrides.config.clone().unwrap_or_else(|| rhio_config::FILE_NAME.into());
     let identity = match create(&file, overrides, name.as_deref()) {
         Ok(identity) => identity,
         Err(failure) => {
@@ -92,10 +92,10 @@ fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<Node
     if file.symlink_metadata().is_ok() {
         return Err(exists(file));
     }
-    let environment = config::environment();
-    let key_file = config::default_key_file(file.parent().unwrap_or(Path::new("")), &environment);
+    let environment = rhio_config::environment();
+    let key_file = rhio_config::default_key_file(file.parent().unwrap_or(Path::new("")), &environment);
     let beside = text(name, &file.with_file_name(key_file), overrides);
-    let loaded = config::load_text(&beside, Some(file.to_owned()), overrides, &environment, Path::new(""))
+    let loaded = rhio_config::load_text(&beside, Some(file.to_owned()), overrides, &environment, Path::new(""))
         .map_err(|error| Failure::Invalid(error.problems().iter().map(ToString::to_string).collect()))?;
     // rhio would generate a second identity if a relative path were resolved from another working directory.
     let key = absolute(&loaded.config.private_key_path)?;
@@ -162,7 +162,7 @@ fn text(name: Option<&str>, key: &Path, overrides: &Overrides) -> String {
             "Cache for the hash trees of large objects.",
             "blobs_dir",
             json!(blobs_dir),
-            json!(config::DEFAULT_BLOBS_DIR),
+            json!(rhio_config::DEFAULT_BLOBS_DIR),
         ),
         setting("ERROR, WARN, INFO, DEBUG or TRACE.", "log_level", json!(log_level), json!("INFO")),
         EXAMPLES.to_owned(),

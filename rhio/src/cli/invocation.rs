@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rhio_config::{ConfigError, Loaded, Overrides};
+
 use super::client::{NodeClient, Target};
 use super::output::{failed, print_error};
-use crate::config::{self, ConfigError, Loaded, Overrides};
 use crate::terminal;
 
 /// The exit code for an invalid configuration. clap uses the same for an invalid command line.
@@ -25,7 +26,7 @@ impl Invocation {
 
     /// Like [`with_config`](Self::with_config), for a command with its own JSON for an invalid configuration.
     pub fn with_config_or(&self, print_json: fn(&ConfigError), command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
-        match config::load(&self.overrides, &config::environment()) {
+        match rhio_config::load(&self.overrides, &rhio_config::environment()) {
             Ok(loaded) => command(loaded),
             Err(error) => {
                 error.problems().iter().for_each(|problem| terminal::report("error", problem));

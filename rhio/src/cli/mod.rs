@@ -31,8 +31,9 @@ use rhio_key::redact;
 
 use self::args::path;
 pub use self::commands::Command;
+use rhio_config::Overrides;
+
 use self::invocation::Invocation;
-use crate::config::Overrides;
 
 /// `rhio`'s command line.
 #[derive(Debug, Parser)]

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use tokio::time::MissedTickBehavior;
 
@@ -12,7 +13,6 @@ use super::client::{NodeClient, StatusPoller, Target};
 use super::output::{colour, failed, print_error, size};
 use super::render::text::plain;
 use super::render::{View, render};
-use crate::config::Config;
 use crate::node_key;
 use crate::shutdown::Signals;
 use crate::terminal;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use parking_lot::RwLock;
+use rhio_config::RelayTls;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -14,7 +15,6 @@ use rustls::sign::CertifiedKey;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::config::RelayTls;
 use crate::config_file::FileWatcher;
 
 /// How often the files are polled. Certificates are renewed days before they expire.

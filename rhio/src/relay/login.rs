@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{SinkExt as _, StreamExt as _};
 use rhio_core::id::PublicKey;
-use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError, challenge, proven};
+use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError, challenge, verify_challenge};
 use rhio_net::relay_login::{ProtocolVersion, verify_session, verify_url};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio_util::either::Either;
@@ -46,7 +46,7 @@ pub(super) async fn authenticate(upgraded: &mut Upgraded, urls: &[String]) -> Re
     let response = socket.next().await.context("client disconnected during the handshake")??;
     ensure!(response.is_binary(), "client sent a non-binary handshake response");
     if *version < ProtocolVersion::V3 {
-        return Ok(Some((proven(response.as_payload(), &random)?, Binding::Unbound)));
+        return Ok(Some((verify_challenge(response.as_payload(), &random)?, Binding::Unbound)));
     }
     match verify_url(response.as_payload(), &random, urls) {
         Err(DecodeError::Signature) => Ok(None),

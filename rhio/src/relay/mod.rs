@@ -30,13 +30,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use crate::config::{self, Config, Loaded, Overrides};
 use crate::config_file::FileWatcher;
 use crate::server::http;
 use crate::shutdown::{ControlEvent, Signals};
 use acceptor::{Acceptor, Throttle};
 use certificate::Certificate;
 use metrics::Metrics;
+use rhio_config::{Config, Loaded, Overrides};
 use state::RelayState;
 pub use transport::transport;
 
@@ -167,7 +167,7 @@ fn metrics_response(metrics: &Metrics) -> Response {
 
 /// Applies `nodes`, `relay.max_rate` and `log_level`. Everything else waits for a restart.
 fn reload(config: &mut Config, overrides: &Overrides, state: &RelayState) {
-    let new = match config::load(overrides, &config::environment()) {
+    let new = match rhio_config::load(overrides, &rhio_config::environment()) {
         Ok(loaded) => loaded.config,
         Err(failure) => {
             return failure.problems().iter().for_each(|problem| {
@@ -178,13 +178,13 @@ fn reload(config: &mut Config, overrides: &Overrides, state: &RelayState) {
             });
         }
     };
-    if (config::Relay { max_rate: new.relay.max_rate, ..config.relay.clone() }) != new.relay {
+    if (rhio_config::Relay { max_rate: new.relay.max_rate, ..config.relay.clone() }) != new.relay {
         warn!(
             code = "relay_restart_required",
             "'relay' keys other than max_rate cannot be reloaded; restart the relay to apply them"
         );
     }
-    crate::logging::set_level(&new.log_level);
+    crate::telemetry::logging::set_level(&new.log_level);
     state.reload(&new);
     (config.nodes, config.relay.max_rate) = (new.nodes, new.relay.max_rate);
     info!(code = "config_reloaded", nodes = config.nodes.len(), "configuration reloaded");

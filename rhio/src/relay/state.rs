@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use parking_lot::RwLock;
+use rhio_config::Config;
 use rhio_core::id::PublicKey;
 
 use super::clients::{Clients, Key, Outbox};
 use super::metrics::Metrics;
-use crate::config::Config;
 
 /// The reloadable settings.
 #[derive(Debug)]

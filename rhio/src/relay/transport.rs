@@ -1,10 +1,9 @@
 //! A node's transport settings, including those for connecting to relays.
 
 use anyhow::Result;
+use rhio_config::Config;
 use rhio_net::relay;
 use rhio_net::settings::Transport;
-
-use crate::config::Config;
 
 /// Builds the transport settings, and loads the certificates in `network.relay_ca`.
 ///

@@ -1,9 +1,8 @@
 //! Checks the bearer token of an HTTP request.
 
 use axum::http::{HeaderMap, header};
+use rhio_config::Secret;
 use serde::{Deserialize, Serialize};
-
-use crate::config::Secret;
 
 /// The result of the check. A standby forwards it in place of the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,9 @@ use bytes::Bytes;
 use rhio_api::model::{InviteRequest, JoinRequest, Ttl};
 use rhio_api::operations::Verb;
 use rhio_api::{CommandError, ErrorKind};
+use rhio_config::{NodeEndpoint, parse_node_endpoint};
+use rhio_core::settings::router::check_name;
 use rhio_router::Command;
-use rhio_router::settings::check_name;
-
-use crate::config::{NodeEndpoint, parse_node_endpoint};
 
 /// Longest request payload or body.
 pub const MAX_REQUEST_LEN: usize = 64 * 1024;

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use p2panda_core::SigningKey;
 use parking_lot::RwLock;
 use rhio_api::model;
+use rhio_config::{Config, HealthFormat, PeerRef, Secret, SubscribeSubject};
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::fork::Fork;
 use rhio_nats::client::Client;
@@ -26,7 +27,6 @@ use super::redundancy::Redundancy;
 use super::role::{Role, RoleStatus};
 use super::running::Running;
 use super::times::rfc3339;
-use crate::config::{Config, HealthFormat, PeerRef, Secret, SubscribeSubject};
 use crate::validation;
 
 /// How long the state stream may take to answer what an answer needs.

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use rhio_api::model::UnderReplicated;
 use rhio_collections::store::streams;
+use rhio_config::Config;
 use rhio_nats::client::Client;
 use rhio_nats::redundancy::{Shortfall, shortfalls};
 use rhio_nats::survey::Survey;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-
-use crate::config::Config;
 
 /// How long a status waits for NATS before it shows the previous result.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +24,7 @@ pub fn collection_streams(config: &Config) -> Vec<String> {
 /// The streams to inspect, and the last result.
 #[derive(Default)]
 pub struct Redundancy {
-    nats: rhio_nats::settings::Nats,
+    nats: rhio_core::settings::nats::Nats,
     streams: Vec<String>,
     cached: Mutex<(Option<Instant>, Vec<Shortfall>)>,
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use rhio_collections::Collections;
 use rhio_collections::votes::Votes;
+use rhio_config::Config;
 use rhio_nats::client::Client;
 use rhio_router::Router;
 use tokio::sync::watch;
@@ -25,7 +26,6 @@ use tokio::sync::watch;
 use self::attempt::Validator;
 use self::verdicts::VerdictSource;
 use self::worker::Progress;
-use crate::config::{self, Config};
 
 /// The voters, and the requests to the validator.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ pub struct Status {
 /// It lasts as long as one router.
 pub struct Validation {
     verdicts: Arc<VerdictSource>,
-    settings: watch::Sender<Option<config::Validation>>,
+    settings: watch::Sender<Option<rhio_config::Validation>>,
     progress: Progress,
 }
 
@@ -98,7 +98,7 @@ impl Validation {
             let current = settings.borrow_and_update().clone();
             self.progress.lock().queue = Default::default();
             let work = async {
-                if let Some(config::Validation { subject: Some(subject), timeout, .. }) = current {
+                if let Some(rhio_config::Validation { subject: Some(subject), timeout, .. }) = current {
                     let validator = Validator { client, router, verdicts: &self.verdicts, subject, timeout };
                     worker::run(&validator, &self.progress).await;
                 }

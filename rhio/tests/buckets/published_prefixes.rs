@@ -192,7 +192,7 @@ async fn narrowing_hides_the_old_epoch_and_deletes_nothing() {
     assert!(!serves_content(&author, "secret/a").await);
     let (_writer, mut watch) = send(&author, Frame::Watch(Interest::Bucket("out".into()))).await;
     let Some(Frame::Charter(grant)) = next(&mut watch).await else { panic!("no grant") };
-    assert!(SignedGrant::read(grant).unwrap().said().logs.iter().all(|log| log.epoch > old.epoch));
+    assert!(SignedGrant::read(grant).unwrap().statement().logs.iter().all(|log| log.epoch > old.epoch));
 
     proxy.heal();
     wait_for_sync(&a, &b, 3).await;

@@ -9,9 +9,9 @@ use common::{SOON, ha};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use rhio::cli::client::{NodeClient, Target};
-use rhio::config::{self, Config, Overrides};
 use rhio_api::openapi;
 use rhio_api::operations::encoded;
+use rhio_config::{Config, Overrides};
 use serde_json::{Value, json};
 use testkit::{Answer, Cluster, NatsOptions, eventually};
 
@@ -275,7 +275,7 @@ async fn concurrent_writes_are_exact_on_the_leader_a_standby_and_the_tunnel() {
     assert_eq!(standby.request("PUT", &format!("/api/v1{}", entity("big")), Some(TOKEN), &largest).await.status, 201);
 
     let overrides = Overrides { config: Some(leader.config_path()), ..Overrides::default() };
-    let config = config::load_from(&overrides, &Default::default(), leader.folder()).unwrap().config;
+    let config = rhio_config::load_from(&overrides, &Default::default(), leader.folder()).unwrap().config;
     let config = Config { private_key_path: leader.key_path(), ..config };
     let tunnel = NodeClient::new(config.clone(), Target { url: None, nats: true }).transport().await.unwrap();
     let patch = async |header: (&str, &str)| {

@@ -83,7 +83,7 @@ subscribe:
     let (status, findings) = check(&rhio, &["--offline"]).await;
     assert_eq!(status, Some(0));
     assert!(findings.len() == 3 && findings.iter().all(|finding| finding["result"] == "ok"), "{findings:#?}");
-    let config = rhio::config::load_from(&Default::default(), &Default::default(), rhio.folder()).unwrap().config;
+    let config = rhio_config::load_from(&Default::default(), &Default::default(), rhio.folder()).unwrap().config;
     let expected = json!({"maxProperties": 1_000_000, "enum": ["1", 1, 1.5, true, "yes", null]});
     assert_eq!(config.collections[0].schema, Some(expected));
 }

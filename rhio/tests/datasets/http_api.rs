@@ -10,8 +10,8 @@ use common::ha::{self, Fault};
 use common::{SOON, expect_departures};
 use futures_util::{StreamExt, future, stream};
 use rhio::cli::client::{NodeClient, Target};
-use rhio::config::{self, Config, Overrides};
 use rhio_client::datasets::{Body, HttpTransport, Transport};
+use rhio_config::{Config, Overrides};
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, Rhio, S3Section, eventually, link};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -56,7 +56,7 @@ fn json(response: &Response<Bytes>) -> Value {
 
 fn config_of(rhio: &Rhio) -> Config {
     let overrides = Overrides { config: Some(rhio.config_path()), ..Overrides::default() };
-    let config = config::load_from(&overrides, &Default::default(), rhio.folder()).unwrap().config;
+    let config = rhio_config::load_from(&overrides, &Default::default(), rhio.folder()).unwrap().config;
     Config { private_key_path: rhio.key_path(), ..config }
 }
 

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use p2panda_core::SigningKey;
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_net::endpoint::Network;
-use rhio_net::settings::NodeEndpoint;
 use testkit::eventually;
 use testkit::wan::{Line, Wan};
 

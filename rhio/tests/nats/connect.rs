@@ -5,7 +5,7 @@ use std::time::Duration;
 use common::SOON;
 use common::login::{Certificates, client_tls, creds, operator_mode};
 use nkeys::KeyPair;
-use rhio::config::{self, Credentials, Nats, Secret, Tls};
+use rhio_config::{Credentials, Nats, Secret, Tls};
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::raw::servers::Servers;
 use testkit::{NatsOptions, NatsServer, PortLease};
@@ -19,7 +19,7 @@ fn nats_at(endpoint: &str, credentials: Option<Credentials>) -> Nats {
     let text = format!("nats: {{ endpoint: \"{endpoint}\" }}\n");
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("config.yaml"), text).unwrap();
-    let loaded = config::load_from(&Default::default(), &Default::default(), folder.path()).unwrap();
+    let loaded = rhio_config::load_from(&Default::default(), &Default::default(), folder.path()).unwrap();
     Nats { credentials, ..loaded.config.nats }
 }
 
@@ -293,7 +293,7 @@ async fn files_that_are_of_no_use_are_named() {
     let error = refusal(&config(Tls { ca: Some("/nowhere/ca.pem".into()), client: None })).await.to_string();
     assert!(error.starts_with("nats.tls.ca: /nowhere/ca.pem cannot be read: "), "{error}");
     let swapped =
-        config::ClientCert { cert: certificates.file("client-key.pem"), key: certificates.file("client.pem") };
+        rhio_config::ClientCert { cert: certificates.file("client-key.pem"), key: certificates.file("client.pem") };
     let error = refusal(&config(Tls { ca: None, client: Some(swapped) })).await.to_string();
     assert!(error.starts_with("nats.tls.cert: ") && error.contains("contains no certificate"), "{error}");
 }
@@ -395,7 +395,7 @@ impl Lines {
     /// From now on until the guard goes.
     fn catch(&self, level: &str) -> tracing::subscriber::DefaultGuard {
         use tracing_subscriber::layer::SubscriberExt;
-        let filter = rhio::logging::LogFilter::parse(level).unwrap().to_string();
+        let filter = rhio::telemetry::logging::LogFilter::parse(level).unwrap().to_string();
         let lines = self.clone();
         let layer = tracing_subscriber::fmt::layer().with_ansi(false).without_time().with_writer(move || lines.clone());
         let registry = tracing_subscriber::registry().with(tracing_subscriber::EnvFilter::new(filter));

@@ -1,6 +1,6 @@
 //! Loads configurations in the test's process. The loader's own tests are in `crates/config`.
 
-use rhio::config::{self, Config, ConfigError, Environment, Loaded, Overrides};
+use rhio_config::{Config, ConfigError, Environment, Loaded, Overrides};
 
 pub const KEY_A: &str = "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c";
 
@@ -12,7 +12,7 @@ fn environment(variables: &[(&str, &str)]) -> Environment {
 pub fn load_with(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("config.yaml"), text).unwrap();
-    config::load_from(&Overrides::default(), &environment(variables), folder.path())
+    rhio_config::load_from(&Overrides::default(), &environment(variables), folder.path())
 }
 
 pub fn load(text: &str) -> Config {

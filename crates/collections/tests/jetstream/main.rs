@@ -14,9 +14,9 @@ mod store;
 
 use std::time::Duration;
 
+use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_nats::client::Client;
 use rhio_nats::connect::ConnectSettings;
-use rhio_nats::settings::{Endpoint, Nats};
 use testkit::NatsServer;
 
 const SOON: Duration = Duration::from_secs(30);

@@ -6,10 +6,10 @@ use async_nats::jetstream::{self, kv, stream};
 use bytes::Bytes;
 use rhio_collections::store::{Op, Part, Rejection, Slot, Store, is_deleted, view_key};
 use rhio_core::secret::Secret;
+use rhio_core::settings::nats::{Credentials, Nats};
 use rhio_crdt::Token;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::lease::Lease;
-use rhio_nats::settings::{Credentials, Nats};
 use testkit::{NatsOptions, NatsServer, eventually};
 use tokio::time::{Instant, timeout};
 

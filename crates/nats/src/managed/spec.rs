@@ -1,9 +1,9 @@
 //! The configuration of a managed stream, and the check that an existing stream is safe to use.
 
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy};
+use rhio_core::settings::nats;
 
 use crate::creation::storage_type;
-use crate::settings;
 
 /// What a stream keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct Spec {
 }
 
 impl Spec {
-    pub(super) fn config(&self, state: &settings::State) -> Config {
+    pub(super) fn config(&self, state: &nats::State) -> Config {
         let subject = match self.layout {
             Layout::Table => {
                 let token: String = std::iter::repeat_with(fastrand::alphanumeric).take(6).collect();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{StorageType, Stream};
 use bytes::Bytes;
+use rhio_core::settings::nats;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::Semaphore;
@@ -23,7 +24,6 @@ use crate::raw::parse::Message;
 use crate::reader::{Scanned, Start, StreamReader};
 use crate::refusal::refusal;
 use crate::scan::Scan;
-use crate::settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -120,7 +120,7 @@ impl ManagedStream {
     ///
     /// # Errors
     /// When NATS fails or refuses, or the existing stream is foreign or would lose data.
-    pub async fn open(client: &Client, state: &settings::State, spec: &Spec) -> Result<Self, Error> {
+    pub async fn open(client: &Client, state: &nats::State, spec: &Spec) -> Result<Self, Error> {
         let name = &spec.name;
         client.hear_again().await;
         // The library reports a denied request only as a timeout.
@@ -182,8 +182,8 @@ impl ManagedStream {
         let responses = self.ask(&self.api.subject("INFO"), vec![Bytes::new()], ACCOUNT_TIMEOUT).await.ok()?;
         let config = &self.stream.cached_info().config;
         let storage = match config.storage {
-            StorageType::File => settings::Storage::File,
-            StorageType::Memory => settings::Storage::Memory,
+            StorageType::File => nats::Storage::File,
+            StorageType::Memory => nats::Storage::Memory,
         };
         let account = AccountFacts::of(&parse(responses.first()?).ok()?, config.num_replicas, storage);
         let replicas = config.num_replicas.max(1) as u64;
@@ -292,7 +292,7 @@ impl ManagedStream {
     }
 }
 
-async fn create(client: &Client, state: &settings::State, spec: &Spec) -> Result<Stream, Error> {
+async fn create(client: &Client, state: &nats::State, spec: &Spec) -> Result<Stream, Error> {
     let (context, name) = (client.jetstream(), &spec.name);
     if let Some(error) = refusal(client, &[format!("STREAM.CREATE.{name}")]).await {
         return Err(Error::from(error).on(name));

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64URL_NOPAD;
+use rhio_core::secret::Secret;
+use rhio_core::settings::nats::Credentials;
 use thiserror::Error;
 
 use super::encode::Login;
-use crate::settings::Credentials;
-use rhio_core::secret::Secret;
 
 /// Longest file that is read, in bytes.
 const MAX_FILE: u64 = 4 * 1024 * 1024;

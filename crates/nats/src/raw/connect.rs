@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use rhio_core::settings::nats::{Endpoint, Transport};
 use rustls::pki_types::ServerName;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -26,7 +27,6 @@ use super::servers::Servers;
 use super::tls;
 use super::websocket::WebSocket;
 use crate::fault::{is_crowded, is_refusal};
-use crate::settings::{Endpoint, Transport};
 
 /// How long finding the addresses of a name may take, and connecting to each of them.
 const REACH: Duration = Duration::from_secs(2);
@@ -509,8 +509,9 @@ impl Hello {
 
 #[cfg(test)]
 mod tests {
+    use rhio_core::settings::nats::Nats;
+
     use super::*;
-    use crate::settings::Nats;
 
     #[test]
     fn the_reason_is_told_that_does_not_go_away_by_itself() {

@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use rhio_core::codec::decimal;
+use rhio_core::settings::nats::Nats;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::headers;
 use super::parse::Message;
-use crate::settings::Nats;
 
 mod single;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! rhio's own speaking of the NATS client protocol, for the two directions that are hot: reading streams that are
 //! published, and writing records. Bytes in, bytes out.
 //!
-//! [`connect`](connect::connect) makes a connection to one of several servers, as the [settings](crate::settings::Nats) say; [`auth`] is what it
+//! [`connect`](connect::connect) makes a connection to one of several servers, as the [settings](rhio_core::settings::nats::Nats) say; [`auth`] is what it
 //! logs in with. [`connection`] is what comes of it: a [`WriteHalf`](connection::WriteHalf) and a
 //! [`ReadHalf`](connection::ReadHalf). It never connects again by itself: whoever owns it learns that it is lost, and why,
 //! and decides what may have been lost with it. [`parse`] reads what a server sends, [`encode`] writes what it is told,

@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rhio_core::settings::address;
+use rhio_core::settings::nats::{Credentials, Endpoint, Nats, Transport};
 use rhio_core::text::without_digits;
 use rhio_core::throttle::Throttle;
 
 use super::eviction::Replica;
 use super::info::ServerInfo;
-use crate::address;
 use crate::idle::idle_interval;
-use crate::settings::{Credentials, Endpoint, Nats, Transport};
 
 /// Servers that are remembered beside those of the settings: one that is there is enough.
 const MAX_OTHERS: usize = 8;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::headers::Lifetimes;
+use rhio_core::messages::headers::TtlPolicy;
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::subject::Filter;
 use tokio::time::Instant;
@@ -183,12 +183,12 @@ impl Sink {
     }
 
     /// Which records may expire by themselves.
-    pub(super) fn lifetimes(&self) -> Lifetimes {
+    pub(super) fn lifetimes(&self) -> TtlPolicy {
         let config = &self.stream.cached_info().config;
         match (config.allow_message_ttl, config.max_messages_per_subject) {
-            (false, _) => Lifetimes::None,
-            (true, 1) => Lifetimes::OfAll,
-            (true, _) => Lifetimes::OfValues,
+            (false, _) => TtlPolicy::None,
+            (true, 1) => TtlPolicy::OfAll,
+            (true, _) => TtlPolicy::OfValues,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::applier::{Last, Written};
+use rhio_core::messages::subscriber::applier::{LastValue, ValueVersion};
 
 use super::{Sink, SinkError};
 use crate::raw::js::{Api, LastRequest, Single};
@@ -25,7 +25,7 @@ pub fn can_be_asked_for(subject: &[u8]) -> bool {
 /// Whether a server has put an end to the value for its age: the one here, or the author's.
 fn is_end(last: &Single) -> bool {
     let source = headers::restore(&last.headers).map(|(block, _)| block);
-    headers::ends_by_age(source.as_ref().unwrap_or(&last.headers), &last.payload)
+    headers::is_max_age_marker(source.as_ref().unwrap_or(&last.headers), &last.payload)
 }
 
 impl Sink {
@@ -38,7 +38,7 @@ impl Sink {
         &self,
         subjects: impl IntoIterator<Item = &'a [u8]>,
         here: PublicKey,
-    ) -> Result<HashMap<&'a [u8], (LocalSeq, Last)>, SinkError> {
+    ) -> Result<HashMap<&'a [u8], (LocalSeq, LastValue)>, SinkError> {
         let subjects = subjects.into_iter().filter(|subject| can_be_asked_for(subject));
         let subjects: Vec<&str> = subjects.filter_map(|subject| std::str::from_utf8(subject).ok()).collect();
         if subjects.is_empty() {
@@ -53,24 +53,25 @@ impl Sink {
             for (subject, answer) in some.iter().zip(&answers) {
                 let last = Single::read(answer).map_err(ReadError::from)?;
                 let seq = LocalSeq(last.as_ref().map_or(0, |last| last.seq));
-                found.insert(subject.as_bytes(), (seq, last.map_or(Last::Nothing, |last| self.whose(&last, here))));
+                found
+                    .insert(subject.as_bytes(), (seq, last.map_or(LastValue::Nothing, |last| self.whose(&last, here))));
             }
         }
         Ok(found)
     }
 
     /// Whose a message is that the stream has.
-    fn whose(&self, last: &Single, here: PublicKey) -> Last {
+    fn whose(&self, last: &Single, here: PublicKey) -> LastValue {
         if is_end(last) {
-            return Last::End;
+            return LastValue::End;
         }
         let author = headers::get(&last.headers, headers::PUBLIC_KEY);
         let author = author.and_then(|author| std::str::from_utf8(author).ok()?.parse::<PublicKey>().ok());
         let source = headers::get(&last.headers, headers::SOURCE).and_then(headers::read_source);
         match (author, source) {
-            (Some(author), Some((_, position))) if author == self.author => Last::Own(position),
-            (Some(author), Some((_, position))) => Last::Others(Written { time: position.time, author }),
-            _ => Last::Others(Written { time: last.time, author: here }),
+            (Some(author), Some((_, position))) if author == self.author => LastValue::Own(position),
+            (Some(author), Some((_, position))) => LastValue::Others(ValueVersion { time: position.time, author }),
+            _ => LastValue::Others(ValueVersion { time: last.time, author: here }),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Sink {
     /// With what the stream's limit for each subject tells of messages that are not there.
     fn keeping(&self, found: FoundRecords) -> FoundRecords {
         match usize::try_from(self.stream.cached_info().config.max_messages_per_subject) {
-            Ok(most) if most > 0 => found.keeping(most),
+            Ok(most) if most > 0 => found.with_subject_limit(most),
             _ => found,
         }
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
 use rhio_core::log::fork::Fork;
-use rhio_core::messages::publisher::signer::SeenCheckpoint;
+use rhio_core::messages::publisher::signer::LossCheckpoint;
 use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::peers::record::SignedPeerRecord;
@@ -63,13 +63,13 @@ impl StateStore {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn seen(&self, log: LogId) -> Result<Option<SeenCheckpoint>, StateError> {
+    pub async fn seen(&self, log: LogId) -> Result<Option<LossCheckpoint>, StateError> {
         let found = self.last_message(&StateSubject::Seen(log).of(self.node)).await?;
         Ok(found.map(|(_, payload)| {
             let text = String::from_utf8_lossy(&payload).into_owned();
             let mut numbers = text.split(' ').map(|number| number.parse::<u64>().unwrap_or_default());
             let mut next = || numbers.next().unwrap_or_default();
-            SeenCheckpoint { next: SourceSeq(next()), holes: next(), unsaid: next() }
+            LossCheckpoint { next: SourceSeq(next()), holes: next(), unsaid: next() }
         }))
     }
 
@@ -77,7 +77,7 @@ impl StateStore {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn put_seen(&self, log: LogId, seen: SeenCheckpoint) -> Result<(), StateError> {
+    pub async fn put_seen(&self, log: LogId, seen: LossCheckpoint) -> Result<(), StateError> {
         let note = format!("{} {} {}", seen.next, seen.holes, seen.unsaid);
         self.replace(&StateSubject::Seen(log), &Bytes::from(note)).await
     }
@@ -165,8 +165,11 @@ impl StateStore {
     /// # Errors
     /// When NATS does not answer.
     pub async fn put_charter(&self, charter: &SignedGrant) -> Result<(), StateError> {
-        self.replace(&StateSubject::Charter { author: charter.by(), offer: charter.said().offer.name() }, charter.raw())
-            .await
+        self.replace(
+            &StateSubject::Charter { author: charter.by(), offer: charter.statement().offer.name() },
+            charter.raw(),
+        )
+        .await
     }
 
     /// Everything that is kept of where other nodes were.

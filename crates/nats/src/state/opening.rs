@@ -5,18 +5,16 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config as StreamConfig, Stream};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::nats;
 use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use super::subject::StateSubject;
+use super::{StateError, StateStore, is_missing};
 use crate::client::Client;
 use crate::fault::ServerFault;
 use crate::refusal::refusal;
-use crate::settings;
-
-use super::subject::StateSubject;
-use super::{StateError, StateStore, is_missing};
-
 use creation::{get_or_create, wanted};
 
 mod creation;
@@ -30,7 +28,7 @@ impl StateStore {
     ///
     /// # Errors
     /// When NATS does not answer or refuses.
-    pub async fn open(client: &Client, config: &settings::State, node: PublicKey) -> Result<Self, StateError> {
+    pub async fn open(client: &Client, config: &nats::State, node: PublicKey) -> Result<Self, StateError> {
         client.look_home().await;
         let wanted = wanted(config, node);
         let name = config.stream.clone();

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rhio_core::settings::nats::Nats;
 use rhio_nats::raw::connection::{Incoming, Operation, ReadHalf, WriteHalf};
 use rhio_nats::raw::encode::Publish;
 use rhio_nats::raw::js::{ACK, AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, Single, inbox, mark};
-use rhio_nats::settings::Nats;
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 
@@ -212,7 +212,8 @@ async fn what_a_user_may_not_do_is_told_with_its_subject() {
     let server = NatsServer::start(NatsOptions::new().config(rules)).await;
     let mut settings = settings(&server.address());
     let password = rhio_core::secret::Secret::new("pw");
-    settings.credentials = Some(rhio_nats::settings::Credentials::UserPassword { username: "me".into(), password });
+    settings.credentials =
+        Some(rhio_core::settings::nats::Credentials::UserPassword { username: "me".into(), password });
     let (writer, mut reader) = connect(&settings, "test").await.unwrap();
     let payload = Bytes::new();
     let secret = Publish { subject: b"s.secret.\xFFx", reply: None, headers: &[], payload: &payload };

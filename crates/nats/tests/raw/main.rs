@@ -16,11 +16,11 @@ mod speed;
 
 use std::time::Duration;
 
+use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_nats::raw::connect::ConnectError;
 use rhio_nats::raw::connection::{Incoming, ReadHalf, WriteHalf};
 use rhio_nats::raw::parse::Message;
 use rhio_nats::raw::servers::Servers;
-use rhio_nats::settings::{Endpoint, Nats};
 
 /// In which everything happens that should.
 const SOON: Duration = Duration::from_secs(15);

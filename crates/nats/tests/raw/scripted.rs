@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use rhio_core::settings::nats::Nats;
 use rhio_nats::raw::connect::ConnectError;
 use rhio_nats::raw::connection::{ReadHalf, WriteHalf};
-use rhio_nats::settings::Nats;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use rhio_core::settings::nats::Nats;
 use rhio_nats::raw::connection::{ReadHalf, WriteHalf};
 use rhio_nats::raw::encode::Publish;
 use rhio_nats::raw::js::{Api, PubAck, Pull, PullRequest, Pulled, inbox};
-use rhio_nats::settings::Nats;
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 

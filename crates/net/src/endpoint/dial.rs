@@ -11,6 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use iroh::endpoint::{ConnectOptions, WeakConnectionHandle};
 use iroh::{EndpointAddr, RelayMode, TransportAddr};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::net::NodeEndpoint;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
@@ -19,7 +20,6 @@ use super::{DIAL, Network, NetworkError, builder, resolve};
 use crate::accept::{Door, Limits};
 use crate::connection::Connection;
 use crate::port_search::{Route, Urgency};
-use crate::settings::NodeEndpoint;
 
 /// Endpoints on ephemeral ports. Each carries one dialled connection.
 pub(super) const MAX_EPHEMERAL: usize = 128;

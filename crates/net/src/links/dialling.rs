@@ -4,20 +4,19 @@ use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::throttle::Throttle;
 use rhio_core::wire::CloseCode;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::{Links, Purpose, REPEAT, path_probe};
 use crate::connection::{Connection, Ended};
 use crate::endpoint::NetworkError;
 use crate::port_search::Urgency;
 use crate::records::Unconnected;
-use crate::settings::NodeEndpoint;
 use crate::stream::close;
-
-use super::{Links, Purpose, REPEAT, path_probe};
 
 /// The first delay between dials.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::record::is_usable;
+use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::CloseCode;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -21,7 +22,6 @@ use crate::endpoint::NetworkError;
 use crate::protocol::Version;
 use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
 use crate::protocol::token::Token;
-use crate::settings::NodeEndpoint;
 use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
 /// Unknown nodes that are screened at once.

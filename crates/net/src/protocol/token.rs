@@ -6,10 +6,10 @@ use bytes::{BufMut, Bytes};
 use data_encoding::BASE64URL_NOPAD;
 use rhio_core::codec::{DecodeError, Decoder, put_string16};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::net::NodeEndpoint;
 use thiserror::Error;
 
 use super::join::Proof;
-use crate::settings::NodeEndpoint;
 
 const PREFIX: &str = "rhio1_";
 const CHECKSUM_LEN: usize = 4;

@@ -128,7 +128,7 @@ impl ServedLog for Forwarded {
     ) -> Result<EncodedBatch, SessionError> {
         let mut records: Vec<SourceRecord> = Vec::new();
         let mut omitted: Option<SignedOmission> = None;
-        let mut selected = self.selection.select_held(operation, &records, None);
+        let mut selected = self.selection.select_at_replica(operation, &records, None);
         for (part, reader) in self.parts.iter().zip(payloads) {
             if !selected.contains(&Selected::Gone) {
                 break;
@@ -146,9 +146,10 @@ impl ServedLog for Forwarded {
             let wanted = lacking(operation, &selected, signed.as_ref());
             records.append(&mut part.records(&self.state, reader, (operation, &wanted)).await?);
             records.sort_unstable_by_key(|record| record.position);
-            omitted =
-                omitted.or(signed.filter(|signed| signed.said().concerns(operation.hash(), self.selection.filter())));
-            selected = self.selection.select_held(operation, &records, omitted.as_ref().map(SignedOmission::said));
+            omitted = omitted
+                .or(signed.filter(|signed| signed.statement().concerns(operation.hash(), self.selection.filter())));
+            selected =
+                self.selection.select_at_replica(operation, &records, omitted.as_ref().map(SignedOmission::statement));
         }
         let omission = omitted.filter(|_| selected.contains(&Selected::Outside));
         let slots = selected.iter().map(|slot| slot.slot(&records));

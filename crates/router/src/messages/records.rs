@@ -77,23 +77,23 @@ pub(crate) fn returned(stream: &str, id: u64, filter: &Filter) -> StateSubject {
 
 /// What a subscription was [sent](rhio_core::messages::queue::sent::Sent) of a queue's log.
 pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) -> StateSubject {
-    StateSubject::Sent { stream: log.life(), log: log.id(), peer, subjects: key(&subjects.id()) }
+    StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
 
 /// What a queue's format 1 log lists. That stands for all its subscribers, so the author takes the subscriber's place.
 pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
-    StateSubject::Sent { stream: log.life(), log: log.id(), peer: log.author, subjects: key("") }
+    StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer: log.author, subjects: key("") }
 }
 
 /// The [`Mark`] up to which a subscription with this filter may have skipped messages of a log's stream.
 pub(crate) fn skipped(log: &LogDescriptor, filter: &Filter) -> StateSubject {
-    StateSubject::Skipped(key(&format!("{} {filter}", log.life())))
+    StateSubject::Skipped(key(&format!("{} {filter}", log.incarnation())))
 }
 
 /// A subscription's last [`Rejection`] of a publication's messages.
 pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject {
     let filter = log.filter().map_or("", Filter::as_str);
-    StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.life())))
+    StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.incarnation())))
 }
 
 /// How far a publication's queue has been [drained](rhio_core::messages::queue::drained::Drained).

@@ -11,6 +11,7 @@ use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::peers::access::Readers;
+use rhio_core::settings::router::{Missing, Start, SubscribeSubject};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 use tokio::sync::watch;
@@ -23,7 +24,6 @@ use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
 use crate::runtime::supervisor::Supervised;
-use crate::settings::{Missing, Start, SubscribeSubject};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{Count, EntryStatus, Lag, LogEnd};
 

@@ -8,7 +8,7 @@ use rhio_blobs::bucket::Bucket;
 use rhio_blobs::outboard::OutboardStore;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::objects::subscriber::concurrency;
-use rhio_core::objects::subscriber::transfer_plan::{MAX_LARGE, SMALL};
+use rhio_core::objects::subscriber::transfer_plan::{MAX_LARGE_TRANSFERS, MAX_SMALL_OBJECT_SIZE};
 use rhio_nats::lease::Lease;
 use rhio_net::priority::Priority;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
@@ -38,7 +38,7 @@ pub const LARGE: u64 = 64 * 1024 * 1024;
 const MAX_IMPORTS: (usize, usize) = (16, 2);
 /// Uploads at once: small ones, and large ones, which buffer up to three parts each.
 const MAX_UPLOADS: (usize, usize) = (16, 4);
-const _: () = assert!(MAX_LARGE < concurrency::LEAST, "small objects pass large ones");
+const _: () = assert!(MAX_LARGE_TRANSFERS < concurrency::MIN_CONCURRENCY, "small objects pass large ones");
 /// KiB of content that may be under way into local buckets at once, and as much in reserve for when slow authors' content has
 /// taken that; and the same for small content, which would wait for all of the other otherwise. Memory is bounded by the sum,
 /// however many subscriptions there are.
@@ -150,7 +150,11 @@ impl ObjectStore {
 
     /// Waits until one more upload of this size may start. `None` when the node stops.
     pub async fn may_upload(&self, size: Option<u64>) -> Option<OwnedSemaphorePermit> {
-        let uploads = if size.is_some_and(|size| size <= SMALL) { &self.small_uploads } else { &self.large_uploads };
+        let uploads = if size.is_some_and(|size| size <= MAX_SMALL_OBJECT_SIZE) {
+            &self.small_uploads
+        } else {
+            &self.large_uploads
+        };
         self.stop.run_until_cancelled(Arc::clone(uploads).acquire_owned()).await?.ok()
     }
 
@@ -165,7 +169,7 @@ impl ObjectStore {
     /// Waits until there is memory for so many bytes on their way into a local bucket. What the subscription may take from the
     /// reserve are as many permits as [`RESERVED_LANDINGS`]. `None` when the node stops.
     pub async fn may_land(&self, [large, small]: &[Arc<Semaphore>; 2], bytes: u64) -> Option<Taken> {
-        let (room, few, most) = match bytes <= SMALL {
+        let (room, few, most) = match bytes <= MAX_SMALL_OBJECT_SIZE {
             true => (&self.small_landing, small, MAX_SMALL_KIB),
             false => (&self.landing, large, MAX_LANDING_KIB),
         };

@@ -12,6 +12,7 @@ use rhio_core::objects::shard::Shard;
 use rhio_core::objects::subscriber::transfer_plan::{Lag, Screened, Selector, TransferPlan};
 use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations, WriteStrategy};
 use rhio_core::peers::access::Readers;
+use rhio_core::settings::router::{Deletes, Fetch, KeyPatterns, SubscribeBucket};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
@@ -24,7 +25,6 @@ use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
 use crate::runtime::supervisor::Supervised;
-use crate::settings::{Deletes, Fetch, KeyPatterns, SubscribeBucket};
 use crate::status::{Count, EntryStatus};
 use handover::Handover;
 use keys::KeyMap;
@@ -219,7 +219,7 @@ impl BucketSubscription {
         let backlog = if self.control.is_paused() { Lag::default() } else { plan.lag() };
         self.lack.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
         let mut snapshot = self.snapshot.lock();
-        snapshot.stored = Count { messages: plan.landed() as u64, bytes: plan.landed_bytes() };
+        snapshot.stored = Count { messages: plan.stored_objects() as u64, bytes: plan.stored_bytes() };
         snapshot.screened = plan.screened();
         if let Some(log) = catalog {
             // A partial replica's progress includes the entries that it has skipped.

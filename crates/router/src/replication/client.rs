@@ -213,8 +213,8 @@ impl<F: LogConsumer> Subscriber<F> {
         (self.stuck, self.away) = (false, provider.is_replica());
         match F::fault(failure) {
             Fault::Lacking(gap) => self.stuck = !self.providers.lacks(peer, gap, now),
-            Fault::Violation(..) if provider.is_replica() => self.providers.lied(peer, now),
-            Fault::Stream(error) if provider.is_replica() && error.is_violation() => self.providers.lied(peer, now),
+            Fault::Violation(..) if provider.is_replica() => self.providers.ban(peer, now),
+            Fault::Stream(error) if provider.is_replica() && error.is_violation() => self.providers.ban(peer, now),
             // A better provider is available.
             Fault::Stream(StreamError::Closed(CloseCode::Done)) => {}
             Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) if !provider.is_replica() => {

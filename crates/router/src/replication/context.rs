@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::Forwarding;
 use rhio_nats::state::StateStore;
 use rhio_net::gossip::Gossip;
 use rhio_net::links::Links;
@@ -14,7 +15,6 @@ use super::receipt_store::Receipts;
 use crate::runtime::barrier::Barrier;
 use crate::runtime::log_throttle::LogThrottle;
 use crate::runtime::quotas::Quotas;
-use crate::settings::Forwarding;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// This node's identity, its peers, and what it knows of their logs.

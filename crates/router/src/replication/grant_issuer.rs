@@ -99,7 +99,7 @@ impl GrantIssuer {
         readers: &Readers,
     ) -> Option<Arc<SignedGrant>> {
         let before = sent.or_else(|| cx.grants.get(cx.me, self.offer.name()))?;
-        let last = before.said();
+        let last = before.statement();
         if last.until == 0 || last.admission.is_of(readers) {
             return None;
         }
@@ -118,7 +118,7 @@ impl GrantIssuer {
 
     fn sign(&mut self, cx: &Context, terms: &Terms, until: u64) -> Arc<SignedGrant> {
         let before = cx.grants.get(cx.me, self.offer.name());
-        let version = self.next_version(before.as_ref().map(|grant| grant.said().version));
+        let version = self.next_version(before.as_ref().map(|grant| grant.statement().version));
         let grant = Grant {
             offer: self.offer.clone(),
             version,
@@ -127,7 +127,7 @@ impl GrantIssuer {
             logs: terms.logs.clone(),
         };
         // Readers that lose access still have to be notified.
-        if let Some(before) = before.filter(|before| !before.said().admission.is_kept_by(&terms.readers)) {
+        if let Some(before) = before.filter(|before| !before.statement().admission.is_kept_by(&terms.readers)) {
             cx.grants.remember(before);
         }
         let signed = SignedGrant::sign(&cx.key, grant);
@@ -140,7 +140,7 @@ impl GrantIssuer {
 /// Revokes the grants of publications that are no longer configured.
 pub fn end_unpublished(cx: &Context, offered: &BTreeSet<String>) {
     for grant in cx.grants.of(cx.me) {
-        let last = grant.said();
+        let last = grant.statement();
         if last.until > 0 && !offered.contains(&last.offer.name()) {
             let version = next_epoch(now_millis(), Some(last.version));
             let ended = Grant { version, until: 0, ..last.clone() };

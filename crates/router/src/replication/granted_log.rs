@@ -40,8 +40,8 @@ impl GrantedLog {
     fn until(&self, reader: &PublicKey) -> u64 {
         let author = self.replica.descriptor.author;
         let governing = self.grants.governing(author, &self.interest, reader);
-        let about = governing.iter().find(|grant| grant.said().terms(author, self.replica.log).is_some());
-        about.map_or(0, |grant| grant.said().until)
+        let about = governing.iter().find(|grant| grant.statement().terms(author, self.replica.log).is_some());
+        about.map_or(0, |grant| grant.statement().until)
     }
 
     pub fn admits(&self, reader: &PublicKey) -> bool {

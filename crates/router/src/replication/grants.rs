@@ -62,13 +62,14 @@ impl Grants {
         loop {
             let new: Vec<_> = {
                 let known = known.borrow_and_update();
-                let is_new = |(name, grant): &(&_, &Arc<SignedGrant>)| stored.get(*name) != Some(&grant.said().version);
+                let is_new =
+                    |(name, grant): &(&_, &Arc<SignedGrant>)| stored.get(*name) != Some(&grant.statement().version);
                 known.iter().filter(is_new).map(|(name, grant)| (name.clone(), Arc::clone(grant))).collect()
             };
             let mut failed = false;
             for (name, grant) in new {
                 match self.state.put_charter(&grant).await {
-                    Ok(()) => drop(stored.insert(name, grant.said().version)),
+                    Ok(()) => drop(stored.insert(name, grant.statement().version)),
                     Err(error) => {
                         debug!(%error, "failed to store a forwarding grant; retrying");
                         failed = true;
@@ -89,7 +90,7 @@ impl Grants {
         for raw in self.state.charters().await? {
             // A grant in an unknown format is overwritten by the next one.
             let Ok(grant) = SignedGrant::read(raw) else { continue };
-            stored.insert((grant.by(), grant.said().offer.name()), grant.said().version);
+            stored.insert((grant.by(), grant.statement().offer.name()), grant.statement().version);
             self.insert(grant);
         }
         Ok(stored)
@@ -113,11 +114,11 @@ impl Grants {
 
     /// Inserts a grant, unless a newer one is known.
     pub fn insert(&self, grant: SignedGrant) {
-        let name = (grant.by(), grant.said().offer.name());
+        let name = (grant.by(), grant.statement().offer.name());
         self.known.send_if_modified(|known| {
-            let version = grant.said().version;
+            let version = grant.statement().version;
             let has_capacity = || known.keys().filter(|(author, _)| *author == name.0).count() < MAX_OFFERS;
-            let is_new = known.get(&name).map_or_else(has_capacity, |before| before.said().version < version);
+            let is_new = known.get(&name).map_or_else(has_capacity, |before| before.statement().version < version);
             if is_new {
                 self.refusing.lock().remove(&name.0);
                 let (grant, mut by_log) = (Arc::new(grant), self.by_log.lock());
@@ -160,7 +161,7 @@ impl Grants {
     pub fn remember(&self, grant: Arc<SignedGrant>) {
         let mut former = self.former.lock();
         let now = now_millis();
-        former.retain(|grant| grant.said().until > now);
+        former.retain(|grant| grant.statement().until > now);
         if former.len() == MAX_FORMER {
             former.pop_front();
         }
@@ -171,10 +172,10 @@ impl Grants {
     pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let former = self.former.lock();
         let had = |offer: &Offer| {
-            former.iter().any(|grant| grant.said().offer == *offer && grant.said().admission.admits(reader))
+            former.iter().any(|grant| grant.statement().offer == *offer && grant.statement().admission.admits(reader))
         };
         let revokes = |grant: &&Arc<SignedGrant>| {
-            let body = grant.said();
+            let body = grant.statement();
             // Nearly all grants fail the first test, which is the cheapest.
             (body.until == 0 || had(&body.offer))
                 && body.offer.meets(interest)
@@ -186,19 +187,19 @@ impl Grants {
     /// When forwarding of this interest expires, in Unix milliseconds; `None` if it is not allowed.
     pub fn until(&self, author: PublicKey, interest: &Interest) -> Option<u64> {
         let (known, now) = (self.known.borrow(), now_millis());
-        let body = self.current(&known).filter(|grant| grant.by() == author).map(|grant| grant.said());
+        let body = self.current(&known).filter(|grant| grant.by() == author).map(|grant| grant.statement());
         body.filter(|body| body.offer.meets(interest)).map(|body| body.until).filter(|until| *until > now).max()
     }
 
     /// Whether a grant lets `reader` have this log at `now`, in Unix milliseconds.
     pub fn admits_to(&self, reader: &PublicKey, author: &PublicKey, log: LogId, now: u64) -> bool {
-        let is_admitted = self.listing(author, log).is_some_and(|grant| grant.said().admits(reader, now));
+        let is_admitted = self.listing(author, log).is_some_and(|grant| grant.statement().admits(reader, now));
         is_admitted && !self.refusing.lock().contains(author)
     }
 
     /// A log's subject filter or bucket, if a grant lists the log.
     pub fn name_of(&self, author: &PublicKey, log: LogId) -> Option<String> {
-        self.listing(author, log).map(|grant| match &grant.said().offer {
+        self.listing(author, log).map(|grant| match &grant.statement().offer {
             Offer::Messages { filter, .. } => filter.to_string(),
             Offer::Bucket(bucket) => bucket.clone(),
         })
@@ -223,7 +224,7 @@ impl Grants {
 
 /// The logs that a grant lists. Their ids cover the author and the offer, so no other known grant lists them.
 fn logs_of(grant: &SignedGrant) -> impl Iterator<Item = LogId> {
-    grant.said().logs.iter().map(|terms| grant.said().descriptor(grant.by(), terms).id())
+    grant.statement().logs.iter().map(|terms| grant.statement().descriptor(grant.by(), terms).id())
 }
 
 /// Admits the readers of other authors' data that this node forwards. The directory decides about its own readers.
@@ -231,6 +232,6 @@ impl Guests for Grants {
     fn admits(&self, peer: &PublicKey) -> bool {
         let now = now_millis();
         let known = self.known.borrow();
-        self.current(&known).any(|grant| grant.by() != self.me && grant.said().admits(peer, now))
+        self.current(&known).any(|grant| grant.by() != self.me && grant.statement().admits(peer, now))
     }
 }

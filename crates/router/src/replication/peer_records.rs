@@ -31,7 +31,7 @@ async fn store_all(state: &StateStore, discovery: &Discovery) {
     let mut stored = retry("failed to load stored peer addresses", MAX_BACKOFF, || load(state, discovery)).await;
     let mut book = discovery.book();
     loop {
-        let known: Vec<_> = book.borrow_and_update().said().cloned().collect();
+        let known: Vec<_> = book.borrow_and_update().known_records().cloned().collect();
         for signed in &known {
             if !needs_write(stored.get(&signed.by()), signed) {
                 continue;
@@ -51,7 +51,7 @@ async fn store_all(state: &StateStore, discovery: &Discovery) {
 
 fn needs_write(stored: Option<&Arc<SignedPeerRecord>>, signed: &SignedPeerRecord) -> bool {
     stored.is_none_or(|stored| {
-        let (old, new) = (stored.said(), signed.said());
+        let (old, new) = (stored.statement(), signed.statement());
         old.addresses != new.addresses || new.version > old.version.saturating_add(REFRESH_INTERVAL_MS)
     })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::messages::publisher::signer::{self, HELD, RemoteReplica, ReplicaResponse};
+use rhio_core::messages::publisher::signer::{self, MAX_RECLAIM_PAUSE, RemoteReplica, ReplicaResponse};
 use rhio_core::wire::{Batch, Frame, Pull, Want};
 use rhio_nats::state::LogSubject;
 use rhio_net::connection::Connection;
@@ -40,7 +40,7 @@ pub async fn serve(
 
 /// Waits until the author closes the stream, or can no longer rely on this node being stopped.
 pub async fn wait(incoming: &mut Incoming, requested: Instant) {
-    let _ = tokio::time::timeout_at(requested + HELD, incoming.reader.next()).await;
+    let _ = tokio::time::timeout_at(requested + MAX_RECLAIM_PAUSE, incoming.reader.next()).await;
     failpoint::hit("recall-over");
 }
 

@@ -68,7 +68,7 @@ pub fn candidates(
 /// How long to wait before replicas can be expected to have this grant.
 pub fn grant_delay(grant: &SignedGrant) -> Duration {
     // The version is ahead of the clock if the clock was set back.
-    Duration::from_millis(GRANT_PROPAGATION_MS.saturating_sub(now_millis().abs_diff(grant.said().version)))
+    Duration::from_millis(GRANT_PROPAGATION_MS.saturating_sub(now_millis().abs_diff(grant.statement().version)))
 }
 
 /// The introductions that a reader has been sent, by replica. They expire, and change when a replica moves.

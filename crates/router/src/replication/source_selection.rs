@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::subscriber::applier::Conceded;
+use rhio_core::messages::subscriber::applier::LossBounds;
 use rhio_core::peers::grant::Offer;
 use rhio_core::sources::providers::{Gap, Providers, distance};
 use rhio_core::sources::redirect::{DIAL_TIMEOUT, redirect_targets};
@@ -71,13 +71,13 @@ impl Provider {
     }
 
     /// What a replica may report as deleted; `None` for the author, who is trusted.
-    pub fn conceded(&self, log: &LogDescriptor) -> Option<Conceded> {
+    pub fn conceded(&self, log: &LogDescriptor) -> Option<LossBounds> {
         let Replica { grants, agreed, .. } = self.replica.as_ref()?;
         let id = log.id();
         let grant = grants.get(log.author, Offer::of(log).name());
-        let terms = grant.as_ref().and_then(|grant| grant.said().terms(log.author, id));
+        let terms = grant.as_ref().and_then(|grant| grant.statement().terms(log.author, id));
         let before = agreed.filter(|gap| gap.log == id).map_or_else(Default::default, |gap| gap.until);
-        Some(Conceded { trimmed: terms.map(|terms| terms.trimmed).unwrap_or_default(), before })
+        Some(LossBounds { trimmed: terms.map(|terms| terms.trimmed).unwrap_or_default(), before })
     }
 
     /// How long it may deliver nothing; unlimited for the author.
@@ -227,7 +227,7 @@ async fn try_replicas(
             providers.failed(peer, now_millis());
             continue;
         };
-        let preempted = author_is_back(cx, wanted.author, providers.author_rests(now_millis()));
+        let preempted = author_is_back(cx, wanted.author, providers.author_backoff(now_millis()));
         match LogWatch::seek::<Unserved>(cx, &connection, (wanted.author, wanted.interest.clone()), preempted).await {
             Ok(watch) => {
                 info!(
@@ -245,7 +245,7 @@ async fn try_replicas(
             }
             Err(Unserved::Stream(error)) if error.is_violation() => {
                 reject(wanted.status, peer, &connection, &error);
-                providers.lied(peer, now_millis());
+                providers.ban(peer, now_millis());
             }
             Err(unserved) => {
                 debug!(

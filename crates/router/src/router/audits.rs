@@ -1,6 +1,7 @@
 //! Serves an author's request to check the destinations of this node's subscriptions to it.
 
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::Deletes;
 use rhio_core::subject::Filter;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
@@ -12,7 +13,6 @@ use super::layers::Layers;
 use crate::replication::receipts::audit::{AUDIT_TIMEOUT, Findings, Request, Response};
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
-use crate::settings::Deletes;
 
 pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::Known;
+use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::keys::KeyPatterns;
 use rhio_core::objects::listing::{Filter, Page};
 use rhio_core::objects::subscriber::slots::overlap;
@@ -112,7 +112,8 @@ impl CatalogInfo {
     fn object(&self, Entry { key, known, size, is_stored }: Entry) -> CatalogObject {
         let Self { author, node, bucket } = self.clone();
         let content_type = known.as_ref().and_then(|known| known.attributes().get("content-type").map(str::to_owned));
-        let (hash, modified) = (known.as_ref().map(Known::hash), known.as_ref().map_or(0, Known::modified));
+        let (hash, modified) =
+            (known.as_ref().map(ObjectVersion::hash), known.as_ref().map_or(0, ObjectVersion::modified));
         CatalogObject { author, node, bucket, key, hash, size, modified, content_type, is_local: is_stored }
     }
 
@@ -137,7 +138,7 @@ enum Source {
     Subscribed(Arc<BucketSubscription>),
 }
 
-fn own(key: &ObjectKey, known: &Known) -> Entry {
+fn own(key: &ObjectKey, known: &ObjectVersion) -> Entry {
     Entry { key: key.clone(), known: Some(known.clone()), size: known.size(), is_stored: true }
 }
 

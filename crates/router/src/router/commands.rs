@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rhio_api::CommandError;
 use rhio_core::id::PublicKey;
-use rhio_net::settings::NodeEndpoint;
+use rhio_core::settings::net::NodeEndpoint;
 
 use super::reply::Reply;
 use super::{Router, pin_commands, subscription_commands};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use p2panda_core::SigningKey;
+use rhio_core::settings::router::Settings;
 use rhio_nats::state::StateStore;
 use rhio_net::advertiser::{AdvertisedLogs, Advertiser};
 use rhio_net::discovery::Discovery;
@@ -15,7 +16,6 @@ use rhio_net::place::Place;
 use super::startup::Gate;
 use super::tasks::Tasks;
 use crate::replication::peer_records;
-use crate::settings::Settings;
 
 pub fn start(
     settings: &Settings,

@@ -6,12 +6,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::BoxFuture;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::net::NodeEndpoint;
+use rhio_core::settings::router::{Node, Settings, check_name};
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::links::{Inviter, JoinError};
 use rhio_net::protocol::join::{Proof, Verdict};
 use rhio_net::protocol::token::Token;
-use rhio_net::settings::NodeEndpoint;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
@@ -21,7 +22,6 @@ use super::roster::Roster;
 use super::roster_store::RosterStore;
 use crate::replication::context::Context;
 use crate::runtime::clock::now_millis;
-use crate::settings::{Node, Settings, check_name};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(15 * 60);
 const MAX_TTL: Duration = Duration::from_secs(7 * 86_400);

@@ -7,6 +7,7 @@ use p2panda_core::SigningKey;
 use rhio_api::CommandError;
 use rhio_blobs::bucket::s3::S3Stats;
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::{Desired, S3, Settings};
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::StateStore;
@@ -28,7 +29,6 @@ use crate::replication::receipt_store::Receipts;
 use crate::replication::receipts::uplink;
 use crate::replication::server;
 use crate::runtime::clock::now_millis;
-use crate::settings::{Desired, S3, Settings};
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
 use crate::{messages, objects, replication};
@@ -241,7 +241,7 @@ impl Router {
     }
 
     /// The configured and the joined peers, and their changes. Joined peers are loaded shortly after the start.
-    pub fn nodes(&self) -> tokio::sync::watch::Receiver<Vec<crate::settings::Node>> {
+    pub fn nodes(&self) -> tokio::sync::watch::Receiver<Vec<rhio_core::settings::router::Node>> {
         self.reconciler.nodes.subscribe()
     }
 

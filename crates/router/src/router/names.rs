@@ -1,9 +1,9 @@
 //! Resolves the names in the configuration against the configured and joined peers. No IO.
 
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::{Desired, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
 
 use super::roster::Roster;
-use crate::settings::{Desired, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// What can run now, and what cannot.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rhio_api::CommandError;
 use rhio_core::object::MAX_KEY_LEN;
 use rhio_core::objects::subscriber::slots::overlap;
+use rhio_core::settings::router::Fetch;
 
 use super::Router;
 use super::subscription_commands::not_stored;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_room};
-use crate::settings::Fetch;
 
 /// The subscriptions that list keys under `NODE/BUCKET/PREFIX`, and the prefix.
 fn find<'a>(router: &Router, path: &'a str) -> Result<(Vec<Arc<BucketSubscription>>, &'a str), CommandError> {

@@ -7,6 +7,9 @@ use rhio_core::id::PublicKey;
 use rhio_core::messages::subscriber::overlap::{self, Scope};
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::grant::Offer;
+use rhio_core::settings::router::{
+    Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
+};
 use rhio_net::links::Directory;
 
 use super::layers::Layers;
@@ -19,7 +22,6 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::no_bucket::NoBucket;
 use crate::replication::grant_issuer;
 use crate::runtime::supervisor::{Job, Supervised, reconcile};
-use crate::settings::{Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject};
 use crate::status::EntryStatus;
 use crate::{messages, objects};
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
+use rhio_core::settings::router::{Desired, Node, Settings};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -14,7 +15,6 @@ use super::reconcile;
 use super::roster::Roster;
 use super::startup::{Gate, Load};
 use super::tasks::Tasks;
-use crate::settings::{Desired, Node, Settings};
 use crate::status::diagnostic::Diagnostic;
 
 pub struct Reconciler {

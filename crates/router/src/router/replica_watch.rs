@@ -103,9 +103,9 @@ fn own(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
 
 /// The logs that these charters tell of, as far as they are held here.
 fn held(cx: &Layers, author: PublicKey, charters: &[Arc<SignedGrant>]) -> Vec<LogState> {
-    let logs = charters.iter().flat_map(|charter| charter.said().logs.iter().map(move |terms| (charter, terms)));
+    let logs = charters.iter().flat_map(|charter| charter.statement().logs.iter().map(move |terms| (charter, terms)));
     let state = |(charter, terms): (&Arc<SignedGrant>, &_)| {
-        let descriptor = charter.said().descriptor(author, terms);
+        let descriptor = charter.statement().descriptor(author, terms);
         let log = descriptor.id();
         let (held, settled) = match cx.objects.registry.replica_of(log) {
             Some((subscription, held)) => (held, Some(subscription.settled(log))),

@@ -2,11 +2,10 @@
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::net::NodeEndpoint;
+use rhio_core::settings::router::Node;
 use rhio_net::protocol::join::Verdict;
-use rhio_net::settings::NodeEndpoint;
 use serde::{Deserialize, Serialize};
-
-use crate::settings::Node;
 
 /// Unused invites at once.
 const MAX_OPEN_INVITES: usize = 64;

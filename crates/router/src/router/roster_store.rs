@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rhio_core::settings::router::Node;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use tokio::sync::Notify;
@@ -13,7 +14,6 @@ use super::reconciler::Reconciler;
 use super::roster::Roster;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::backoff;
-use crate::settings::Node;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often a roster that is in use is compared with the stored one.

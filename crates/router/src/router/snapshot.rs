@@ -7,6 +7,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::fork::Fork;
 use rhio_core::peers::advertisement::Advertisement;
 use rhio_core::peers::grant::Offer;
+use rhio_core::settings::router::{Fetch, KeyFilter};
 use rhio_core::wire::Interest;
 use rhio_net::records::PeerReport;
 
@@ -24,7 +25,6 @@ use crate::objects::transfers::Transfer;
 use crate::objects::validation::HeldBack;
 use crate::replication::context::Context;
 use crate::replication::readership::Reader;
-use crate::settings::{Fetch, KeyFilter};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{Count, LogEnd, Report};
 
@@ -240,7 +240,7 @@ fn stream_publication(publication: &Publication) -> PublicationStatus {
         unreadable: 0,
         objects: Count::default(),
         readers: publication.readership.list(),
-        forwardable_until: publication.charter().map_or(0, |grant| grant.said().until),
+        forwardable_until: publication.charter().map_or(0, |grant| grant.statement().until),
         failure_count: 0,
         failures: Vec::new(),
     }
@@ -271,7 +271,7 @@ fn bucket_publication(cx: &Context, publication: &BucketPublication) -> Publicat
         unreadable,
         objects,
         readers: publication.readership.list(),
-        forwardable_until: grant.map_or(0, |grant| grant.said().until),
+        forwardable_until: grant.map_or(0, |grant| grant.statement().until),
         failure_count: publication.failures.count(),
         failures: publication.failures.list(None, MAX_FAILURES),
     }

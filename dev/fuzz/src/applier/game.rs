@@ -142,7 +142,7 @@ impl Game {
 
     /// What an honest provider sends is taken.
     pub fn receive_honest(&mut self, batch: Batch) {
-        let room = self.applier.has_room();
+        let room = self.applier.has_capacity();
         match self.receive(batch) {
             Ok(()) => {}
             Err(Violation::Flood) if !room => {}
@@ -159,7 +159,7 @@ impl Game {
 
     /// Hands a batch to the applier and checks what comes of it.
     fn receive(&mut self, batch: Batch) -> std::result::Result<(), Violation> {
-        let before = (self.applier.pull(), self.applier.durable(), self.applier.has_room(), self.applier.is_idle());
+        let before = (self.applier.pull(), self.applier.durable(), self.applier.has_capacity(), self.applier.is_idle());
         match self.applier.receive(batch.clone()) {
             Ok(write) => {
                 assert!(before.2, "more was taken than there is room for");
@@ -168,7 +168,7 @@ impl Game {
             }
             Err(violation) => {
                 let after =
-                    (self.applier.pull(), self.applier.durable(), self.applier.has_room(), self.applier.is_idle());
+                    (self.applier.pull(), self.applier.durable(), self.applier.has_capacity(), self.applier.is_idle());
                 assert_eq!(before, after, "a refused batch changed something");
                 Err(violation)
             }

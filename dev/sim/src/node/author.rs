@@ -96,7 +96,7 @@ impl OrderedReader {
     /// The next messages, if a read has completed.
     fn step(&mut self, cx: &Cx, nats: &Nats, sealer: &Signer, created: u64) -> Result<Option<Vec<Message>>, End> {
         self.has_more |= nats.news();
-        if self.fetching.is_none() && self.has_more && sealer.has_room() {
+        if self.fetching.is_none() && self.has_more && sealer.has_capacity() {
             let max = cx.between(1, cx.with(|w| w.config.fetch) as u64) as usize;
             let read = Request::Read { which: Which::Data, from: self.next, max, subject: None };
             (self.fetching, self.has_more) = (Some((nats.send(read), sealer.durable())), false);
@@ -216,7 +216,7 @@ async fn try_seal(
             continue;
         }
         if appending.is_none()
-            && let Some(operation) = ingest.sealer.seal(cx.now() / 1000)
+            && let Some(operation) = ingest.sealer.sign_batch(cx.now() / 1000)
         {
             mind.operations.insert(operation.hash());
             let expected = (broken != Some(Broken::NoCompareAndSet)).then_some(expected);

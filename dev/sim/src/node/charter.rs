@@ -6,7 +6,7 @@ use std::rc::Rc;
 use rhio_core::id::SourceSeq;
 use rhio_core::messages::publisher::signer::{TailRecord, tail_record};
 use rhio_core::peers::access::Readers;
-use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant, Trimmed};
+use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, RetainedRange, SignedGrant};
 use rhio_core::subject::Filter;
 
 use super::recover::Users;
@@ -55,15 +55,15 @@ async fn terms(nats: &Nats, shared: &Rc<RefCell<Shared>>) -> Result<Vec<LogTerms
     Ok(all)
 }
 
-async fn trimmed(nats: &Nats, info: Info, log: &OwnLog) -> Result<Trimmed, Lost> {
+async fn trimmed(nats: &Nats, info: Info, log: &OwnLog) -> Result<RetainedRange, Lost> {
     let stored = nats.state(Some(ops_subject(log.descriptor.author, log.descriptor.id()))).await?;
     let first = stored.first().map(|message| Stored::read(message).operations[0].seq()).unwrap_or_default();
     if source(&log.descriptor).created != info.created {
-        return Ok(Trimmed { first, from: SourceSeq(u64::MAX), to: SourceSeq(u64::MAX) });
+        return Ok(RetainedRange { first, from: SourceSeq(u64::MAX), to: SourceSeq(u64::MAX) });
     }
     let to = match tail_record(&Users { nats, broken: None }, log.tail).await? {
         TailRecord::Forgotten(through) if log.closed => through.seq,
         _ => SourceSeq(u64::MAX),
     };
-    Ok(Trimmed { first, from: SourceSeq(info.first), to })
+    Ok(RetainedRange { first, from: SourceSeq(info.first), to })
 }

@@ -31,12 +31,12 @@ const LOOK: u64 = 200 * MS;
 pub async fn charter(nats: &Nats, author: PublicKey) -> Result<Option<SignedGrant>, Lost> {
     let kept = nats.state(Some(charter_subject(author))).await?;
     let read = |message: &Message| SignedGrant::read(message.payload.clone()).expect("a charter that was read before");
-    Ok(kept.iter().map(read).max_by_key(|charter| charter.said().version))
+    Ok(kept.iter().map(read).max_by_key(|charter| charter.statement().version))
 }
 
 fn admits(cx: &Cx, charter: &SignedGrant, reader: NodeId) -> bool {
     let (reader, broken) = cx.with(|w| (w.public_key(reader), w.config.broken));
-    let (said, now) = (charter.said(), cx.now() / MS);
+    let (said, now) = (charter.statement(), cx.now() / MS);
     let in_time = now < said.until || broken == Some(Broken::ForwardForever);
     in_time && (said.admission.admits(&reader) || broken == Some(Broken::ForwardToAnyone))
 }
@@ -62,13 +62,13 @@ async fn try_tell(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, author: 
         conn.check()?;
         let charter = charter(nats, author).await?.filter(|charter| admits(cx, charter, conn.peer)).ok_or(Over)?;
         if wire.has_room() {
-            if said != charter.said().version {
-                said = charter.said().version;
+            if said != charter.statement().version {
+                said = charter.statement().version;
                 wire.send(&Frame::Charter(charter.raw().clone()));
             }
             let mut logs = Vec::new();
-            for terms in &charter.said().logs {
-                let descriptor = charter.said().descriptor(author, terms);
+            for terms in &charter.statement().logs {
+                let descriptor = charter.statement().descriptor(author, terms);
                 let stored = stored(nats, &descriptor).await?;
                 let Some(last) = stored.last().map(Stored::read) else { continue };
                 let Tail { head, through, total } = Tail::after(last.last());
@@ -146,7 +146,8 @@ async fn try_serve(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, pull: P
                 }
                 let records = records(nats, &descriptor, &next).await?;
                 let omission = omissions.get(&next.seq());
-                let mut selected = selection.select_held(&next, &records, omission.map(SignedOmission::said));
+                let mut selected =
+                    selection.select_at_replica(&next, &records, omission.map(SignedOmission::statement));
                 if lies(cx) {
                     selected[0] = if cx.with(|w| w.rng.chance(500)) { Selected::Gone } else { Selected::LeftOut };
                 }

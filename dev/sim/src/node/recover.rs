@@ -143,7 +143,7 @@ impl Own<'_> {
             let mut appending = Appending { own: self, log: log.descriptor.id(), last: &mut log.state_seq };
             let answer = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appending).await?;
             self.cx.note(|| format!("reader {} answers: {answer:?}", reader.reader));
-            all &= answer.is_settled();
+            all &= answer.is_conclusive();
         }
         Ok(all)
     }

@@ -162,14 +162,14 @@ pub fn headers_of(descriptor: &LogDescriptor, operation: &Operation, record: &Ou
     vec![
         (headers::PUBLIC_KEY.to_owned(), descriptor.author.to_string()),
         (headers::OPERATION.to_owned(), format!("{}/{}", operation.hash().mark(), record.index)),
-        (headers::SOURCE.to_owned(), format!("{}/{seq}/{time}", descriptor.life())),
+        (headers::SOURCE.to_owned(), format!("{}/{seq}/{time}", descriptor.incarnation())),
     ]
 }
 
 /// Where the author's stream had this message, if it came from that life of it.
 pub fn position_of(descriptor: &LogDescriptor, message: &Message) -> Option<Position> {
     let mut parts = message.header(headers::SOURCE)?.split('/');
-    if parts.next()? != descriptor.life() {
+    if parts.next()? != descriptor.incarnation() {
         return None;
     }
     Some(Position { seq: SourceSeq(parts.next()?.parse().ok()?), time: parts.next()?.parse().ok()? })

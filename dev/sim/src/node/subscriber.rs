@@ -6,9 +6,9 @@ use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::start::startable;
-use rhio_core::messages::subscriber::applier::{Applier, Conceded, PartialOperations, Violation, Write};
+use rhio_core::messages::subscriber::applier::{Applier, LossBounds, PartialOperations, Violation, Write};
 use rhio_core::messages::subscriber::resume::{Copies, ResumePoint, end, is_done, load};
-use rhio_core::peers::grant::{SignedGrant, Trimmed, listed};
+use rhio_core::peers::grant::{RetainedRange, SignedGrant, listed};
 use rhio_core::sources::providers::{Gap, Providers};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, Frame, Interest, LogState, Slot};
@@ -76,7 +76,7 @@ fn remember(cx: &Cx, peer: NodeId, end: Option<&End>, providers: &mut Providers)
         Some(End::Lacking(gap)) => {
             providers.lacks(peer, *gap, now);
         }
-        Some(End::Lied) => providers.lied(peer, now),
+        Some(End::Lied) => providers.ban(peer, now),
         Some(End::Network | End::Stalled | End::Refused) => providers.failed(peer, now),
         _ => {}
     }
@@ -240,7 +240,7 @@ impl<'a> Hearing<'a> {
             Frame::Charter(raw) => {
                 let charter = SignedGrant::read(raw).ok().filter(|charter| charter.by() == of.author);
                 let charter = charter.ok_or(End::Lied)?;
-                if self.charter.as_ref().is_none_or(|known| known.said().version < charter.said().version) {
+                if self.charter.as_ref().is_none_or(|known| known.statement().version < charter.statement().version) {
                     let subject = charter_subject(of.author);
                     if let Some(seq) = of.nats.put(&subject, charter.raw().clone(), None).await? {
                         of.nats.purge(&subject, seq).await?;
@@ -263,11 +263,11 @@ impl<'a> Hearing<'a> {
     }
 
     /// What counts as gone of a log that the provider does not have.
-    fn conceded(&self, log: &LogDescriptor) -> Option<Conceded> {
-        let terms = self.charter.as_ref().and_then(|charter| charter.said().terms(log.author, log.id()));
+    fn conceded(&self, log: &LogDescriptor) -> Option<LossBounds> {
+        let terms = self.charter.as_ref().and_then(|charter| charter.statement().terms(log.author, log.id()));
         let agreed = self.provider.agreed.filter(|gap| gap.log == log.id());
         let trimmed = terms.map(|terms| terms.trimmed).unwrap_or_default();
-        self.is_doubted.then(|| Conceded { trimmed, before: agreed.map(|gap| gap.until).unwrap_or_default() })
+        self.is_doubted.then(|| LossBounds { trimmed, before: agreed.map(|gap| gap.until).unwrap_or_default() })
     }
 }
 
@@ -345,8 +345,8 @@ impl Active {
             if state.head.is_none_or(|head| head.seq < cursor.next()) {
                 return Err(End::Exhausted);
             }
-            let trimmed = if skips_missing(cx) { Trimmed::ALL } else { conceded.trimmed };
-            applier = applier.fed_by_holder(Conceded { trimmed, ..conceded });
+            let trimmed = if skips_missing(cx) { RetainedRange::ALL } else { conceded.trimmed };
+            applier = applier.with_replica_provider(LossBounds { trimmed, ..conceded });
         }
         let liar = cx.with(|w| w.config.holders.as_ref().and_then(|holders| holders.liar));
         let from_liar = liar == Some(conn.peer);
@@ -376,7 +376,7 @@ impl Active {
     /// Does what can be done now. Returns whether a commit was stored.
     async fn step(&mut self, of: &Of<'_>, retry: &mut RetryState) -> Result<bool, End> {
         let Of { cx, nats, broken, .. } = *of;
-        while self.applier.has_room()
+        while self.applier.has_capacity()
             && self.lacking.is_none()
             && let Some(frame) = self.wire.receive()?
         {

@@ -155,7 +155,7 @@ impl Fleet {
             let (version, known) = (site.book.next_version(now), Readers::Listed(site.known.clone()));
             let salt = std::array::from_fn(|_| self.rng.bits() as u8);
             let record = PeerRecord::new(version, &known, salt, &[address(me)]);
-            site.book.say(SignedPeerRecord::sign(&site.signing, record), now);
+            site.book.set_own(SignedPeerRecord::sign(&site.signing, record), now);
             site.book_changes += 1;
         }
         if !(now - site.starts_at).is_multiple_of(1_000) {
@@ -173,13 +173,13 @@ impl Fleet {
             let claim = Advertisement { author: author_key, log: log_of(&author_key), version: now, head, total };
             site.advertised.insert(author, now);
             site.claim_changes +=
-                u64::from(site.claims.hear(site.key, SignedAdvertisement::sign(&site.signing, claim), now));
+                u64::from(site.claims.receive(site.key, SignedAdvertisement::sign(&site.signing, claim), now));
         }
     }
 
     /// Whether a site has the address of every peer that it lists, where discovery is on.
     pub(super) fn has_discovered(&self, me: usize) -> bool {
         let site = &self.sites[me];
-        !self.topology.has_discovery() || site.book.said().count() == site.known.len()
+        !self.topology.has_discovery() || site.book.known_records().count() == site.known.len()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rhio_core::peers::address_book::{GossipState, RecordOutcome};
-use rhio_core::peers::advertisement::{Advertisement, MAX_TOLD, PeerVersions, SignedAdvertisement, Visibility};
+use rhio_core::peers::advertisement::{Advertisement, MAX_PER_ROUND, PeerVersions, SignedAdvertisement, Visibility};
 use rhio_core::peers::introduction::{Introduction, SignedIntroduction};
 use rhio_core::peers::record::SignedPeerRecord;
 use rhio_core::wire::HEADER_LEN;
@@ -124,18 +124,19 @@ impl End {
             let site = &mut fleet.sites[self.me];
             match frame {
                 Frame::Record(signed) => {
-                    self.records.has(&signed);
-                    site.book_changes += u64::from(site.book.hear(from, (*signed).clone(), now) == RecordOutcome::News);
+                    self.records.mark_known(&signed);
+                    site.book_changes +=
+                        u64::from(site.book.receive(from, (*signed).clone(), now) == RecordOutcome::News);
                 }
                 Frame::Advertisement(signed) => {
-                    self.claims.has(&signed);
-                    let author = fleet.index[&signed.said().author];
+                    self.claims.mark_known(&signed);
+                    let author = fleet.index[&signed.statement().author];
                     if signed.by() != site.key && (author == self.me || site.subscriptions.contains_key(&author)) {
-                        site.claim_changes += u64::from(site.claims.hear(from, (*signed).clone(), now));
+                        site.claim_changes += u64::from(site.claims.receive(from, (*signed).clone(), now));
                     }
                 }
                 Frame::Introduction(signed) => {
-                    site.invitations.hear(from, *signed, now);
+                    site.invitations.receive(from, *signed, now);
                 }
             }
         }
@@ -146,16 +147,16 @@ impl End {
         let mut frames = Vec::new();
         if self.book_seen.replace(site.book_changes) != Some(site.book_changes) {
             for signed in site.book.due(&peer, &mut self.records, now) {
-                self.records.has(&signed);
+                self.records.mark_known(&signed);
                 frames.push(Frame::Record(signed));
             }
         }
         if self.claims_seen != Some(site.claim_changes) {
             let audience = Audience { fleet, me: self.me, peer: self.peer };
             let due = site.claims.due(&site.key, &peer, &mut self.claims, &audience);
-            self.claims_seen = (due.len() < MAX_TOLD).then_some(site.claim_changes);
+            self.claims_seen = (due.len() < MAX_PER_ROUND).then_some(site.claim_changes);
             for signed in due {
-                self.claims.has(&signed);
+                self.claims.mark_known(&signed);
                 frames.push(Frame::Advertisement(signed));
             }
         }

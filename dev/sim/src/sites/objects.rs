@@ -165,7 +165,7 @@ impl Spreading {
                 let bytes = (capacity / sending[part.source]).clamp(1, part.left);
                 part.left -= bytes;
                 sent[part.source] += bytes;
-                of.spread.came(&mut part.request, bytes, self.now);
+                of.spread.received(&mut part.request, bytes, self.now);
                 if part.left == 0 && part.source == 0 {
                     self.redirects.transfer_ended(*key, self.now);
                 }

@@ -68,7 +68,7 @@ impl Fleet {
         let candidate = |other: &usize| {
             let peer = self.sites[*other].key;
             let coverage = Coverage::of_stream(site.claims.get(log, &peer).map(|claim| claim.total), total_at(now));
-            Candidate { peer, forwards: site.invitations.to_hand_on(&peer, true, now).is_some(), coverage }
+            Candidate { peer, forwards: site.invitations.to_forward(&peer, true, now).is_some(), coverage }
         };
         let candidates: Vec<_> = site.readers.iter().map(candidate).collect();
         let is_back = site.redirects.is_direct(key, SCOPE, now);
@@ -80,19 +80,19 @@ impl Fleet {
             return Some(author);
         }
         site.redirects.fall_back(key, SCOPE, now);
-        let introductions = replicas.iter().filter_map(|replica| site.invitations.to_hand_on(replica, true, now));
+        let introductions = replicas.iter().filter_map(|replica| site.invitations.to_forward(replica, true, now));
         let introductions: Vec<_> = introductions.take(MAX_FORWARDED).collect();
         let claims = site.claims.of(log).filter(|signed| replicas.contains(&signed.by()));
         let claims: Vec<_> = claims.take(MAX_FORWARDED).cloned().collect();
         let site = &mut self.sites[reader];
         for raw in introductions {
             sent.count(raw.len());
-            let signed = SignedIntroduction::read_again(raw, |_, _| true).expect("an introduction that a site signed");
-            site.invitations.hear(author_key, signed, now);
+            let signed = SignedIntroduction::read_cached(raw, |_, _| true).expect("an introduction that a site signed");
+            site.invitations.receive(author_key, signed, now);
         }
         for signed in claims {
             sent.count(signed.raw().len());
-            site.claim_changes += u64::from(site.claims.hear(author_key, (*signed).clone(), now));
+            site.claim_changes += u64::from(site.claims.receive(author_key, (*signed).clone(), now));
         }
         self.subscription(reader, author).providers.crowded(now);
         None

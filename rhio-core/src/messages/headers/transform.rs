@@ -23,7 +23,7 @@
 
 use std::cell::LazyCell;
 
-use super::{CRLF, Line, MSG_ID, Marks, OPERATION, PREFIX, PUBLIC_KEY, SOURCE, VERSION, split_line};
+use super::{CRLF, HeaderFlags, Line, MSG_ID, OPERATION, PREFIX, PUBLIC_KEY, SOURCE, VERSION, split_line};
 use crate::codec::{decimal, put_decimal};
 use crate::id::{LocalSeq, OpHash, PublicKey, SourceSeq};
 use crate::log::record::{MAX_HEADERS_LEN, Position};
@@ -86,7 +86,7 @@ impl Shape {
 
 /// Which records keep their per-message TTL (`Nats-TTL`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lifetimes {
+pub enum TtlPolicy {
     /// None: the destination does not have `allow_msg_ttl`.
     None,
     /// Values, but not tombstones. The destination still holds the deleted value, which would reappear when the
@@ -118,7 +118,7 @@ impl Stamp {
     }
 
     /// Appends the block that a record gets at the destination.
-    pub fn put(&self, out: &mut Vec<u8>, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) {
+    pub fn put(&self, out: &mut Vec<u8>, block: &[u8], index: usize, position: Position, lifetimes: TtlPolicy) {
         self.put_conditional(out, block, index, position, lifetimes, None);
     }
 
@@ -130,7 +130,7 @@ impl Stamp {
         block: &[u8],
         index: usize,
         position: Position,
-        lifetimes: Lifetimes,
+        lifetimes: TtlPolicy,
         last: Option<LocalSeq>,
     ) {
         let shape = Shape::of(block);
@@ -169,12 +169,12 @@ impl Stamp {
         let rolls_up =
             self.rollups.binary_search(&index).is_ok() && super::lines(block).any(|line| is_subject_rollup(line.raw));
         let expires = match lifetimes {
-            Lifetimes::None => false,
-            Lifetimes::OfValues => rolls_up || !is_tombstone(block),
-            Lifetimes::OfAll => true,
+            TtlPolicy::None => false,
+            TtlPolicy::OfValues => rolls_up || !is_tombstone(block),
+            TtlPolicy::OfAll => true,
         };
         // An application's signature covers `Nmqtt-Pub`. MQTT clients cannot sign.
-        let is_signed = LazyCell::new(|| Marks::of(block).is_signed);
+        let is_signed = LazyCell::new(|| HeaderFlags::of(block).is_signed);
         each_line(rest, |line, end| {
             if rolls_up && is_subject_rollup(line) {
                 out.extend_from_slice(line);
@@ -189,7 +189,7 @@ impl Stamp {
     }
 
     /// Whether the rewritten block stays within [`MAX_HEADERS_LEN`].
-    pub fn fits(&self, block: &[u8], index: usize, position: Position, lifetimes: Lifetimes) -> bool {
+    pub fn fits(&self, block: &[u8], index: usize, position: Position, lifetimes: TtlPolicy) -> bool {
         // The added headers and escape prefixes cannot push a block this small over the limit.
         if block.len() <= MAX_HEADERS_LEN / 3 {
             return true;
@@ -400,7 +400,7 @@ mod tests {
         Stamp::new(author(), INCARNATION, OpHash::from_bytes([0xab; 32]))
     }
 
-    fn rewritten(block: &[u8], lifetimes: Lifetimes) -> Vec<u8> {
+    fn rewritten(block: &[u8], lifetimes: TtlPolicy) -> Vec<u8> {
         let mut out = Vec::new();
         stamp().put(&mut out, block, 3, POSITION, lifetimes);
         out
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn rewritten_blocks_match_test_vectors() {
-        let text = |block: &[u8]| String::from_utf8(rewritten(block, Lifetimes::None)).unwrap();
+        let text = |block: &[u8]| String::from_utf8(rewritten(block, TtlPolicy::None)).unwrap();
         let lines = added(Shape::Lines);
         assert_eq!(
             text(b"NATS/1.0\r\nb: 2\r\nA:1\r\nb: 3\r\nnats-msg-id: x\r\nNats-Msg-Id:y\r\n\r\n"),
@@ -435,7 +435,7 @@ mod tests {
         let position = Position { seq: SourceSeq(99_999_999_999), time: 9_999_999_999_999_999_999 };
         let mut out = Vec::new();
         let block = b"NATS/1.0\r\nA: 1\r\n\r\n";
-        stamp().put(&mut out, block, 1023, position, Lifetimes::None);
+        stamp().put(&mut out, block, 1023, position, TtlPolicy::None);
         assert!(out.len() <= block.len() + 190, "{} bytes are added", out.len() - block.len());
     }
 
@@ -445,7 +445,7 @@ mod tests {
             [&b"NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 3\r\nA: 1\r\n\r\n"[..], b"", b"odd", b"odd\r\n"]
         {
             let mut out = Vec::new();
-            stamp().put_conditional(&mut out, block, 3, POSITION, Lifetimes::None, Some(LocalSeq(17)));
+            stamp().put_conditional(&mut out, block, 3, POSITION, TtlPolicy::None, Some(LocalSeq(17)));
             let text = String::from_utf8_lossy(&out);
             assert_eq!(text.matches("\r\nNats-Expected-Last-Subject-Sequence: 17\r\n").count(), 1, "{text}");
             assert_eq!(text.matches("\r\nNats-").count(), 1, "{text}");
@@ -457,7 +457,7 @@ mod tests {
     fn block_near_the_size_limit_does_not_fit() {
         let fits = |len: usize| {
             let block = format!("NATS/1.0\r\nA: {}\r\n\r\n", "v".repeat(len));
-            stamp().fits(block.as_bytes(), 1023, POSITION, Lifetimes::None)
+            stamp().fits(block.as_bytes(), 1023, POSITION, TtlPolicy::None)
         };
         assert!(fits(1) && fits(65_000) && !fits(65_400));
     }
@@ -499,11 +499,11 @@ mod tests {
     fn the_mqtt_qos_is_renamed_unless_signed_and_restored_from_either_name() {
         let block = b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n";
         let stored = |name: &str| format!("NATS/1.0\r\n{}{name}:1\r\n\r\n", added(Shape::Lines)).into_bytes();
-        assert_eq!(rewritten(block, Lifetimes::None), stored("X-Rhio-Nmqtt-Pub"));
+        assert_eq!(rewritten(block, TtlPolicy::None), stored("X-Rhio-Nmqtt-Pub"));
         for name in ["X-Rhio-Nmqtt-Pub", "Nmqtt-Pub"] {
             assert_eq!(restore(&stored(name)).unwrap().0, block);
         }
-        let signed = rewritten(b"NATS/1.0\r\nP2panda-Header: x\r\nNmqtt-Pub:1\r\n\r\n", Lifetimes::None);
+        let signed = rewritten(b"NATS/1.0\r\nP2panda-Header: x\r\nNmqtt-Pub:1\r\n\r\n", TtlPolicy::None);
         assert!(signed.ends_with(b"\r\nNmqtt-Pub:1\r\n\r\n"));
     }
 
@@ -530,7 +530,7 @@ mod tests {
         ] {
             let block = format!("NATS/1.0\r\nNats-TTL: 2s\r\n{header}\r\n\r\n");
             // With one message per subject, a tombstone hides no value.
-            for (lifetimes, is_kept) in [(Lifetimes::OfValues, is_kept), (Lifetimes::OfAll, true)] {
+            for (lifetimes, is_kept) in [(TtlPolicy::OfValues, is_kept), (TtlPolicy::OfAll, true)] {
                 let stored = String::from_utf8(rewritten(block.as_bytes(), lifetimes)).unwrap();
                 assert_eq!(stored.contains("\r\nNats-TTL: 2s"), is_kept, "{stored}");
                 assert_eq!(restore(stored.as_bytes()).unwrap().0, block.as_bytes());
@@ -543,7 +543,7 @@ mod tests {
     fn only_the_subject_rollups_of_chosen_records_are_applied() {
         let stored = |index: usize, lines: &str| {
             let (block, mut out) = (format!("NATS/1.0\r\n{lines}\r\nNats-TTL: 2s\r\n\r\n"), Vec::new());
-            stamp().applying_rollups(&[7, 3]).put(&mut out, block.as_bytes(), index, POSITION, Lifetimes::OfValues);
+            stamp().applying_rollups(&[7, 3]).put(&mut out, block.as_bytes(), index, POSITION, TtlPolicy::OfValues);
             assert_eq!(restore(&out).unwrap().0, block.as_bytes());
             let text = String::from_utf8(out).unwrap();
             text.lines().filter(|line| line.starts_with("Nats-")).collect::<Vec<_>>().join(", ")
@@ -558,13 +558,13 @@ mod tests {
 
     #[test]
     fn control_header_after_the_empty_line_is_escaped() {
-        let block = rewritten(b"NATS/1.0\r\n\r\nNats-Rollup: all\r\n", Lifetimes::None);
+        let block = rewritten(b"NATS/1.0\r\n\r\nNats-Rollup: all\r\n", TtlPolicy::None);
         assert!(block.ends_with(b"\r\n\r\nX-Rhio-Nats-Rollup: all\r\n"));
     }
 
     #[test]
     fn a_block_that_rhio_has_not_written_is_not_restored() {
-        let good = rewritten(b"NATS/1.0\r\nA: 1\r\n\r\n", Lifetimes::None);
+        let good = rewritten(b"NATS/1.0\r\nA: 1\r\n\r\n", TtlPolicy::None);
         assert!(restore(&good).is_some());
         assert_eq!(restore(b""), None);
         assert_eq!(restore(b"NATS/1.0\r\nA: 1\r\n\r\n"), None);
@@ -589,7 +589,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_block_round_trips(block in blocks(), expires in any::<bool>()) {
-            let stored = rewritten(&block, if expires { Lifetimes::OfAll } else { Lifetimes::None });
+            let stored = rewritten(&block, if expires { TtlPolicy::OfAll } else { TtlPolicy::None });
             let (source, origin) = restore(&stored).unwrap();
             prop_assert_eq!(source, block);
             let author = author().to_string();
@@ -600,7 +600,7 @@ mod tests {
 
         #[test]
         fn no_control_header_reaches_the_destination(block in blocks()) {
-            let stored = rewritten(&block, Lifetimes::None);
+            let stored = rewritten(&block, TtlPolicy::None);
             for at in (2..stored.len()).filter(|at| stored[..*at].ends_with(CRLF)) {
                 let line = String::from_utf8_lossy(&stored[at..]).to_ascii_lowercase();
                 prop_assert!(!line.starts_with("nats-") || line.starts_with("nats-subject"), "{line}");

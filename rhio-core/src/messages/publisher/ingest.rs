@@ -7,7 +7,7 @@ use crate::id::{OpHash, SourceSeq};
 use crate::log::manifest::Manifest;
 use crate::log::record::{Position, SourceRecord};
 use crate::messages::headers::Stamp;
-use crate::messages::publisher::signer::{SeenCheckpoint, SignedBatch, Signer};
+use crate::messages::publisher::signer::{LossCheckpoint, SignedBatch, Signer};
 use crate::messages::queue::lookup::{LogRange, Lookup};
 use crate::messages::queue::{Ledger, LogOffset};
 use crate::messages::signed::Signatures;
@@ -41,7 +41,7 @@ pub struct Source {
     /// See [`gaps::GapCounter::is_complete`].
     pub counts_gaps: bool,
     /// How far it was checked for possible losses.
-    pub checkpoint: SeenCheckpoint,
+    pub checkpoint: LossCheckpoint,
     /// When this process started, in milliseconds since the Unix epoch.
     pub process_started: u64,
 }
@@ -223,7 +223,7 @@ impl<A> Ingest<A> {
     }
 
     /// The loss checkpoint for the next process, if it has changed.
-    pub fn take_checkpoint(&mut self) -> Option<SeenCheckpoint> {
+    pub fn take_checkpoint(&mut self) -> Option<LossCheckpoint> {
         self.possible.take_checkpoint()
     }
 }

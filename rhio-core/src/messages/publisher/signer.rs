@@ -22,10 +22,10 @@ mod source;
 mod unseen;
 
 pub use logs::{KnownLog, MAX_CLOSED, Origin, OwnLogs, WantedLog, Writable, find_log};
-pub use reclaim::{HELD, OwnLog, ReclaimOutcome, RemoteReplica, ReplicaResponse, shown, take_back};
+pub use reclaim::{MAX_RECLAIM_PAUSE, OwnLog, ReclaimOutcome, RemoteReplica, ReplicaResponse, shown, take_back};
 pub use recover::{Continuity, Evidence, RolloverReason, TailRecord, recover};
 pub use source::{SourceEnd, tail_record};
-pub use unseen::{Held, SeenCheckpoint, Unseen};
+pub use unseen::{LossCheckpoint, LossEstimator, SourceSnapshot};
 
 /// Queued canonical bytes at which the signer applies backpressure.
 pub const QUEUE_BYTES: usize = 4 * 1024 * 1024;

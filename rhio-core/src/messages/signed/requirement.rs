@@ -29,7 +29,7 @@ pub enum Inadmissible {
 }
 
 impl Signatures {
-    /// Checks a record against the policy. `is_signed` comes from its [`Marks`](crate::messages::headers::Marks); the
+    /// Checks a record against the policy. `is_signed` comes from its [`HeaderFlags`](crate::messages::headers::HeaderFlags); the
     /// record is parsed only if it is set.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ mod tests {
     use p2panda_core::SigningKey;
 
     use super::*;
-    use crate::messages::headers::{Marks, block};
+    use crate::messages::headers::{HeaderFlags, block};
     use crate::messages::signed::{HEADER, MessageRef, sign};
 
     #[test]
@@ -61,7 +61,7 @@ mod tests {
         let signed = block([(HEADER, &*signature)]);
         let admitted = |headers: &[u8], payload: &[u8]| {
             let record = CanonicalRecord::encode("a", headers, payload).unwrap();
-            let is_signed = Marks::of(headers).is_signed;
+            let is_signed = HeaderFlags::of(headers).is_signed;
             [Signatures::Check, Signatures::Require, Signatures::Ignore].map(|policy| policy.admit(&record, is_signed))
         };
         let altered = || Err(Inadmissible::Invalid(Flaw::Payload));

@@ -14,7 +14,7 @@ pub struct Forked;
 ///
 /// # Errors
 /// When the two conflict.
-pub fn go_on(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
+pub fn resume_head(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
     let (Some(checkpoint), Some(stored)) = (checkpoint, stored) else {
         return Ok(checkpoint.or(stored.map(|proof| proof.head)));
     };
@@ -31,7 +31,7 @@ pub fn go_on(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<Option<
 ///
 /// # Errors
 /// When the stream's last message is later than `checkpoint` or conflicts with it.
-pub fn is_alone(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<(), Forked> {
+pub fn check_sole_signer(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<(), Forked> {
     let Some(stored) = stored.map(|proof| proof.head) else { return Ok(()) };
     match checkpoint {
         Some(checkpoint) if stored.seq < checkpoint.seq || stored == checkpoint => Ok(()),
@@ -47,7 +47,11 @@ pub fn is_alone(checkpoint: Option<Head>, stored: Option<&Proof>) -> Result<(), 
 ///
 /// # Errors
 /// When the stream's last message conflicts with this log.
-pub fn survived(acked: Option<Head>, sent: Option<Head>, stored: Option<&Proof>) -> Result<Option<Head>, Forked> {
+pub fn head_after_loss(
+    acked: Option<Head>,
+    sent: Option<Head>,
+    stored: Option<&Proof>,
+) -> Result<Option<Head>, Forked> {
     match (acked, stored) {
         (None, None) => Ok(None),
         (Some(acked), Some(stored)) if stored.head.seq == acked.seq && stored.head != acked => Err(Forked),
@@ -57,7 +61,7 @@ pub fn survived(acked: Option<Head>, sent: Option<Head>, stored: Option<&Proof>)
         {
             Ok(Some(stored.head))
         }
-        (_, stored) => go_on(sent, stored),
+        (_, stored) => resume_head(sent, stored),
     }
 }
 
@@ -77,18 +81,18 @@ mod tests {
 
     #[test]
     fn log_resumes_at_the_later_head() {
-        assert_eq!(go_on(None, None), Ok(None));
-        assert_eq!(go_on(Some(head(3, 1)), None), Ok(Some(head(3, 1))));
-        assert_eq!(go_on(None, Some(&stored(3, 1, 0))), Ok(Some(head(3, 1))));
-        assert_eq!(go_on(Some(head(3, 1)), Some(&stored(3, 1, 0))), Ok(Some(head(3, 1))));
-        assert_eq!(go_on(Some(head(3, 1)), Some(&stored(4, 2, 1))), Ok(Some(head(4, 2))));
-        assert_eq!(go_on(Some(head(9, 1)), Some(&stored(4, 2, 1))), Ok(Some(head(9, 1))));
+        assert_eq!(resume_head(None, None), Ok(None));
+        assert_eq!(resume_head(Some(head(3, 1)), None), Ok(Some(head(3, 1))));
+        assert_eq!(resume_head(None, Some(&stored(3, 1, 0))), Ok(Some(head(3, 1))));
+        assert_eq!(resume_head(Some(head(3, 1)), Some(&stored(3, 1, 0))), Ok(Some(head(3, 1))));
+        assert_eq!(resume_head(Some(head(3, 1)), Some(&stored(4, 2, 1))), Ok(Some(head(4, 2))));
+        assert_eq!(resume_head(Some(head(9, 1)), Some(&stored(4, 2, 1))), Ok(Some(head(9, 1))));
     }
 
     #[test]
     fn sequences_lost_in_flight_are_reused() {
         let (acked, sent) = (Some(head(3, 1)), Some(head(9, 1)));
-        let ends = |acked, stored: Option<Proof>| survived(acked, sent, stored.as_ref());
+        let ends = |acked, stored: Option<Proof>| head_after_loss(acked, sent, stored.as_ref());
         assert_eq!(ends(acked, Some(stored(3, 1, 0))), Ok(acked), "nothing arrived");
         assert_eq!(ends(acked, Some(stored(5, 7, 6))), Ok(Some(head(5, 7))), "two did");
         assert_eq!(ends(acked, Some(stored(9, 1, 0))), Ok(sent), "all did");
@@ -105,15 +109,15 @@ mod tests {
 
     #[test]
     fn second_process_with_the_same_key_is_detected() {
-        assert_eq!(go_on(Some(head(3, 1)), Some(&stored(3, 2, 0))), Err(Forked));
-        assert_eq!(go_on(Some(head(3, 1)), Some(&stored(4, 2, 9))), Err(Forked));
+        assert_eq!(resume_head(Some(head(3, 1)), Some(&stored(3, 2, 0))), Err(Forked));
+        assert_eq!(resume_head(Some(head(3, 1)), Some(&stored(4, 2, 9))), Err(Forked));
         // A running process knows its own head, so it detects a signer that is any distance ahead.
         for other in [stored(3, 2, 0), stored(4, 2, 1), stored(9, 2, 0)] {
-            assert_eq!(is_alone(Some(head(3, 1)), Some(&other)), Err(Forked));
+            assert_eq!(check_sole_signer(Some(head(3, 1)), Some(&other)), Err(Forked));
         }
-        assert_eq!(is_alone(None, Some(&stored(0, 1, 0))), Err(Forked));
+        assert_eq!(check_sole_signer(None, Some(&stored(0, 1, 0))), Err(Forked));
         for own in [None, Some(stored(3, 1, 0)), Some(stored(2, 7, 0))] {
-            assert_eq!(is_alone(Some(head(3, 1)), own.as_ref()), Ok(()));
+            assert_eq!(check_sole_signer(Some(head(3, 1)), own.as_ref()), Ok(()));
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::log::omission::SignedOmission;
 use crate::log::operation::{Head, Operation, OperationError};
 use crate::log::record::Position;
 use crate::log::total::Total;
-use crate::peers::grant::Trimmed;
+use crate::peers::grant::RetainedRange;
 use crate::subject::Filter;
 use crate::wire::batch::{Batch, Slot};
 use crate::wire::pull::{Floor, Pull, Want};
@@ -39,7 +39,7 @@ pub use cursor::{Cursor, Lost};
 use losses::PendingLosses;
 #[cfg(feature = "unstable")]
 pub use losses::PendingLosses;
-pub use newest::{Last, LastWriteDecision, Written};
+pub use newest::{LastValue, LastWriteDecision, ValueVersion};
 pub use partial::PartialOperations;
 pub use violation::Violation;
 
@@ -85,9 +85,9 @@ struct Staged {
 
 /// Bounds the records that count as lost when a replica lacks them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Conceded {
+pub struct LossBounds {
     /// The range that the author no longer has, according to its forwarding grant.
-    pub trimmed: Trimmed,
+    pub trimmed: RetainedRange,
     /// `trimmed` applies only before this operation, where no other reachable provider has the data.
     pub before: OpSeq,
 }
@@ -117,7 +117,7 @@ pub struct Applier {
     /// The last operation that predates the subscription.
     history: Option<OpSeq>,
     /// `None` if the provider is the author, so that any missing record is lost.
-    replica: Option<Conceded>,
+    replica: Option<LossBounds>,
     /// Verified parts of operations that no single replica has in full.
     partials: PartialOperations,
     /// The read-ahead position after a partial operation. Set only if the replica contributed new data.
@@ -159,7 +159,7 @@ impl Applier {
     /// Treats the provider as a replica. Its missing records may be available elsewhere, and it must prove every
     /// omission.
     #[must_use]
-    pub fn with_replica_provider(self, conceded: Conceded) -> Self {
+    pub fn with_replica_provider(self, conceded: LossBounds) -> Self {
         Self { replica: Some(conceded), ..self }
     }
 
@@ -303,7 +303,7 @@ impl Applier {
             return Err(OperationError::Backwards(operation.seq()).into());
         }
         let (from, until) = (self.chain.next(), operation.seq());
-        if let Some(Conceded { trimmed, .. }) = self.replica
+        if let Some(LossBounds { trimmed, .. }) = self.replica
             && until > from
             && until > trimmed.first
             && operation.first().seq > trimmed.from
@@ -315,7 +315,7 @@ impl Applier {
 
     /// Whether a record that the replica lacks is permanently lost.
     fn is_gone(&self, operation: OpSeq, position: Position) -> bool {
-        self.replica.is_some_and(|Conceded { trimmed, before }| operation < before && trimmed.lacks(position.seq))
+        self.replica.is_some_and(|LossBounds { trimmed, before }| operation < before && trimmed.lacks(position.seq))
     }
 
     /// Whether a record may be left out without a proof of its subject.
@@ -345,10 +345,11 @@ impl Applier {
         }
         let known = self.partials.of(operation);
         let is_omitted = |index| {
-            omission.is_some_and(|omission| omission.said().has(index)) || known.is_some_and(|known| known.omits(index))
+            omission.is_some_and(|omission| omission.statement().has(index))
+                || known.is_some_and(|known| known.omits(index))
         };
         let is_dropped = |index| {
-            omission.is_some_and(|omission| omission.said().is_dropped(index))
+            omission.is_some_and(|omission| omission.statement().is_dropped(index))
                 || known.is_some_and(|known| known.is_dropped(index))
         };
         let mut wanted = Vec::with_capacity(slots.len());
@@ -438,7 +439,7 @@ impl Applier {
     }
 
     /// Like [`Applier::place`], but a missing record is no gap if `may_lack` holds, because
-    /// [last-write-wins](Last::judge) may have skipped it.
+    /// [last-write-wins](LastValue::judge) may have skipped it.
     pub fn place_among(&mut self, write: &mut Write, may_lack: impl Fn(&Outgoing) -> bool) {
         let mut last = LocalSeq(0);
         for outgoing in std::mem::take(&mut write.records) {

@@ -71,7 +71,7 @@ pub trait Copies {
 /// A subscription with the same author and destination, and an overlapping filter. The two never run concurrently: the
 /// current one replaced it when the filter changed.
 #[derive(Clone, Debug)]
-pub struct Earlier<C> {
+pub struct EarlierSubscription<C> {
     /// The intersection of both filters.
     pub filter: Filter,
     /// The earlier filter also matched other subjects.
@@ -271,7 +271,7 @@ where
 /// When a stream request fails, or another process writes to a copy.
 pub async fn end<C, L>(
     copies: &C,
-    earlier: &[Earlier<C>],
+    earlier: &[EarlierSubscription<C>],
     local: &L,
     descriptor: &LogDescriptor,
 ) -> Result<Cursor, C::Error>
@@ -295,7 +295,7 @@ where
 /// When a stream request fails, or another process writes to a copy.
 pub async fn load<C, L>(
     copies: &C,
-    earlier: &[Earlier<C>],
+    earlier: &[EarlierSubscription<C>],
     local: &L,
     descriptor: &LogDescriptor,
     interrupted: bool,
@@ -434,7 +434,7 @@ where
 
 /// The earlier subscriptions' progress on the same messages. Advances `limit` to the furthest source position.
 async fn reconcile_earlier<'a, C, L>(
-    earlier: &'a [Earlier<C>],
+    earlier: &'a [EarlierSubscription<C>],
     local: &L,
     descriptor: &LogDescriptor,
     all: &'a [LogDescriptor],

@@ -14,7 +14,7 @@ use crate::log::catalog::{CatalogEntry, Put};
 use crate::log::total::Total;
 use crate::object::ObjectKey;
 use crate::objects::index::ObjectTable;
-use crate::objects::known::{AttributePool, Etag, Known};
+use crate::objects::known::{AttributePool, Etag, ObjectVersion};
 
 /// Entries that a log may have beyond twice its live objects before a new epoch compacts it.
 const COMPACTION_SLACK: u64 = 10_000;
@@ -37,7 +37,7 @@ pub enum Observed {
 
 /// The outcome of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ListingOutcome {
     /// The listing was complete and lacked these catalog keys, which are to be deleted.
     Gone(Vec<ObjectKey>),
     /// The listing was complete but empty, although this or an older epoch has objects. It may show the wrong bucket or
@@ -52,7 +52,7 @@ pub enum Ended {
 
 #[derive(Debug)]
 struct Object {
-    known: Known,
+    known: ObjectVersion,
     /// The generation of the last listing that contained the object.
     seen: u32,
 }
@@ -97,7 +97,7 @@ impl Inventory {
         match entry {
             CatalogEntry::Put(put) => {
                 self.unread.remove(&put.key);
-                let object = Object { known: Known::new(put, &mut self.pool), seen: self.generation };
+                let object = Object { known: ObjectVersion::new(put, &mut self.pool), seen: self.generation };
                 self.bytes = self.bytes.saturating_add(put.size);
                 // A version is published only after a check has shown that it is not foreign.
                 if self.foreign.get(&put.key).is_some_and(|exclusion| exclusion.etag.is(&put.etag)) {
@@ -214,17 +214,17 @@ impl Inventory {
     }
 
     /// Ends the listing. `complete` means that every page was received.
-    pub fn end_listing(&mut self, complete: bool) -> Ended {
-        let Some(listed) = self.listed.take().filter(|_| complete) else { return Ended::Incomplete };
+    pub fn end_listing(&mut self, complete: bool) -> ListingOutcome {
+        let Some(listed) = self.listed.take().filter(|_| complete) else { return ListingOutcome::Incomplete };
         let known = (self.objects.len() + self.unread()).max(self.expected);
         if listed == 0 && known > 0 {
-            return Ended::Empty { known };
+            return ListingOutcome::Empty { known };
         }
         let generation = self.generation;
         self.foreign.retain(|_, exclusion| exclusion.seen == generation);
         let unseen = self.objects.iter_from(0).filter(|(_, _, object)| object.seen != generation);
         let unread = self.unread.iter().filter(|(_, seen)| **seen != generation).map(|(key, _)| key);
-        Ended::Gone(unseen.map(|(_, key, _)| key).chain(unread).cloned().collect())
+        ListingOutcome::Gone(unseen.map(|(_, key, _)| key).chain(unread).cloned().collect())
     }
 
     /// Whether the catalog has exactly this version.
@@ -265,12 +265,12 @@ impl Inventory {
     }
 
     /// The logged version of a readable object.
-    pub fn get(&self, key: &ObjectKey) -> Option<&Known> {
+    pub fn get(&self, key: &ObjectKey) -> Option<&ObjectVersion> {
         self.objects.slot(key).and_then(|slot| self.objects.get(slot)).map(|(_, object)| &object.known)
     }
 
     /// The objects with this content hash. Any of them can serve the content.
-    pub fn find(&self, hash: &BlobHash) -> impl Iterator<Item = (&ObjectKey, &Known)> {
+    pub fn find(&self, hash: &BlobHash) -> impl Iterator<Item = (&ObjectKey, &ObjectVersion)> {
         let same = self.objects.candidates(hash).filter(move |(_, object)| object.known.hash() == *hash);
         same.map(|(key, object)| (key, &object.known))
     }
@@ -332,7 +332,7 @@ impl Inventory {
 #[cfg(feature = "unstable")]
 impl Inventory {
     /// The readable objects, in no order.
-    pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectVersion)> {
         self.objects.iter_from(0).map(|(_, key, object)| (key, &object.known))
     }
 }

@@ -19,11 +19,11 @@ mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::inventory::{Ended, Inventory, Observed};
+use super::inventory::{Inventory, ListingOutcome, Observed};
 use crate::backoff::Backoff;
 use crate::log::catalog::{Catalog, CatalogEntry, Put, Unread};
 use crate::object::{Attributes, ObjectKey};
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 use barriers::Barriers;
 use failures::{Failure, Failures};
 use mismatches::{MTIME_STABLE_MS, Mismatches};
@@ -163,7 +163,7 @@ impl ScanScheduler {
     }
 
     /// The version of this or an older epoch, if its size and ETag match.
-    fn known<'a>(&'a self, inventory: &'a Inventory, seen: &ScannedObject) -> Option<&'a Known> {
+    fn known<'a>(&'a self, inventory: &'a Inventory, seen: &ScannedObject) -> Option<&'a ObjectVersion> {
         let known = inventory.get(&seen.key).or_else(|| self.previous.get(&seen.key));
         known.filter(|known| known.is_version_at_any_time(seen.size, &seen.etag))
     }
@@ -227,10 +227,10 @@ impl ScanScheduler {
     }
 
     /// Ends the listing and schedules checks of the keys that it lacked. `complete` means that every page was received.
-    pub fn end_listing(&mut self, inventory: &mut Inventory, complete: bool, now_ms: u64) -> Ended {
+    pub fn end_listing(&mut self, inventory: &mut Inventory, complete: bool, now_ms: u64) -> ListingOutcome {
         let ended = inventory.end_listing(complete);
-        self.missing.end_listing(matches!(ended, Ended::Gone(_)));
-        let Ended::Gone(gone) = &ended else { return ended };
+        self.missing.end_listing(matches!(ended, ListingOutcome::Gone(_)));
+        let ListingOutcome::Gone(gone) = &ended else { return ended };
         for key in gone {
             self.find(key.clone());
         }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::object::ObjectKey;
-use crate::objects::subscriber::transfer_plan::SMALL;
+use crate::objects::subscriber::transfer_plan::MAX_SMALL_OBJECT_SIZE;
 
 /// The map is cleared when it has this many keys.
 const MAX_KEYS: usize = 10_000;
@@ -26,7 +26,7 @@ pub struct Attempt {
 impl Churn {
     /// A transfer starts.
     pub fn begin(&mut self, key: &ObjectKey, entry: u64, size: u64) -> Attempt {
-        if size <= SMALL {
+        if size <= MAX_SMALL_OBJECT_SIZE {
             return Attempt { size, replaced: 0 };
         }
         if self.0.len() >= MAX_KEYS {
@@ -47,7 +47,7 @@ impl Attempt {
     /// Whether the transfer continues although a version of this size has replaced it. A much smaller one has a better
     /// chance.
     pub fn continues(self, new_size: u64) -> bool {
-        self.size <= SMALL || (self.replaced > 0 && new_size >= self.size / 2)
+        self.size <= MAX_SMALL_OBJECT_SIZE || (self.replaced > 0 && new_size >= self.size / 2)
     }
 
     /// Whether to fetch it with one request. That cannot resume, but a multipart upload requests its later parts when the
@@ -74,6 +74,6 @@ mod tests {
         assert_eq!([1, 1, 2, 2, 5, 9].map(&mut begin), [cancelled, cancelled, continued, continued, single, single]);
         churn.end(&key);
         assert!(!churn.begin(&key, 10, SIZE).continues(SIZE));
-        assert!(churn.begin(&key, 11, SMALL).continues(0));
+        assert!(churn.begin(&key, 11, MAX_SMALL_OBJECT_SIZE).continues(0));
     }
 }

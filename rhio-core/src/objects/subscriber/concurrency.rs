@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 /// The initial and minimum limit.
-pub const LEAST: usize = 64;
+pub const MIN_CONCURRENCY: usize = 64;
 /// The maximum limit.
-pub const MOST: usize = 384;
+pub const MAX_CONCURRENCY: usize = 384;
 /// The shortest interval that gives a meaningful rate.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -23,12 +23,12 @@ pub struct ConcurrencyLimit {
 
 impl Default for ConcurrencyLimit {
     fn default() -> Self {
-        Self { limit: LEAST, sample: (Duration::ZERO, 0) }
+        Self { limit: MIN_CONCURRENCY, sample: (Duration::ZERO, 0) }
     }
 }
 
 impl ConcurrencyLimit {
-    /// The current limit, from [`LEAST`] to [`MOST`].
+    /// The current limit, from [`MIN_CONCURRENCY`] to [`MAX_CONCURRENCY`].
     pub fn limit(&self) -> usize {
         self.limit
     }
@@ -43,7 +43,7 @@ impl ConcurrencyLimit {
             return;
         }
         let per_rtt = f64::from(stored) * round_trip.as_secs_f64() / elapsed.as_secs_f64();
-        self.limit = ((2.0 * per_rtt) as usize).clamp(LEAST, MOST);
+        self.limit = ((2.0 * per_rtt) as usize).clamp(MIN_CONCURRENCY, MAX_CONCURRENCY);
         self.sample = (now, 0);
     }
 }
@@ -78,21 +78,25 @@ mod tests {
         // A fixed limit of 64 would allow 320 per second.
         let (concurrency, stored) = run(200, 1000, 10);
         assert!(stored > 8000, "stored {stored} of 10,000 with a limit of {}", concurrency.limit());
-        assert_eq!(run(600, 100_000, 10).0.limit(), MOST);
+        assert_eq!(run(600, 100_000, 10).0.limit(), MAX_CONCURRENCY);
     }
 
     #[test]
     fn low_rtt_or_low_rate_keeps_the_minimum() {
         for (round_trip, max_rate) in [(0, 5000), (1, 5000), (10, 2000), (600, 20)] {
-            assert_eq!(run(round_trip, max_rate, 10).0.limit(), LEAST, "{round_trip} ms, {max_rate} a second");
+            assert_eq!(
+                run(round_trip, max_rate, 10).0.limit(),
+                MIN_CONCURRENCY,
+                "{round_trip} ms, {max_rate} a second"
+            );
         }
     }
 
     #[test]
     fn idle_period_resets_the_limit() {
         let mut concurrency = run(200, 2000, 10).0;
-        assert!(concurrency.limit() > LEAST);
+        assert!(concurrency.limit() > MIN_CONCURRENCY);
         concurrency.on_stored(Duration::from_millis(200), Duration::from_secs(2000));
-        assert_eq!(concurrency.limit(), LEAST);
+        assert_eq!(concurrency.limit(), MIN_CONCURRENCY);
     }
 }

@@ -68,21 +68,21 @@ mod state;
 mod withdrawals;
 
 /// Deletes start once none has arrived for this long, so that a mass delete is counted in full.
-pub const QUIET_MS: u64 = 1_000;
+pub const DELETE_DEBOUNCE_MS: u64 = 1_000;
 /// The maximum delay of deletes while more keep arriving.
-pub const LONGEST_QUIET_MS: u64 = 30_000;
+pub const MAX_DELETE_DELAY_MS: u64 = 30_000;
 /// The backoff after a task's first failure. It doubles with each further failure.
-pub const FIRST_RETRY_MS: u64 = 1_000;
+pub const MIN_BACKOFF_MS: u64 = 1_000;
 /// The delay of a postponed task.
 const POSTPONE_MS: u64 = 2_000;
 /// The maximum backoff after a failure or a conflict.
-pub const LAST_RETRY_MS: u64 = 300_000;
+pub const MAX_BACKOFF_MS: u64 = 300_000;
 /// Objects up to this many bytes have their own queue, so they never wait for large transfers, which may take hours.
-pub const SMALL: u64 = 1 << 20;
-/// Maximum transfers in flight of objects larger than [`SMALL`].
-pub const MAX_LARGE: usize = 24;
+pub const MAX_SMALL_OBJECT_SIZE: u64 = 1 << 20;
+/// Maximum transfers in flight of objects larger than [`MAX_SMALL_OBJECT_SIZE`].
+pub const MAX_LARGE_TRANSFERS: usize = 24;
 /// Up to this many deletes never need confirmation.
-pub const FEW_DELETES: usize = 10;
+pub const MASS_DELETE_THRESHOLD: usize = 10;
 
 /// Whether the author's deletes are replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,7 +96,7 @@ pub enum Deletes {
 
 /// What the plan knows about a destination key before a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Before {
+pub enum PriorState {
     /// No copy is known to exist.
     Nothing,
     /// An earlier entry stored the same content and attributes. If that copy still exists, no write is needed.
@@ -109,7 +109,7 @@ pub enum Before {
 
 /// The retry delay in milliseconds, given the number of earlier failures.
 fn backoff_ms(failures: u32) -> u64 {
-    Backoff::new(FIRST_RETRY_MS, LAST_RETRY_MS).delay(failures)
+    Backoff::new(MIN_BACKOFF_MS, MAX_BACKOFF_MS).delay(failures)
 }
 
 /// A change to make at the destination. The caller must report its end, with the same key and entry, to
@@ -125,7 +125,7 @@ pub enum Task {
         /// The version to store.
         put: Put,
         /// The key's prior state at the destination.
-        before: Before,
+        before: PriorState,
     },
     /// Delete the copy of the author's object.
     Remove {
@@ -167,7 +167,7 @@ pub enum Outcome {
 
 /// A stored or pending object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct PlannedObject {
     /// The object key.
     pub key: ObjectKey,
     /// The content hash; `None` if the author cannot read the object.
@@ -193,7 +193,7 @@ pub struct Lag {
 
 /// A mass delete that awaits confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldBack {
+pub struct UnconfirmedDeletes {
     /// The number of objects that would be deleted.
     pub count: usize,
     /// The number of stored objects.
@@ -418,7 +418,7 @@ impl TransferPlan {
         let removes = self.deletes_held().is_none() && self.quiet_until().is_none_or(|until| until <= now_ms);
         let Queues { small, large, removals } = &mut self.queues;
         let mut queues = vec![small];
-        queues.extend((self.large < MAX_LARGE).then_some(large));
+        queues.extend((self.large < MAX_LARGE_TRANSFERS).then_some(large));
         queues.extend(removes.then_some(removals));
         queues.iter_mut().for_each(|queue| queue.wake(now_ms));
         let fresh = queues.iter().filter_map(|queue| queue.fresh()).min();
@@ -432,7 +432,7 @@ impl TransferPlan {
         if self.replaying {
             return None;
         }
-        let large = self.queues.large.due().filter(|_| self.large < MAX_LARGE);
+        let large = self.queues.large.due().filter(|_| self.large < MAX_LARGE_TRANSFERS);
         let removals = self.queues.removals.due().filter(|_| self.deletes_held().is_none());
         let removals = removals.map(|due| due.max(self.quiet_until().unwrap_or(0)));
         [self.queues.small.due(), large, removals, self.markers_due()].into_iter().flatten().min()
@@ -563,7 +563,7 @@ impl TransferPlan {
 
     /// The stored and pending objects among the next `max` keys, and the next cursor, which is `None` after the last
     /// page. The first cursor is 0.
-    pub fn page(&self, from: usize, max: usize) -> (Vec<Listed>, Option<usize>) {
+    pub fn page(&self, from: usize, max: usize) -> (Vec<PlannedObject>, Option<usize>) {
         let mut rest = self.objects.iter_from(from);
         let (mut page, mut next) = (Vec::new(), from);
         for (slot, key, object) in rest.by_ref().take(max.max(1)) {
@@ -576,7 +576,7 @@ impl TransferPlan {
             let stored = || object.counted().map(|stored| (Some(stored.hash()), stored.size(), None));
             let missing = wanted.is_some();
             if let Some((hash, size, unread)) = wanted.or_else(stored) {
-                page.push(Listed { key: key.clone(), hash, size, here: !missing, unread });
+                page.push(PlannedObject { key: key.clone(), hash, size, here: !missing, unread });
             }
         }
         (page, rest.next().is_some().then_some(next))
@@ -609,15 +609,16 @@ impl TransferPlan {
     }
 
     /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
-    /// [`FEW_DELETES`] and more than a fifth of the objects. A restart forgets what was confirmed.
-    pub fn deletes_held(&self) -> Option<HeldBack> {
+    /// [`MASS_DELETE_THRESHOLD`] and more than a fifth of the objects. A restart forgets what was confirmed.
+    pub fn deletes_held(&self) -> Option<UnconfirmedDeletes> {
         let (count, of) = (self.unconfirmed, self.stored_objects());
         if count == 0 {
             return None;
         }
         let applied = self.recent_deletes.count();
         let deleted = count + applied;
-        (deleted > FEW_DELETES && deleted.saturating_mul(5) > of + applied).then_some(HeldBack { count, of })
+        (deleted > MASS_DELETE_THRESHOLD && deleted.saturating_mul(5) > of + applied)
+            .then_some(UnconfirmedDeletes { count, of })
     }
 
     /// Confirms the deletes that are pending now. Later ones are counted separately.
@@ -634,8 +635,8 @@ impl TransferPlan {
     /// When the delay of the current burst of deletes ends.
     fn quiet_until(&self) -> Option<u64> {
         let (first, last) = self.delete_burst?;
-        let quiet = if self.backlog == Backlog::Entries { u64::MAX } else { last.saturating_add(QUIET_MS) };
-        Some(quiet.min(first.saturating_add(LONGEST_QUIET_MS)))
+        let quiet = if self.backlog == Backlog::Entries { u64::MAX } else { last.saturating_add(DELETE_DEBOUNCE_MS) };
+        Some(quiet.min(first.saturating_add(MAX_DELETE_DELAY_MS)))
     }
 }
 

@@ -8,7 +8,7 @@
 //!   two nodes that subscribe to each other would both adopt theirs, publish its deletion, and delete it.
 
 /// An existing object at the destination.
-pub trait Occupant {
+pub trait ExistingObject {
     /// A failure to inspect the object.
     type Error;
 
@@ -24,7 +24,7 @@ pub trait Occupant {
 
 /// What happens to an existing object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ruling {
+pub enum OwnershipDecision {
     /// The author's version overwrites it.
     Replaced,
     /// It is left unchanged, and the key is a conflict.
@@ -39,12 +39,12 @@ pub enum Ruling {
 ///
 /// # Errors
 /// If the object cannot be inspected.
-pub async fn judge<O: Occupant>(occupant: &O) -> Result<Ruling, O::Error> {
+pub async fn decide_ownership<O: ExistingObject>(occupant: &O) -> Result<OwnershipDecision, O::Error> {
     if occupant.is_brought().await? {
-        return Ok(Ruling::Replaced);
+        return Ok(OwnershipDecision::Replaced);
     }
     if !occupant.is_alike().await? {
-        return Ok(Ruling::Spared);
+        return Ok(OwnershipDecision::Spared);
     }
-    Ok(if occupant.is_published() { Ruling::Own } else { Ruling::Adopted })
+    Ok(if occupant.is_published() { OwnershipDecision::Own } else { OwnershipDecision::Adopted })
 }

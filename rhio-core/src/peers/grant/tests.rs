@@ -21,9 +21,9 @@ fn admission_of(keys: &[u8]) -> Admission {
 
 fn grant(offer: Offer) -> Grant {
     let head = Head { seq: OpSeq(8), hash: OpHash::from_bytes([9; 32]) };
-    let first = Trimmed { first: OpSeq(5), ..Trimmed::default() };
+    let first = RetainedRange { first: OpSeq(5), ..RetainedRange::default() };
     let (created, trimmed) = match offer {
-        Offer::Messages { .. } => (4, Trimmed { from: SourceSeq(6), to: SourceSeq(7), ..first }),
+        Offer::Messages { .. } => (4, RetainedRange { from: SourceSeq(6), to: SourceSeq(7), ..first }),
         Offer::Bucket(_) => (0, first),
     };
     let terms = |epoch, closed| LogTerms { epoch, created, closed, trimmed };

@@ -321,7 +321,7 @@ impl Proof {
             return Err(ProofError::Magic);
         }
         let envelope = Signed::<Envelope>::read(raw.slice(MAGIC.len()..))?;
-        let reader = &mut Decoder::new(envelope.said().contents.clone());
+        let reader = &mut Decoder::new(envelope.statement().contents.clone());
         let descriptor = LogDescriptor::read(reader)?;
         let operation = Operation::verify(field::bytes16(reader, MAX_OPERATION_LEN, "operation")?)?;
         let selector = read_selector(reader)?;
@@ -344,7 +344,7 @@ impl Proof {
         if count > 0 && !signers.iter().any(is_chain_end) {
             return Err(ProofError::Chain);
         }
-        Ok(Self { exporter: envelope.by(), exported_at: envelope.said().time, published, signers, raw })
+        Ok(Self { exporter: envelope.by(), exported_at: envelope.statement().time, published, signers, raw })
     }
 
     /// The file's bytes.

@@ -168,7 +168,7 @@ impl Receipt {
         let mut reader = Decoder::new(raw.clone());
         let statement = read_statement(&mut reader)?;
         let numbers = NumberSet::read(&mut reader)?;
-        if merkle::root(numbers.leaves()) != statement.said().root {
+        if merkle::root(numbers.leaves()) != statement.statement().root {
             return Err(ReceiptError::Root);
         }
         Ok(Self { statement, numbers: Arc::new(numbers), raw })
@@ -186,7 +186,7 @@ impl Receipt {
 
     /// What it states besides its numbers.
     pub fn claim(&self) -> &Claim {
-        &self.statement.said().claim
+        &self.statement.statement().claim
     }
 
     /// The source sequences or catalog entry numbers that it was signed for.
@@ -237,7 +237,7 @@ impl Excerpt {
     }
 
     pub(crate) fn claim(&self) -> &Claim {
-        &self.statement.said().claim
+        &self.statement.statement().claim
     }
 
     pub(crate) fn contains(&self, number: u64) -> bool {
@@ -252,7 +252,7 @@ impl Excerpt {
 
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, ReceiptError> {
         let (statement, block, path) = (read_statement(reader)?, Block::read(reader)?, Path::read(reader)?);
-        if path.root(block.hash()) != statement.said().root {
+        if path.root(block.hash()) != statement.statement().root {
             return Err(ReceiptError::Root);
         }
         Ok(Self { statement, block, path })

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::s3::S3Server;
 use rhio_blobs::bucket::{Bucket, BucketError};
+use rhio_config::{S3, S3Endpoint};
 use rhio_core::objects::keys::KeyFilter;
 use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations};
 use rhio_router::ErrorCode;
@@ -19,7 +20,6 @@ use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::counted;
-use crate::config::{S3, S3Endpoint};
 
 /// How long a server may take to list a bucket's first objects.
 const LIST: Duration = Duration::from_secs(8);

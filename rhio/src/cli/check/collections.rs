@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use rhio_api::model::CollectionStatus;
 use rhio_collections::store::{bucket, streams};
+use rhio_config::{Collection, Config};
 use rhio_nats::survey::{StreamError, Survey};
 use rhio_router::ErrorCode;
 
@@ -12,7 +13,6 @@ use super::nats::{ANSWER, NO_NATS, WHOSE, forbidden};
 use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::counted;
-use crate::config::{Collection, Config};
 use crate::status::collection_status;
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {

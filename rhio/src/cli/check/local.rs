@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use rhio_config::Config;
 use rhio_key::IdentityError;
 
 use super::world::World;
 use super::{CheckResult, Item, Plan};
-use crate::config::Config;
 use crate::node_key::{KeyError, Source};
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, warnings: &[String]) {

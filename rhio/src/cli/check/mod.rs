@@ -23,11 +23,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_config::{ConfigError, Loaded, Problem};
 use tokio::time::Instant;
 
 use crate::cli::output;
 use crate::cli::render::numbers::counted;
-use crate::config::{ConfigError, Loaded, Problem};
 use crate::terminal;
 
 pub use finding::{CheckResult, Finding, Item, Outcome};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_config::{Endpoint, State, Storage};
 use rhio_core::subject::Filter;
 use rhio_nats::account::AccountFacts;
 use rhio_nats::client::Client;
@@ -16,7 +17,6 @@ use super::finding::quoted;
 use super::world::{NoNats, World};
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::{bytes, count, counted};
-use crate::config::{Endpoint, State, Storage};
 use crate::status::redundancy::collection_streams;
 
 /// How long one answer of JetStream may take.
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn an_account_that_does_not_take_the_state_stream_is_noticed() {
-        let state = |max_bytes| State { max_bytes, ..rhio_nats::settings::Nats::default().state };
+        let state = |max_bytes| State { max_bytes, ..rhio_core::settings::nats::Nats::default().state };
         let cause = |max_bytes, account: AccountFacts| unsuited(&state(max_bytes), &account).map(|(_, cause)| cause);
         let account = AccountFacts { streams: 3, max_streams: Some(4), max_storage: Some(100), ..Default::default() };
         assert_eq!(cause(None, account.clone()), None);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::{Check, CheckState, NodeStatus, Peer, Side};
+use rhio_config::{Config, NodeEndpoint, PeerRef};
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::{Connection, Ended};
@@ -17,7 +18,6 @@ use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
-use crate::config::{Config, NodeEndpoint, PeerRef};
 
 /// How long a node may take to answer.
 const DIAL: Duration = Duration::from_secs(5);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use p2panda_core::SigningKey;
+use rhio_config::{Publish, PublishSubject, SubscribeSubject};
 use rhio_core::messages::subscriber::write_strategy::Contention;
 use rhio_core::subject::Filter;
 use rhio_nats::sink::{Sink, SinkError};
@@ -17,7 +18,6 @@ use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::{bytes, counted, duration};
-use crate::config::{Publish, PublishSubject, SubscribeSubject};
 
 /// How long opening a stream may take, with a connection of its own.
 const OPEN: Duration = Duration::from_secs(6);
@@ -239,9 +239,10 @@ fn sink_remarks(
 
 #[cfg(test)]
 mod tests {
+    use rhio_config::{Missing, PeerRef};
+
     use super::super::{Finding, Outcome};
     use super::*;
-    use crate::config::{Missing, PeerRef};
 
     fn stream() -> StreamFacts {
         StreamFacts { name: "S".into(), subjects: vec!["s.>".into()], replicas: 1, messages: 3, ..Default::default() }

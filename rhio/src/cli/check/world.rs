@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::NodeStatus;
+use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
@@ -14,7 +15,6 @@ use tokio::time::timeout;
 use crate::cli::client::http::Http;
 use crate::cli::client::nats::{HANDOVER, leader_status};
 use crate::cli::client::reply::{StatusError, StatusReply};
-use crate::config::Config;
 use crate::node_key::{self, KeyError, NodeKey};
 use crate::relay;
 

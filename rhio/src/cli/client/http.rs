@@ -8,10 +8,10 @@ use reqwest::redirect::Policy;
 use reqwest::{Method, Response, Url};
 use rhio_api::model::{Failure, Outcome};
 use rhio_api::operations::HttpOp;
+use rhio_config::Secret;
 use rhio_key::redact::{self, REDACTED};
 
 use super::reply::{COMMAND_TIMEOUT, STATUS_TIMEOUT, StatusError, StatusReply};
-use crate::config::Secret;
 use crate::error_chain::cause;
 use crate::server::request::Request;
 

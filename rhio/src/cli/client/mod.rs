@@ -19,9 +19,10 @@ use self::http::Http;
 pub use self::order::Target;
 use self::order::{Step, Via};
 pub use self::poller::StatusPoller;
+use rhio_config::Config;
+
 use self::reply::{NO_LEADER, SendError, StatusError};
 use self::transports::Tunnel;
-use crate::config::Config;
 use crate::node_key;
 use crate::server::request::Request;
 

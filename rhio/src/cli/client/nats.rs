@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rhio_api::model::{CommandResult, NodeStatus, Outcome};
 use rhio_api::operations::{NatsOp, node_subject, shared_subject};
+use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::{Client, RequestError};
 use rhio_nats::connect::{ConnectSettings, connect};
@@ -13,7 +14,6 @@ use rhio_nats::service::{CallError, call};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reply::{COMMAND_TIMEOUT, NO_LEADER, STATUS_TIMEOUT, SendError, StatusError, StatusReply};
-use crate::config::Config;
 use crate::node_key;
 use crate::server::command::NOT_LEADER;
 use crate::server::request::Request;

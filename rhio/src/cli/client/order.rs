@@ -1,6 +1,6 @@
 //! The order in which each kind of request tries the transports. No IO.
 
-use crate::config::Config;
+use rhio_config::Config;
 
 /// The flags that restrict the transports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,9 +57,10 @@ pub fn steps<'a>(order: &[Via], target: &'a Target, config: &Config) -> Vec<Step
 
 #[cfg(test)]
 mod tests {
+    use rhio_config::Secret;
+
     use super::Step::{LocalHttp, Nats, Url};
     use super::*;
-    use crate::config::Secret;
 
     #[test]
     fn the_token_decides_whether_and_when_http_is_tried() {

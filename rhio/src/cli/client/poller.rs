@@ -1,5 +1,6 @@
 //! Requests the status repeatedly over one transport.
 
+use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::connect::{ConnectSettings, connect};
@@ -8,7 +9,6 @@ use super::http::Http;
 use super::nats::leader_status;
 use super::order::Step;
 use super::reply::{StatusError, StatusReply};
-use crate::config::Config;
 
 /// Polls the status, and keeps its connection between requests.
 pub struct StatusPoller<'a> {

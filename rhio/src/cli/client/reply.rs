@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use rhio_api::model::NodeStatus;
+use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use thiserror::Error;
 
-use crate::config::Config;
 use crate::server::command;
 
 /// How long a request for the status may take.

@@ -10,12 +10,12 @@ use futures_util::TryStreamExt;
 use p2panda_core::SigningKey;
 use rhio_api::model::Failure;
 use rhio_client::datasets::{Body, HttpTransport, Sending, Transport};
+use rhio_config::{Config, Secret};
 use rhio_nats::client::Client;
 use rhio_nats::connect::{self, ConnectSettings};
 use tokio::time::{Instant, sleep};
 
 use super::nats::RETRY;
-use crate::config::{Config, Secret};
 use crate::node_key;
 use crate::server::access::Access;
 use crate::server::class::Class;

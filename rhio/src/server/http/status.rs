@@ -10,11 +10,11 @@ use axum::response::{IntoResponse, Response};
 use rhio_api::limits::{DEFAULT_PAGE_LEN, MAX_PAGE_LEN};
 use rhio_api::model;
 use rhio_api::operations::encoded;
+use rhio_config::HealthFormat;
 use rhio_core::id::{LogId, OpSeq};
 use serde::{Deserialize, Serialize};
 
 use super::error::ErrorResponse;
-use crate::config::HealthFormat;
 use crate::status::overview::Overview;
 use crate::status::{health, metrics, original_health};
 

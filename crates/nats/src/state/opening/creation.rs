@@ -3,13 +3,14 @@
 use async_nats::jetstream::Context;
 use async_nats::jetstream::stream::{Config as StreamConfig, DiscardPolicy, Stream};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::nats;
 use tracing::info;
 
+use crate::creation;
 use crate::state::subject::StatePattern;
-use crate::{creation, settings};
 
 /// The stream as it is created.
-pub(super) fn wanted(config: &settings::State, node: PublicKey) -> StreamConfig {
+pub(super) fn wanted(config: &nats::State, node: PublicKey) -> StreamConfig {
     StreamConfig {
         name: config.stream.clone(),
         description: Some("rhio: signed operations and cursors. Deleting it makes rhio start over.".to_owned()),

@@ -38,7 +38,7 @@ impl Part {
         (subscription, held): (Arc<Subscription>, Arc<LogReplica>),
         covered: &Filter,
     ) -> Result<Option<Self>, SourceError> {
-        let about = (held.descriptor.life(), covered.clone());
+        let about = (held.descriptor.incarnation(), covered.clone());
         match Replicas::open(&cx.client, &subscription.stream, &subscription.local_filter, about).await {
             Ok(replicas) => {
                 Ok(Some(Self { replicas: replicas.mapped(subscription.subjects.clone()), subscription, held }))
@@ -78,7 +78,7 @@ impl Part {
     /// Verifies that the author signed this omission for this operation and subscription.
     pub(super) fn said(&self, operation: &Operation, omission: Bytes) -> Option<SignedOmission> {
         let signed = SignedOmission::read(omission).ok()?;
-        let is_about = signed.said().concerns(operation.hash(), &self.subscription.filter);
+        let is_about = signed.statement().concerns(operation.hash(), &self.subscription.filter);
         (is_about && signed.by() == operation.author()).then_some(signed)
     }
 
@@ -122,7 +122,7 @@ pub(super) fn lacking(
     selected: &[Selected],
     omission: Option<&SignedOmission>,
 ) -> Vec<ManifestEntry> {
-    let is_left_out = |index| omission.is_some_and(|omission| omission.said().has(index));
+    let is_left_out = |index| omission.is_some_and(|omission| omission.statement().has(index));
     let entries = operation.records().iter().zip(selected).enumerate();
     let lacking = entries.filter(|(index, (_, slot))| **slot == Selected::Gone && !is_left_out(*index));
     lacking.map(|(_, (entry, _))| *entry).collect()

@@ -34,7 +34,7 @@ impl Returned {
 
     /// Whether a log may list these messages.
     pub fn is_in(&self, log: &LogDescriptor) -> bool {
-        log.life() == self.life || log.source().is_some_and(|source| source.created == self.substitute_id())
+        log.incarnation() == self.life || log.source().is_some_and(|source| source.created == self.substitute_id())
     }
 }
 

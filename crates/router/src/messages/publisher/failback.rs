@@ -180,7 +180,7 @@ impl Backfill<'_> {
             };
             log.sealer.deliver(record);
             (log.last, count) = (position, count + 1);
-            if !log.sealer.has_room() {
+            if !log.sealer.has_capacity() {
                 self.flush(log).await?;
             }
         }
@@ -199,8 +199,9 @@ impl Backfill<'_> {
     /// The id that the earlier stream had, if this node or a subscriber remembers it. With it, a subscriber's checkpoint
     /// applies to the new log. The present stream's id cannot be used: the live log's messages would count as delivered.
     async fn stream_id(&self, returned: &Returned) -> u64 {
-        let find =
-            |logs: &[KnownLog]| logs.iter().find(|log| log.descriptor.life() == returned.life).map(KnownLog::stream_id);
+        let find = |logs: &[KnownLog]| {
+            logs.iter().find(|log| log.descriptor.incarnation() == returned.life).map(KnownLog::stream_id)
+        };
         let id = match find(&self.logs) {
             None => find(&identity::subscribers_logs(self.cx, self.publication).await),
             known => known,
@@ -221,7 +222,7 @@ impl Backfill<'_> {
     async fn flush(&self, log: &mut Signing) -> Result<(), PublishError> {
         let state = &self.cx.state;
         let subject = state.own(log.sealer.log());
-        while let Some(operation) = log.sealer.seal(now_micros()) {
+        while let Some(operation) = log.sealer.sign_batch(now_micros()) {
             let commit = Commit::own(operation.raw().clone());
             log.state_seq = state.append_own(log.sealer.descriptor(), &subject, &commit, log.state_seq).await?;
             log.sealer.appended();

@@ -10,7 +10,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::{Tail, TailRecord, tail_record};
-use rhio_core::peers::grant::{LogTerms, Offer, Trimmed};
+use rhio_core::peers::grant::{LogTerms, Offer, RetainedRange};
 use rhio_core::wire::LogState;
 use tracing::debug;
 
@@ -137,5 +137,5 @@ async fn log_terms(
     let oldest = cx.state.first(&cx.state.own(descriptor.id()), 1).await?;
     let oldest = oldest.map(|stored| stored.operations(&cx.state)).transpose()?;
     let first = oldest.and_then(|operations| operations.first().map(Operation::seq)).unwrap_or_default();
-    Ok(LogTerms { epoch: descriptor.epoch, created, closed, trimmed: Trimmed { first, from, to } })
+    Ok(LogTerms { epoch: descriptor.epoch, created, closed, trimmed: RetainedRange { first, from, to } })
 }

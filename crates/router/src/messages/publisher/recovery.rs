@@ -161,7 +161,7 @@ async fn has_struck_off(cx: &Context, publication: &Publication) -> bool {
         return true;
     }
     let said = cx.replication.grants.get(cx.me, Offer::Messages { stream, filter }.name());
-    said.is_some_and(|charter| !charter.said().admission.is_kept_by(&publication.readership.rule()))
+    said.is_some_and(|charter| !charter.statement().admission.is_kept_by(&publication.readership.rule()))
 }
 
 /// Asks every reader for operations that this node signed and forgot, and appends them again. Returns whether every
@@ -208,7 +208,7 @@ pub(super) async fn take_back(
         }
         all &= answered;
     }
-    Ok(all && begun.elapsed() < signer::HELD)
+    Ok(all && begun.elapsed() < signer::MAX_RECLAIM_PAUSE)
 }
 
 /// Asks one reader. `false` when it did not answer to the end.
@@ -249,7 +249,7 @@ async fn ask(
             "recovered log entries from a subscriber after the state stream lost them; no action needed"
         );
     }
-    Ok(answer.is_settled())
+    Ok(answer.is_conclusive())
 }
 
 /// This node's log in its state stream.

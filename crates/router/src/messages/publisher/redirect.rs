@@ -96,7 +96,7 @@ fn replicas(
         let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.gets_all(&other.peer, wanted));
         if covers { Coverage::of_stream(advertised, whole) } else { Coverage::Lacking }
     });
-    let is_granted = publication.charter().is_some_and(|grant| grant.said().admits(&reader, now_millis()));
+    let is_granted = publication.charter().is_some_and(|grant| grant.statement().admits(&reader, now_millis()));
     let request =
         Request { subscriber: reader, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
     let replicas = publication.redirects.with(|policy, now| policy.replicas(request, readers, now));

@@ -95,7 +95,7 @@ impl SentStore {
         let subject = records::sent(log, peer, &wanted.subjects);
         let mut has_other_readers = false;
         let mut earlier = Vec::new();
-        for other in cx.state.subjects(&StatePattern::Sent(log.life())).await? {
+        for other in cx.state.subjects(&StatePattern::Sent(log.incarnation())).await? {
             let StateSubject::Sent { log: other_log, peer: other_peer, subjects, .. } = &other else { continue };
             has_other_readers |= *other_log == log.id() && *other_peer != peer;
             let is_same =

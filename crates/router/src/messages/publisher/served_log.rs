@@ -201,7 +201,7 @@ impl ServedMessages {
         });
         let is_read = |position: Position| records.binary_search_by_key(&position, |record| record.position).is_ok();
         let mut missing = operation.records().to_vec();
-        missing.retain(|entry| !self.selection.is_below_floors(entry.position) && !is_read(entry.position));
+        missing.retain(|entry| !self.selection.is_below_watermarks(entry.position) && !is_read(entry.position));
         let Some(first) = missing.first() else { return Ok(()) };
         let reader = match reader {
             Some(reader) => reader,
@@ -309,7 +309,8 @@ impl ServedLog for ServedMessages {
     async fn prefetch(&self, payloads: &mut Payloads, operations: &[&Operation]) -> Result<(), SessionError> {
         let Some(history) = &mut payloads.history else { return Ok(()) };
         let entries: Vec<_> = operations.iter().flat_map(|operation| operation.records()).copied().collect();
-        payloads.prefetched = history.records(&entries, |position| self.selection.is_below_floors(position)).await?;
+        payloads.prefetched =
+            history.records(&entries, |position| self.selection.is_below_watermarks(position)).await?;
         Ok(())
     }
 
@@ -326,7 +327,7 @@ impl ServedLog for ServedMessages {
         let mut selected = self.selection.select(operation, &records);
         check(operation, &selected, &records).map_err(|position| self.altered(position))?;
         if selected.contains(&Selected::Outside) {
-            self.selection.tell_gone(operation, &mut selected, self.dropped().await?);
+            self.selection.mark_dropped(operation, &mut selected, self.dropped().await?);
         }
         // A leader that wakes up would report as lost what its successor has delivered and taken out of the queue.
         if !self.lease.is_held() {

@@ -68,11 +68,11 @@ impl Session {
         let mut committed = self.live.committed();
         let (mut tick, mut last_poll) = (PollTimer::new(&self.cx.client, POLL_INTERVAL), None);
         loop {
-            let is_ahead = self.live.is_ahead(self.ingest.sealer.held());
+            let is_ahead = self.live.is_ahead(self.ingest.sealer.queued_memory());
             if self.append.is_none() && !is_ahead {
                 self.sign();
             }
-            self.memory.hold(self.ingest.sealer.held());
+            self.memory.hold(self.ingest.sealer.queued_memory());
             if lookup.is_none()
                 && let Some(wanted) = self.ingest.lookup()
             {
@@ -116,7 +116,7 @@ impl Session {
                     self.check_server()?;
                     poll = Some(self.poll(follower.consumer().cloned(), redeliver, &tick));
                 }
-                delivered = follower.next_update(), if self.ingest.sealer.has_room_within(self.memory.limit()) => {
+                delivered = follower.next_update(), if self.ingest.sealer.has_capacity_within(self.memory.limit()) => {
                     let delivered = delivered?;
                     tick.touch();
                     // A restarted server may deliver other messages under sequences that are already signed.
@@ -149,7 +149,7 @@ impl Session {
 
     /// Signs the next operation, if records wait, and starts its append.
     fn sign(&mut self) {
-        let Some(operation) = self.ingest.sealer.seal(now_micros()) else { return };
+        let Some(operation) = self.ingest.sealer.sign_batch(now_micros()) else { return };
         let commit = Commit::own(operation.raw().clone());
         let (state, live, expected) = (Arc::clone(&self.cx.state), Arc::clone(&self.live), self.state_seq);
         let append = async move { state.append_own(&live.descriptor, &state.own(live.log), &commit, expected).await };

@@ -72,8 +72,8 @@ async fn messages(
         charters.append(&mut ended);
         // While NATS is away, the charter that is kept still admits whoever was taken off.
         let was_reader = |charter: &Arc<SignedGrant>| {
-            let kept = cx.replication.grants.get(cx.me, charter.said().offer.name());
-            kept.is_some_and(|kept| kept.said().admission.admits(&peer))
+            let kept = cx.replication.grants.get(cx.me, charter.statement().offer.name());
+            kept.is_some_and(|kept| kept.statement().admission.admits(&peer))
         };
         charters.extend(refused.iter().filter_map(|publication| publication.charter()).filter(was_reader));
         for charter in charters.iter().filter(|charter| !said.contains(charter.raw())) {

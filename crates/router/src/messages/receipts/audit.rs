@@ -17,7 +17,7 @@ use crate::replication::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.
 pub fn stamp_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
-    let (author, life) = (replica.descriptor.author.to_string(), replica.descriptor.life());
+    let (author, life) = (replica.descriptor.author.to_string(), replica.descriptor.incarnation());
     move |message| {
         let is_authors = headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes());
         let (of, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;

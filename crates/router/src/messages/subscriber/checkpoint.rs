@@ -9,7 +9,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Cursor, FoundRecords, Lost};
 use rhio_core::messages::subscriber::overlap::Scope;
-use rhio_core::messages::subscriber::resume::{self, Committed, Copies, Earlier, LocalStream, ResumePoint};
+use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::sink::{Look, Presence, Sink, SinkError};
@@ -134,7 +134,7 @@ impl LocalStream for Recovery<'_> {
         if self.retry.overwritten.is_some_and(|(of, overwritten)| of == log.id() && local > overwritten) {
             return Ok(false);
         }
-        Ok(self.sink.holds(local, &log.life(), through, committed).await? == Presence::Held)
+        Ok(self.sink.holds(local, &log.incarnation(), through, committed).await? == Presence::Held)
     }
 
     async fn find(
@@ -149,7 +149,7 @@ impl LocalStream for Recovery<'_> {
             return Ok((FoundRecords::default(), None));
         };
         let floors = subscription.local_floors(floors);
-        Ok(self.sink.find((&subscription.local_filter, &covered), &log.life(), after, &floors).await?)
+        Ok(self.sink.find((&subscription.local_filter, &covered), &log.incarnation(), after, &floors).await?)
     }
 
     async fn rest(&self) -> Result<(), ApplyError> {
@@ -208,14 +208,14 @@ pub async fn earlier(
 
 impl<'a> Recovery<'a> {
     /// The log's replicas under the previous ids.
-    fn before(&self) -> Vec<Earlier<Recovery<'a>>> {
+    fn before(&self) -> Vec<EarlierSubscription<Recovery<'a>>> {
         let wanted = &self.subscription.filter;
         let earlier = self.earlier.iter().filter_map(|(id, Scope { filter, primaries })| {
             // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
             let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
             let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
             let (filter, copies) = (filter.intersection(wanted)?, Recovery { id, ..*self });
-            Some(Earlier { filter, is_wider, is_narrower, copies })
+            Some(EarlierSubscription { filter, is_wider, is_narrower, copies })
         });
         earlier.collect()
     }

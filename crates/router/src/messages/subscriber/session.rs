@@ -194,7 +194,7 @@ impl Session<'_> {
     ) -> Result<(), ApplyError> {
         if let Some(reader) = reader {
             // An earlier session may have stored more than this one has matched with the log so far.
-            while self.applier.has_room()
+            while self.applier.has_capacity()
                 && self.lacking.is_none()
                 && self.applier.is_passed(self.accepted)
                 && let Some(Ok(Ok(frame @ Some(_)))) =
@@ -219,8 +219,9 @@ impl Session<'_> {
         let mut ack = DelayedAck::default();
         let mut memory = self.cx.budgets.staged.join();
         loop {
-            memory.hold(self.applier.held());
-            let has_room = self.applier.has_room() && self.local.has_room() && self.applier.held() < memory.limit();
+            memory.hold(self.applier.staged_bytes());
+            let has_room =
+                self.applier.has_capacity() && self.local.has_room() && self.applier.staged_bytes() < memory.limit();
             // Finish the earlier operations first.
             if let Some(gap) = self.lacking.filter(|_| self.applier.is_idle()) {
                 self.gather(reader, halt).await?;

@@ -132,7 +132,7 @@ impl<'a> StreamWriter<'a> {
             passed: Vec::new(),
             sink,
             subscription,
-            life: log.descriptor.life(),
+            life: log.descriptor.incarnation(),
             is_consumed: log.consumed,
             here: cx.me,
             writers: writers(cx, subscription),

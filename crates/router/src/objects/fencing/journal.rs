@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// How long finished mutations stay in the record if no new one replaces it.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
-const MAX_ABANDONED: usize = concurrency::MOST;
+const MAX_ABANDONED: usize = concurrency::MAX_CONCURRENCY;
 
 /// The id of a local key, given in parts.
 pub fn key_id(parts: &[&str]) -> KeyId {

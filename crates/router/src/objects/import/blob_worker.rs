@@ -8,6 +8,7 @@ use std::time::Duration;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{Condition, Labels};
 use rhio_core::object::{Attributes, ObjectKey};
+use rhio_core::settings::router::Import;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,6 @@ use crate::objects::transfers::Direction;
 use crate::objects::writer::inspect::has_content;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{Job, MAX_BACKOFF, retry};
-use crate::settings::Import;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The subject of the event.

@@ -11,6 +11,7 @@ use rhio_blobs::bucket::folder::mtime;
 use rhio_blobs::bucket::{Condition, Labels};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
+use rhio_core::settings::router::Import;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::info;
@@ -19,7 +20,6 @@ use super::place::{self, attributes};
 use super::source::Source;
 use crate::objects::context::Context;
 use crate::objects::transfers::{Direction, TransferMeter};
-use crate::settings::Import;
 
 /// Bytes that are read at once.
 const PIECE: u64 = 1024 * 1024;

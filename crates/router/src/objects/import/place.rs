@@ -7,6 +7,7 @@ use rhio_blobs::bucket::{Bucket, Condition, Labels};
 use rhio_blobs::hashing::Hashed;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey, is_side_file};
+use rhio_core::settings::router::Import;
 
 use super::source::{Source, cache_error};
 use super::upload;
@@ -14,7 +15,6 @@ use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
 use crate::objects::transfers::TransferMeter;
-use crate::settings::Import;
 
 /// Where an imported file or a named blob goes.
 pub(crate) struct Place {

@@ -11,6 +11,7 @@ use rhio_api::CommandError;
 use rhio_blobs::bucket::{Condition, Labels};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
+use rhio_core::settings::router::Import;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -19,7 +20,6 @@ use super::source::Source;
 use super::upload::write_error;
 use crate::objects::context::Context;
 use crate::objects::transfers::Direction;
-use crate::settings::Import;
 
 /// Listings hide the names of probe objects, so an upload with one would leave the catalog again.
 const RESERVED_PREFIX: &str = ".rhio-probe";

@@ -211,7 +211,7 @@ impl<'a> CatalogWriter<'a> {
             Source::Marks if entries.iter().any(is_end) => &[CatalogEntry::Complete],
             Source::Marks => &[],
         };
-        let is_complete = census.said(&mut publication.inventory_mut(), changes);
+        let is_complete = census.on_committed(&mut publication.inventory_mut(), changes);
         entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.given(key));
         self.cx.validation.report(changes.iter().filter_map(|entry| publication.candidate(self.cx.me, entry)));
         (self.view.total, self.view.head) = (self.log.total(), self.log.head());

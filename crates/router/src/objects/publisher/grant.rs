@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use rhio_core::objects::keys::KeyFilter;
-use rhio_core::peers::grant::{LogTerms, Offer, SignedGrant, Trimmed};
+use rhio_core::peers::grant::{LogTerms, Offer, RetainedRange, SignedGrant};
 
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
@@ -40,11 +40,11 @@ async fn keep(cx: &Context, publication: &BucketPublication) {
         let stands = epoch.is_none() || !publication.is_complete();
         let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| stands);
         // While the catalog can't be written, what was said last stands, but for who may read.
-        let has_changed = |charter: &Arc<SignedGrant>| !charter.said().admission.is_of(&readers);
+        let has_changed = |charter: &Arc<SignedGrant>| !charter.statement().admission.is_of(&readers);
         let is_news = epoch.is_some() || before.as_ref().is_some_and(has_changed);
-        let before = before.map(|charter| charter.said().logs.clone());
+        let before = before.map(|charter| charter.statement().logs.clone());
         let before = before.filter(|logs| !logs.is_empty() && logs.iter().all(|log| may_forward(publication, log)));
-        let now = |epoch| vec![LogTerms { epoch, created: 0, closed: None, trimmed: Trimmed::default() }];
+        let now = |epoch| vec![LogTerms { epoch, created: 0, closed: None, trimmed: RetainedRange::default() }];
         if is_news {
             let logs = before.or_else(|| epoch.map(now)).unwrap_or_default();
             issuer.issue(&cx.replication, Terms { readers, logs });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use rhio_blobs::bucket::{BucketError, Page};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::Ended;
+use rhio_core::objects::publisher::inventory::ListingOutcome;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -240,7 +240,7 @@ impl<'a> Scanner<'a> {
     fn finish_listing(&mut self) {
         let BucketPublication { status, failures, unserved, .. } = self.publication;
         let ended = self.census.end_listing(&mut self.publication.inventory_mut(), true, now_millis());
-        if let Ended::Empty { known } = ended {
+        if let ListingOutcome::Empty { known } = ended {
             let prefix = &self.publication.filter.prefix;
             let under = if prefix.is_empty() { String::new() } else { format!(" under prefix '{prefix}'") };
             let message = format!(
@@ -253,7 +253,7 @@ impl<'a> Scanner<'a> {
         self.unreplicable = missing;
         // In a watched folder, every change of metadata makes a new version.
         self.rescan.is_due = !self.listings.is_watched();
-        if let Some((key, count)) = self.census.odd() {
+        if let Some((key, count)) = self.census.version_mismatches() {
             let more = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
             let message = format!("listing and GET report different versions of '{key}'{more}; not reading it again");
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectChanging, message));
@@ -262,7 +262,7 @@ impl<'a> Scanner<'a> {
             let message = format!("failed to read '{key}': {reason}");
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectUnread, message));
         }
-        let replicas = self.publication.inventory().others();
+        let replicas = self.publication.inventory().foreign_count();
         if replicas > 0 && !std::mem::replace(&mut self.has_logged_replicas, true) {
             info!(
                 parent: status.span(),
@@ -300,6 +300,6 @@ impl<'a> Scanner<'a> {
             debug!(parent: self.publication.status.span(), %key, %error, "failed to read an object");
             ScanResult::Failed(error.to_string())
         });
-        self.census.found(&mut self.publication.inventory_mut(), request, result, (started, now_millis()));
+        self.census.on_result(&mut self.publication.inventory_mut(), request, result, (started, now_millis()));
     }
 }

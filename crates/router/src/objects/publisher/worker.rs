@@ -63,7 +63,7 @@ impl Worker for BucketPublisher {
                 Some(request) = self.requests.recv() => match request {
                     Request::Announce(put, done) => catalog.announce(&mut scanner.census, put, done),
                     Request::Look => scanner.list_now(),
-                    Request::Doubt(key) => scanner.census.doubt(&publication.inventory(), &key),
+                    Request::Doubt(key) => scanner.census.rehash(&publication.inventory(), &key),
                 },
                 () = scanner.advance() => {}
                 _ = tick.tick() => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::Known;
+use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use tokio::time::timeout;
 
@@ -22,18 +22,18 @@ const MAX_CONCURRENT: usize = 16;
 
 struct Candidate {
     key: ObjectKey,
-    known: Known,
+    known: ObjectVersion,
     /// Only its content can clear it.
     is_suspect: bool,
 }
 
 /// The version that a receipt would cover.
-fn stored<'a>(object: &LiveObject<'a>) -> Option<&'a Known> {
+fn stored<'a>(object: &LiveObject<'a>) -> Option<&'a ObjectVersion> {
     object.known.filter(|_| object.is_stored && object.is_selected)
 }
 
 /// Stands for a key and its content, in less memory.
-fn fingerprint(key: &ObjectKey, known: &Known) -> [u8; 16] {
+fn fingerprint(key: &ObjectKey, known: &ObjectVersion) -> [u8; 16] {
     let mut bytes = [0; 16];
     let mut hasher = blake3::Hasher::new();
     hasher.update(known.hash().as_bytes()).update(key.as_str().as_bytes()).finalize_xof().fill(&mut bytes);

@@ -193,7 +193,7 @@ impl BucketWait {
     /// Finds out about objects that the catalog still lacks: they may be other authors', replaced or deleted.
     async fn resolve(&mut self, publication: &BucketPublication) -> Result<()> {
         self.unknown.retain(|object| self.barrier.is_unresolved(&object.key));
-        if publication.inventory().others() > 0 {
+        if publication.inventory().foreign_count() > 0 {
             let mut inventory = publication.inventory_mut();
             for Listed { key, size, etag, modified } in &self.unknown {
                 if !inventory.holds(key) && inventory.compare(key, *size, *modified, &etag.0) == Observed::Foreign {

@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use rhio_blobs::bucket::Bucket;
 use rhio_blobs::bucket::folder::FolderRoot;
 use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server, S3Stats, WriteOptions};
+use rhio_core::settings::router;
 
-use crate::settings;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The local buckets. Clones share one client, which can outlive a router.
@@ -35,10 +35,10 @@ impl Buckets {
     ///
     /// # Errors
     /// As [`server`].
-    pub fn open(s3: Option<&settings::S3>) -> Result<Self> {
-        let backend = |s3: &settings::S3| match &s3.endpoint {
-            settings::S3Endpoint::Folder(path) => Ok(Backend::Folder(FolderRoot::open(path))),
-            settings::S3Endpoint::Server(endpoint) => Ok(Backend::Server(server(s3, endpoint)?, write_options(s3))),
+    pub fn open(s3: Option<&router::S3>) -> Result<Self> {
+        let backend = |s3: &router::S3| match &s3.endpoint {
+            router::S3Endpoint::Folder(path) => Ok(Backend::Folder(FolderRoot::open(path))),
+            router::S3Endpoint::Server(endpoint) => Ok(Backend::Server(server(s3, endpoint)?, write_options(s3))),
         };
         s3.map(backend).transpose().map(Self)
     }
@@ -114,7 +114,7 @@ impl Buckets {
     }
 
     /// Signs further requests with these keys; without any, with those of the AWS credential chain.
-    pub fn set_credentials(&self, keys: Option<&settings::S3Credentials>) {
+    pub fn set_credentials(&self, keys: Option<&router::S3Credentials>) {
         if let Some(Backend::Server(server, _)) = &self.0 {
             server.set_login(&login(keys));
         }
@@ -132,7 +132,7 @@ impl super::ObjectStore {
 ///
 /// # Errors
 /// When a file that the configuration names can't be read, or the endpoint makes no sense.
-pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
+pub fn server(s3: &router::S3, endpoint: &str) -> Result<S3Server> {
     let ca_pem = s3
         .ca
         .as_ref()
@@ -146,7 +146,7 @@ pub fn server(s3: &settings::S3, endpoint: &str) -> Result<S3Server> {
     S3Server::connect(config).context("failed to create the S3 client from the 's3' section")
 }
 
-fn write_options(s3: &settings::S3) -> WriteOptions {
+fn write_options(s3: &router::S3) -> WriteOptions {
     let mut options = WriteOptions::default();
     options.encryption.clone_from(&s3.encryption);
     options.kms_key_id.clone_from(&s3.kms_key_id);
@@ -155,7 +155,7 @@ fn write_options(s3: &settings::S3) -> WriteOptions {
     options
 }
 
-fn login(keys: Option<&settings::S3Credentials>) -> S3Login {
+fn login(keys: Option<&router::S3Credentials>) -> S3Login {
     keys.map_or_else(S3Login::surroundings, |keys| {
         S3Login::Keys(S3Credentials {
             access_key: keys.access_key.clone(),

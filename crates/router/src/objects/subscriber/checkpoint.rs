@@ -12,6 +12,7 @@ use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::objects::publisher::resume::Commits;
 use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, CatalogReplica};
 use rhio_core::objects::subscriber::slots;
+use rhio_core::settings::router::Deletes;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{LogSubject, Note, StateError};
 use tracing::warn;
@@ -23,7 +24,6 @@ use crate::objects::fencing::suspects::{Fence, Opened};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
-use crate::settings::Deletes;
 use crate::status::{Count, LogEnd};
 
 /// The local copy of the catalog, and the plan that follows from it.
@@ -165,9 +165,9 @@ pub async fn load(destination: &Destination) -> Result<(FollowedBucket, Option<O
     let stored = StoredCatalogs { is_new, fence: fence.as_ref(), ..StoredCatalogs::new(cx, subscription) };
     let mut catalog = FollowedBucket::load_with(&stored, || subscription.plan(), now_millis()).await?;
     // A new selection is recorded first: the previous checkpoint would count evicted objects as stored.
-    if let Some((mut note, payload)) = catalog.note() {
+    if let Some((mut note, payload)) = catalog.begin_checkpoint() {
         cx.state.write_note(&mut note, payload).await?;
-        catalog.noted(note);
+        catalog.end_checkpoint(note);
     }
     let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
     cx.state.drop_other_landings(&stored.id, &logs).await?;

@@ -52,7 +52,7 @@ async fn check_with_retries(destination: &Destination) -> Infallible {
 async fn check(destination: &Destination) -> Result<(), WriteError> {
     let Destination { cx, subscription, .. } = destination;
     // A checkpoint with stored objects shows that the state is intact, as after a change from `fetch: all`.
-    if read(subscription, TransferPlan::landed).await? == 0
+    if read(subscription, TransferPlan::stored_objects).await? == 0
         && let Some(key) = find_replica(subscription).await?
     {
         let message = format!("the pins are lost: replicated objects such as '{key}' no longer follow the author");

@@ -8,7 +8,7 @@ use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::replica::CatalogCopy;
-use rhio_core::objects::subscriber::transfer_plan::{Before, Outcome, Task};
+use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
 use rhio_core::objects::writer::bucket::{Damage, Expected, Recheck};
 use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
@@ -131,7 +131,7 @@ impl<'a> Repairs<'a> {
 fn task(expected: &Expected) -> Task {
     let (key, entry) = (expected.key.clone(), expected.entry);
     match expected.put.clone() {
-        Some(put) => Task::Land { key, entry, put, before: Before::Other },
+        Some(put) => Task::Land { key, entry, put, before: PriorState::Other },
         // A delete goes by the object's author, not by its hash.
         None => Task::Remove { key, entry, hash: BlobHash::from_bytes([0; 32]) },
     }

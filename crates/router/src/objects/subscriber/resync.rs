@@ -95,7 +95,7 @@ impl<'a> Comparison<'a> {
             "resync has listed the destination bucket; fetching any missing objects"
         );
         self.destination.missing_at.store(now_millis(), Ordering::Relaxed);
-        catalog.has_changed();
+        catalog.mark_dirty();
         if missing > 0 {
             return State::Compared(missing);
         }

@@ -10,7 +10,10 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::churn::{Attempt, Churn};
 use rhio_core::objects::subscriber::concurrency::ConcurrencyLimit;
 use rhio_core::objects::subscriber::replica::CatalogCopy;
-use rhio_core::objects::subscriber::transfer_plan::{Backlog, Outcome, Refusal, SMALL, Task, TransferPlan};
+use rhio_core::objects::subscriber::transfer_plan::{
+    Backlog, MAX_SMALL_OBJECT_SIZE, Outcome, Refusal, Task, TransferPlan,
+};
+use rhio_core::settings::router::Deletes;
 use rhio_core::sources::balancer::WantedContent;
 use rhio_core::sources::fan_out::LARGE_CONTENT;
 use rhio_net::connection::Connection;
@@ -32,7 +35,6 @@ use crate::objects::writer::error::WriteError;
 use crate::objects::writer::multipart_checkpoint::{self, MultipartCheckpoint};
 use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
-use crate::settings::Deletes;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Live objects that may be in flight beyond the concurrency limit.
@@ -141,7 +143,7 @@ impl<'a> Scheduler<'a> {
             let is_nested = put.is_some() && plan.is_nested(key);
             // The bucket can detect a clash of nested keys only once the first is stored.
             if is_nested && self.in_flight.keys().any(|other| other.is_below(key) || key.is_below(other)) {
-                plan.put_off(key, entry, now_millis());
+                plan.postpone(key, entry, now_millis());
                 continue;
             }
             // The author redirects requests for large objects itself.
@@ -183,14 +185,14 @@ impl<'a> Scheduler<'a> {
     /// applied, and the mass delete guard would not count the others.
     fn awaits_history(&mut self, catalog: &FollowedBucket) -> bool {
         let Some(listed) = catalog.listed() else { return false };
-        let is_at_risk = self.destination.subscription.deletes == Deletes::Follow && catalog.plan.landed() == 0;
+        let is_at_risk = self.destination.subscription.deletes == Deletes::Follow && catalog.plan.stored_objects() == 0;
         let history = self.history.get_or_insert(if is_at_risk { listed.total.items } else { 0 });
         catalog.plan.received() < listed.total.items.min(*history)
     }
 
     /// The plan's next task within the limit, or else a live object that would wait behind history.
     fn next_task(&mut self, plan: &mut TransferPlan) -> Option<(Task, Priority)> {
-        if self.in_flight.len() < self.depth.most() + self.gated.len() + self.expedited.len()
+        if self.in_flight.len() < self.depth.limit() + self.gated.len() + self.expedited.len()
             && let Some(task) = plan.next(now_millis())
         {
             let priority = if self.live.take(task.entry()) { Priority::Live } else { Priority::History };
@@ -298,7 +300,7 @@ impl<'a> Scheduler<'a> {
                 }
                 self.in_flight
                     .drain()
-                    .for_each(|(key, transfer)| catalog.plan.put_off(&key, transfer.entry, now_millis()));
+                    .for_each(|(key, transfer)| catalog.plan.postpone(&key, transfer.entry, now_millis()));
                 false
             }
         };
@@ -342,8 +344,8 @@ impl<'a> Scheduler<'a> {
                 } else if outcome == Outcome::Done {
                     missing::report_progress(subscription, &task);
                 }
-                if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= SMALL) {
-                    self.depth.landed(self.connection.round_trip(), self.started.elapsed());
+                if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= MAX_SMALL_OBJECT_SIZE) {
+                    self.depth.on_stored(self.connection.round_trip(), self.started.elapsed());
                 }
                 if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
                     self.destination.cx.validation.report(std::iter::once_with(|| subscription.candidate(put, true)));
@@ -363,7 +365,7 @@ impl<'a> Scheduler<'a> {
                     %key,
                     "author is at its fan-out limit; waiting for a replica to have the object"
                 );
-                catalog.plan.put_off(key, entry, now_millis());
+                catalog.plan.postpone(key, entry, now_millis());
             }
             Err(error) => {
                 missing::report_failure(subscription, &task, &error, catalog.plan.failures(key));

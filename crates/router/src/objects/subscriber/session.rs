@@ -145,7 +145,7 @@ impl<'a> Session<'a> {
                 Some(durable) = self.writes.next() => match durable? {
                     Durable::Operations(seq) => self.on_stored(seq).await?,
                     Durable::Checkpoint(note, resynced) => {
-                        self.catalog.noted(note);
+                        self.catalog.end_checkpoint(note);
                         failpoint::hit("landing-noted");
                         resynced.into_iter().for_each(|(id, missing)| subscription.resync.complete(id, missing));
                         self.drop_old_epochs().await?;
@@ -215,7 +215,7 @@ impl<'a> Session<'a> {
             }
         }
         let stored = StoredCatalogs::new(self.cx, subscription);
-        let outlook = self.catalog.hear(&stored, state, provider.is_replica()).await?;
+        let outlook = self.catalog.on_log_state(&stored, state, provider.is_replica()).await?;
         match outlook {
             CatalogAction::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
             CatalogAction::Older => return Err(violation("an outdated catalog epoch")),
@@ -262,7 +262,7 @@ impl<'a> Session<'a> {
                 state.append_copy(&descriptor, &subject, &commit, expected).await.map(Durable::Operations)
             }));
         }
-        if let Some((mut note, payload)) = self.catalog.note() {
+        if let Some((mut note, payload)) = self.catalog.begin_checkpoint() {
             let (state, resynced) = (Arc::clone(&self.cx.state), self.resync.take_result());
             self.writes.push(Box::pin(async move {
                 state.write_note(&mut note, payload).await.map(|()| Durable::Checkpoint(note, resynced))
@@ -302,9 +302,10 @@ impl<'a> Session<'a> {
     async fn drop_old_epochs(&mut self) -> Result<(), SubscribeError> {
         let author = self.subscription.author;
         let grant = self.cx.replication.grants.get(author, Offer::Bucket(self.subscription.remote.clone()).name());
-        let is_granted =
-            |log: &LogDescriptor| grant.as_ref().is_some_and(|grant| grant.said().terms(author, log.id()).is_some());
-        for descriptor in self.catalog.give_up(is_granted) {
+        let is_granted = |log: &LogDescriptor| {
+            grant.as_ref().is_some_and(|grant| grant.statement().terms(author, log.id()).is_some())
+        };
+        for descriptor in self.catalog.retire_old_epochs(is_granted) {
             let (log, stored) = (descriptor.id(), StoredCatalogs::new(self.cx, self.subscription));
             let (checkpoint, _) = stored.settled(log).await?;
             self.subscription.held.drop(log);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::id::PublicKey;
 use rhio_core::objects::publisher::polling;
+use rhio_core::settings::router::Fetch;
 use rhio_core::wire::{CloseCode, Interest};
 
 use super::checkpoint::{FollowedBucket, load, reset, show};
@@ -30,7 +31,6 @@ use crate::replication::log_watch::LogWatch;
 use crate::replication::replica::LogReplicas;
 use crate::replication::source_selection::Provider;
 use crate::runtime::supervisor::{self, Job, Supervised};
-use crate::settings::Fetch;
 use crate::status::diagnostic::Diagnostic;
 
 /// Runs one subscription until it is stopped.

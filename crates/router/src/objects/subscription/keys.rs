@@ -2,8 +2,7 @@
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey, is_side_file};
-
-use crate::settings::SubscribeBucket;
+use rhio_core::settings::router::SubscribeBucket;
 
 /// Which of the author's keys a subscription wants, and where it stores them. The plan and the list of failures use the
 /// author's keys. Everything that touches the destination bucket uses local keys.

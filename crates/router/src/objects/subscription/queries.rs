@@ -7,9 +7,9 @@ use std::sync::Arc;
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::Known;
+use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::subscriber::replica::CatalogReplica;
-use rhio_core::objects::subscriber::transfer_plan::{Listed, LiveObject, TransferPlan};
+use rhio_core::objects::subscriber::transfer_plan::{LiveObject, PlannedObject, TransferPlan};
 use rhio_nats::state::Note;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
@@ -18,7 +18,7 @@ use super::losses::Losses;
 const QUEUE_LEN: usize = 4;
 
 /// Objects, and where the next page begins.
-pub type Page = (Vec<Listed>, Option<usize>);
+pub type Page = (Vec<PlannedObject>, Option<usize>);
 
 pub type Query = Box<dyn FnOnce(&mut CatalogReplica<Note>) + Send>;
 
@@ -28,7 +28,7 @@ pub struct Entry {
     /// The author's key.
     pub key: ObjectKey,
     /// `None` when the author cannot read it.
-    pub known: Option<Known>,
+    pub known: Option<ObjectVersion>,
     pub size: u64,
     /// The local bucket has this version.
     pub is_stored: bool,
@@ -118,7 +118,7 @@ impl QueryHandle {
     pub async fn held(&self, losses: Arc<Losses>) -> Option<Held> {
         let held = move |catalog: &mut CatalogReplica<Note>| {
             let (plan, lost) = (&catalog.plan, &mut losses.keys().lost);
-            let hash = |object: &LiveObject| object.known.map(Known::hash);
+            let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
             if plan.is_complete() {
                 lost.retain(|key, lost| plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)));
             }
@@ -135,7 +135,7 @@ impl QueryHandle {
     pub async fn evicted(&self, key: ObjectKey, hash: BlobHash) {
         let evict = move |catalog: &mut CatalogReplica<Note>| {
             catalog.plan.evict(&key, &hash);
-            catalog.has_changed();
+            catalog.mark_dirty();
         };
         self.ask(evict).await;
         self.notify();

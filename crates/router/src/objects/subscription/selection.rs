@@ -7,9 +7,8 @@ use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::objects::shard::Shard;
 use rhio_core::objects::subscriber::transfer_plan::Selector;
+use rhio_core::settings::router::Fetch;
 use serde::{Deserialize, Serialize};
-
-use crate::settings::Fetch;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {

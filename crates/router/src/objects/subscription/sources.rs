@@ -65,7 +65,7 @@ impl Sources {
         open.referral = Referral::default();
         open.connections.clear();
         open.stocks.clear();
-        open.spread.tidy(&open.stocks, monotonic_millis());
+        open.spread.prune(&open.stocks, monotonic_millis());
     }
 
     /// The peer that serves the catalog.
@@ -175,12 +175,12 @@ impl Sources {
 
     /// Bans a peer that sent invalid data.
     pub fn lied(&self, peer: PublicKey) {
-        self.open.lock().spread.lied(peer, monotonic_millis());
+        self.open.lock().spread.ban(peer, monotonic_millis());
     }
 
     /// Whether the peer is banned.
     pub fn has_lied(&self, peer: &PublicKey) -> bool {
-        self.open.lock().spread.has_lied(peer, monotonic_millis())
+        self.open.lock().spread.is_banned(peer, monotonic_millis())
     }
 }
 
@@ -197,7 +197,7 @@ pub struct ContentSource {
 impl ContentSource {
     /// Records received bytes.
     pub fn came(&mut self, bytes: u64) {
-        self.sources.open.lock().spread.came(&mut self.request, bytes, monotonic_millis());
+        self.sources.open.lock().spread.received(&mut self.request, bytes, monotonic_millis());
     }
 }
 

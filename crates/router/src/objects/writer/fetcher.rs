@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, BucketError, Content, Object};
 use rhio_blobs::outboard::Assembly;
 use rhio_core::log::catalog::Put;
-use rhio_core::objects::subscriber::transfer_plan::SMALL;
+use rhio_core::objects::subscriber::transfer_plan::MAX_SMALL_OBJECT_SIZE;
 use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +94,9 @@ impl Fetcher<'_> {
     /// A small object is quick to rehash, so it gets none.
     fn assembly(&self) -> Option<Arc<Assembly>> {
         let (outboards, Put { hash, size, .. }) = (&self.destination.cx.store.outboards, self.put);
-        let start = || (*size > SMALL).then(|| Assembly::new(outboards, *hash, *size).ok()).flatten().map(Arc::new);
+        let start = || {
+            (*size > MAX_SMALL_OBJECT_SIZE).then(|| Assembly::new(outboards, *hash, *size).ok()).flatten().map(Arc::new)
+        };
         self.outboard.get_or_init(start).clone()
     }
 

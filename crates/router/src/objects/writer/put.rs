@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
-use rhio_core::objects::subscriber::transfer_plan::Before;
+use rhio_core::objects::subscriber::transfer_plan::PriorState;
 use rhio_core::objects::writer::bucket::{
     Check, Enforcement, Precondition, PutAction, WriteAttempts, is_folder_marker,
 };
@@ -70,7 +70,7 @@ impl<'a> ObjectWriter<'a> {
         Self { content, labels, copy_from, rejection, is_marker, replaces_adopted: AtomicBool::new(false) }
     }
 
-    pub async fn store(&self, before: Before) -> Result<Stored, WriteError> {
+    pub async fn store(&self, before: PriorState) -> Result<Stored, WriteError> {
         let Fetcher { destination, put, .. } = self.content;
         let stored = self.store_object(before).await?;
         if matches!(stored, Stored::Written(_)) {
@@ -82,7 +82,7 @@ impl<'a> ObjectWriter<'a> {
         Ok(stored)
     }
 
-    async fn store_object(&self, before: Before) -> Result<Stored, WriteError> {
+    async fn store_object(&self, before: PriorState) -> Result<Stored, WriteError> {
         let Fetcher { destination, put, .. } = self.content;
         if is_folder_marker(&put.key, put.size) {
             return self.store_folder_marker(before).await;
@@ -118,19 +118,19 @@ impl<'a> ObjectWriter<'a> {
             attempts.rejected(found.is_none() && condition == Condition::Absent);
         }
         let object = found.ok_or(WriteError::CONCURRENT)?;
-        self.reconcile(object, Before::Other).await?.break_value().ok_or(WriteError::CONCURRENT)
+        self.reconcile(object, PriorState::Other).await?.break_value().ok_or(WriteError::CONCURRENT)
     }
 
-    async fn head(&self, before: Before) -> Result<Option<Object>, WriteError> {
+    async fn head(&self, before: PriorState) -> Result<Option<Object>, WriteError> {
         let Fetcher { destination, put, .. } = self.content;
         let found = destination.bucket().head(&put.key).await?;
-        if before == Before::Nothing {
+        if before == PriorState::Nothing {
             destination.subscription.observe(|observed| observed.record_head(found.is_some()));
         }
         Ok(found)
     }
 
-    async fn store_folder_marker(&self, before: Before) -> Result<Stored, WriteError> {
+    async fn store_folder_marker(&self, before: PriorState) -> Result<Stored, WriteError> {
         let Fetcher { destination, put, .. } = self.content;
         let found = destination.bucket().head(&put.key).await?;
         let existing = found.map(|object| Inspection::new(destination, &put.key, &object, Some(put)).existing);
@@ -149,7 +149,7 @@ impl<'a> ObjectWriter<'a> {
     async fn reconcile(
         &self,
         mut object: Object,
-        before: Before,
+        before: PriorState,
     ) -> Result<ControlFlow<Stored, Condition>, WriteError> {
         let Fetcher { destination, put, stop, .. } = self.content;
         let bucket = destination.bucket();
@@ -159,7 +159,7 @@ impl<'a> ObjectWriter<'a> {
         }
         let is_adopted = adoption::resolve(&destination.cx, bucket, &put.key, &mut object).await?;
         let mut inspection = Inspection::new(destination, &put.key, &object, Some(put));
-        let is_rewritten = self.is_marker && (before == Before::Same || predates(&object, put));
+        let is_rewritten = self.is_marker && (before == PriorState::Same || predates(&object, put));
         let action = inspection
             .decide(stop, |existing, evidence| match is_rewritten {
                 true => existing.on_rewritten_marker(put.size, before, evidence),

@@ -9,7 +9,7 @@ use rhio_core::log::append::to_copy;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogReplica};
-use rhio_core::objects::subscriber::transfer_plan::{Before, Outcome, Task, TransferPlan};
+use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task, TransferPlan};
 use rhio_core::wire::{Frame, Interest, LogState};
 
 use super::BUCKET;
@@ -191,7 +191,7 @@ impl FollowRun {
     async fn hear(&mut self, conn: &Connection, logs: Vec<LogState>) -> Result<(), End> {
         let before = self.held.copy().map(|copy| copy.log());
         let copies = copied(&self.nats, self.author, self.broken);
-        match self.held.hear(&copies, logs.into_iter().next(), self.landing.is_held()).await? {
+        match self.held.on_log_state(&copies, logs.into_iter().next(), self.landing.is_held()).await? {
             CatalogAction::Nothing => return Ok(()),
             CatalogAction::More => {}
             // Of two processes with the author's key this may be the one that lags behind.
@@ -282,7 +282,7 @@ impl FollowRun {
     fn note(&mut self) {
         if self.noting.is_none()
             && let Some(log) = self.held.copy().map(|copy| copy.log())
-            && let Some((note, settled)) = self.held.note()
+            && let Some((note, settled)) = self.held.begin_checkpoint()
         {
             self.noting = Some(self.append(landed_subject(log), settled, note));
         }
@@ -292,14 +292,14 @@ impl FollowRun {
         let Some(answer) = self.noting.and_then(|ticket| self.nats.poll(ticket)) else { return Ok(false) };
         self.noting = None;
         let Response::Stored(seq) = answer? else { return Err(End::StandBack) };
-        self.held.noted(seq);
+        self.held.end_checkpoint(seq);
         self.give_up().await?;
         Ok(true)
     }
 
     /// Drops older epochs that are of no use any more.
     async fn give_up(&mut self) -> Result<(), End> {
-        for old in self.held.give_up(|_| false) {
+        for old in self.held.retire_old_epochs(|_| false) {
             let log = old.id();
             let subjects = [catalog_copy_subject(self.author, log), landed_subject(log)];
             for subject in subjects.into_iter().chain([descriptor_subject(self.author, log)]) {
@@ -320,7 +320,7 @@ impl FollowRun {
             if self.broken == Some(Broken::SettleEarly) {
                 self.held.settle(&task, Outcome::Done, self.now_ms());
             }
-            if self.broken == Some(Broken::SkipAgain) && matches!(task, Task::Land { before: Before::Same, .. }) {
+            if self.broken == Some(Broken::SkipAgain) && matches!(task, Task::Land { before: PriorState::Same, .. }) {
                 self.held.settle(&task, Outcome::Done, self.now_ms());
                 continue;
             }

@@ -8,7 +8,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Before, Outcome, Task};
+use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
 use rhio_core::objects::writer::bucket::{
     BucketCapabilities, Check, Evidence, Existing, Observations, Origin, PutAction, WriteAttempts,
 };
@@ -93,7 +93,7 @@ impl Fetcher {
         }
     }
 
-    async fn land(&self, put: &Put, before: Before, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
+    async fn land(&self, put: &Put, before: PriorState, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
         let capabilities = BucketCapabilities { conditional_put: Some(true), ..BucketCapabilities::default() };
         let sends_head = capabilities.strategy(Observations::default()).needs_head(put.size, before);
         let mut there = if sends_head { client::head(&self.cx, &put.key).await? } else { None };
@@ -137,7 +137,7 @@ impl Fetcher {
     }
 
     /// Settles a put against the object at its key. `None` when that is to be overwritten.
-    async fn compare(&self, put: &Put, before: Before, object: &Object) -> Result<Option<Outcome>, Failed> {
+    async fn compare(&self, put: &Put, before: PriorState, object: &Object) -> Result<Option<Outcome>, Failed> {
         let existing = self.existing(object, Some(put));
         let action = decide(object, Some(put.hash), |evidence| existing.on_put(put.size, before, evidence));
         if action.is_destructive() {

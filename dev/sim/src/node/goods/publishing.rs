@@ -5,7 +5,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::{Ended, Inventory};
+use rhio_core::objects::publisher::inventory::{Inventory, ListingOutcome};
 use rhio_core::objects::publisher::resume::Resumed;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 
@@ -100,9 +100,9 @@ impl Publishing {
     pub fn end_listing(&mut self, complete: bool) {
         let now = self.now_ms();
         let ended = self.census.end_listing(&mut self.inventory, complete, now);
-        if matches!(ended, Ended::Empty { .. }) && self.broken == Some(Broken::TrustEmpty) {
+        if matches!(ended, ListingOutcome::Empty { .. }) && self.broken == Some(Broken::TrustEmpty) {
             for key in self.inventory.keys().cloned().collect::<Vec<_>>() {
-                self.census.found(&mut self.inventory, ScanRequest::Find(key), ScanResult::Gone, (now, now));
+                self.census.on_result(&mut self.inventory, ScanRequest::Find(key), ScanResult::Gone, (now, now));
             }
         }
     }
@@ -120,7 +120,7 @@ impl Publishing {
                 _ => None,
             };
             if let Some(found) = trusted {
-                self.census.found(&mut self.inventory, look, found, (now, now));
+                self.census.on_result(&mut self.inventory, look, found, (now, now));
                 continue;
             }
             let (cx, broken) = (self.cx.clone(), self.broken);
@@ -141,7 +141,7 @@ impl Publishing {
             (found, _) => found,
         };
         let now = self.now_ms();
-        self.census.found(&mut self.inventory, look, found, (begun, now));
+        self.census.on_result(&mut self.inventory, look, found, (begun, now));
     }
 
     /// Signs the next operation, when there is something to say and nothing is being said.
@@ -157,6 +157,10 @@ impl Publishing {
     pub fn said(&mut self) -> Vec<LogDescriptor> {
         let Some(operation) = self.writer.appended() else { return Vec::new() };
         let entries: &[CatalogEntry] = operation.entries();
-        if self.census.said(&mut self.inventory, entries) { std::mem::take(&mut self.older) } else { Vec::new() }
+        if self.census.on_committed(&mut self.inventory, entries) {
+            std::mem::take(&mut self.older)
+        } else {
+            Vec::new()
+        }
     }
 }

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 use crate::log::manifest::MAX_RECORDS;
 use crate::log::record::{CanonicalRecord, Position, RecordError};
-use crate::messages::headers::{Lifetimes, Stamp};
+use crate::messages::headers::{Stamp, TtlPolicy};
 use crate::messages::signed::{Inadmissible, Signatures};
 
 /// A message's classification, including any evidence that had to be read from the stream.
@@ -59,7 +59,7 @@ impl Content {
             Self::Record { record, is_signed } => {
                 signatures.admit(&record, is_signed)?;
                 // No subscriber could store it, and a queue would lose it.
-                let fits = stamp.fits(record.headers(), MAX_RECORDS - 1, position, Lifetimes::None);
+                let fits = stamp.fits(record.headers(), MAX_RECORDS - 1, position, TtlPolicy::None);
                 if fits { Ok(Some(record)) } else { Err(Rejection::HeaderLimit) }
             }
         }

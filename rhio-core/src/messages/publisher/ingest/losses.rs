@@ -1,13 +1,13 @@
 //! Counts the messages that left the source stream before they were signed, each once.
 //!
 //! A gap is a certain loss where every sequence number belongs to the publication. Elsewhere it is a possible loss, which
-//! [`Unseen`] bounds. Times are nanoseconds since the Unix epoch.
+//! [`LossEstimator`] bounds. Times are nanoseconds since the Unix epoch.
 
 use super::gaps::max_messages_in;
 use super::recovery::Bounds;
 use crate::id::{LogId, SourceSeq};
 use crate::log::record::Position;
-use crate::messages::publisher::signer::{Held, SeenCheckpoint, Unseen};
+use crate::messages::publisher::signer::{LossCheckpoint, LossEstimator, SourceSnapshot};
 
 /// What a process has counted for a publication. It outlives recoveries, which read the same messages and gaps again.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,12 +15,12 @@ pub struct LossHistory {
     last_read: Position,
     /// Losses before this sequence number are counted.
     counted: SourceSeq,
-    checkpoint: Option<(LogId, SeenCheckpoint)>,
+    checkpoint: Option<(LogId, LossCheckpoint)>,
 }
 
 impl LossHistory {
     /// How far the stream was checked for this log; `None` when this process has not written it.
-    pub fn checkpoint(&self, log: LogId) -> Option<SeenCheckpoint> {
+    pub fn checkpoint(&self, log: LogId) -> Option<LossCheckpoint> {
         self.checkpoint.filter(|(of, _)| *of == log).map(|(_, checkpoint)| checkpoint)
     }
 
@@ -49,7 +49,7 @@ impl LossHistory {
 #[derive(Debug)]
 pub(super) struct PossibleLosses {
     log: LogId,
-    unseen: Unseen,
+    unseen: LossEstimator,
     /// Nothing was published before, so an interest stream may have had no consumer.
     is_first: bool,
     /// Others consume a queue too, so only what left it before the first delivery or idle poll can be a loss.
@@ -58,8 +58,8 @@ pub(super) struct PossibleLosses {
     /// Possible losses that no stored operation reports yet.
     unreported: u64,
     /// The checkpoint that the next process needs, and the last one that was stored.
-    dirty: Option<SeenCheckpoint>,
-    stored: Option<SeenCheckpoint>,
+    dirty: Option<LossCheckpoint>,
+    stored: Option<LossCheckpoint>,
     /// After a restart, the stored checkpoint would hide a possible loss or soon report a false one.
     is_stale: bool,
     last_read: SourceSeq,
@@ -67,11 +67,11 @@ pub(super) struct PossibleLosses {
 
 impl PossibleLosses {
     /// Resumes at a checkpoint, for a reader that starts after `after`.
-    pub fn new(log: LogId, checkpoint: SeenCheckpoint, after: SourceSeq, first_ever: SourceSeq, created: u64) -> Self {
-        let (next, is_blank) = (after.next().max(first_ever), checkpoint == SeenCheckpoint::default());
+    pub fn new(log: LogId, checkpoint: LossCheckpoint, after: SourceSeq, first_ever: SourceSeq, created: u64) -> Self {
+        let (next, is_blank) = (after.next().max(first_ever), checkpoint == LossCheckpoint::default());
         Self {
             log,
-            unseen: if is_blank { Unseen::new(next) } else { Unseen::resume(checkpoint, next) },
+            unseen: if is_blank { LossEstimator::new(next) } else { LossEstimator::resume(checkpoint, next) },
             is_first: after == SourceSeq(0) && is_blank,
             is_consuming: false,
             polled_at: created,
@@ -101,8 +101,8 @@ impl PossibleLosses {
         }
     }
 
-    fn checkpoint(&self, history: &mut LossHistory) -> SeenCheckpoint {
-        let checkpoint = SeenCheckpoint { unsaid: self.unreported, ..self.unseen.checkpoint() };
+    fn checkpoint(&self, history: &mut LossHistory) -> LossCheckpoint {
+        let checkpoint = LossCheckpoint { unsaid: self.unreported, ..self.unseen.checkpoint() };
         history.checkpoint = Some((self.log, checkpoint));
         checkpoint
     }
@@ -118,7 +118,8 @@ impl PossibleLosses {
         now: u64,
     ) -> (u64, u64) {
         let (has_begun, from) = (is_idle || self.unseen.has_gaps(), self.unseen.checkpoint().next);
-        let missing = self.unseen.poll(Held { first: bounds.first, last: bounds.last, holes: bounds.holes }, is_idle);
+        let missing =
+            self.unseen.poll(SourceSnapshot { first: bounds.first, last: bounds.last, holes: bounds.holes }, is_idle);
         let max_missing = max_messages_in(now.saturating_sub(std::mem::replace(&mut self.polled_at, now)));
         let is_uncertain = (bounds.may_lose || bounds.needs_interest && self.is_first) && !is_counted;
         let count = if is_uncertain && !self.is_consuming && missing <= max_missing { missing } else { 0 };
@@ -145,7 +146,7 @@ impl PossibleLosses {
         self.is_stale
     }
 
-    pub fn take_checkpoint(&mut self) -> Option<SeenCheckpoint> {
+    pub fn take_checkpoint(&mut self) -> Option<LossCheckpoint> {
         self.stored = Some(self.dirty.take().filter(|checkpoint| self.stored != Some(*checkpoint))?);
         self.stored
     }

@@ -15,7 +15,7 @@ use crate::wire::pull::{Pull, Want};
 /// Maximum time that a subscriber pauses after a reclaim request, while the author queries the others. Without the
 /// pause, an operation could pass between subscribers unseen by the author. An author that takes longer must not rely
 /// on any response.
-pub const HELD: Duration = Duration::from_secs(60);
+pub const MAX_RECLAIM_PAUSE: Duration = Duration::from_secs(60);
 
 /// A subscriber of the log, over any transport. Implementations must apply a timeout to every response.
 pub trait RemoteReplica {

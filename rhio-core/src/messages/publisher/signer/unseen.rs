@@ -8,7 +8,7 @@ use crate::id::SourceSeq;
 
 /// A snapshot of a stream's sequence range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct SourceSnapshot {
     /// Its first sequence number.
     pub first: SourceSeq,
     /// Its last one.
@@ -17,9 +17,9 @@ pub struct Held {
     pub holes: u64,
 }
 
-/// The state of [`Unseen`] that survives a restart.
+/// The state of [`LossEstimator`] that survives a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SeenCheckpoint {
+pub struct LossCheckpoint {
     /// The first sequence that is not yet accounted for.
     pub next: SourceSeq,
     /// The stream's hole count at the checkpoint.
@@ -30,7 +30,7 @@ pub struct SeenCheckpoint {
 
 /// Computes an upper bound on a publication's messages that the stream dropped before delivery.
 #[derive(Debug)]
-pub struct Unseen {
+pub struct LossEstimator {
     /// Every earlier sequence was delivered, had another subject, or is counted.
     next: u64,
     /// The start of the first gap since the last poll, and the number of sequences skipped since.
@@ -41,22 +41,22 @@ pub struct Unseen {
     holes: Option<u64>,
 }
 
-impl Unseen {
+impl LossEstimator {
     /// Starts at sequence `next`.
     pub fn new(next: SourceSeq) -> Self {
         Self { next: next.0, gaps: None, end: None, holes: None }
     }
 
     /// Resumes at a checkpoint, or at `next` if that is later.
-    pub fn resume(seen: SeenCheckpoint, next: SourceSeq) -> Self {
+    pub fn resume(seen: LossCheckpoint, next: SourceSeq) -> Self {
         Self { holes: Some(seen.holes), ..Self::new(seen.next.max(next)) }
     }
 
-    /// The current checkpoint. The caller fills in [`SeenCheckpoint::unsaid`].
-    pub fn checkpoint(&self) -> SeenCheckpoint {
+    /// The current checkpoint. The caller fills in [`LossCheckpoint::unsaid`].
+    pub fn checkpoint(&self) -> LossCheckpoint {
         // Gaps that no poll has evaluated are checked again after a restart.
         let next = self.gaps.map_or(self.next, |(start, _)| start);
-        SeenCheckpoint { next: SourceSeq(next), holes: self.holes.unwrap_or_default(), unsaid: 0 }
+        LossCheckpoint { next: SourceSeq(next), holes: self.holes.unwrap_or_default(), unsaid: 0 }
     }
 
     /// Whether sequences were skipped since the last poll.
@@ -77,8 +77,8 @@ impl Unseen {
 
     /// Takes a snapshot of the stream, and returns the number of new possible losses. `is_idle`: no delivery is known
     /// to be pending.
-    pub fn poll(&mut self, held: Held, is_idle: bool) -> u64 {
-        let Held { first: SourceSeq(first), last: SourceSeq(last), holes } = held;
+    pub fn poll(&mut self, held: SourceSnapshot, is_idle: bool) -> u64 {
+        let SourceSnapshot { first: SourceSeq(first), last: SourceSeq(last), holes } = held;
         // Every matching message that existed at the last poll has been delivered.
         if let Some(end) = self.end.take().filter(|_| is_idle) {
             self.next = self.next.max(end.saturating_add(1));
@@ -102,12 +102,12 @@ impl Unseen {
 mod tests {
     use super::*;
 
-    fn held(first: u64, last: u64) -> Held {
-        Held { first: SourceSeq(first), last: SourceSeq(last), holes: 0 }
+    fn held(first: u64, last: u64) -> SourceSnapshot {
+        SourceSnapshot { first: SourceSeq(first), last: SourceSeq(last), holes: 0 }
     }
 
-    fn at(next: u64) -> Unseen {
-        Unseen::new(SourceSeq(next))
+    fn at(next: u64) -> LossEstimator {
+        LossEstimator::new(SourceSeq(next))
     }
 
     #[test]
@@ -157,22 +157,22 @@ mod tests {
     #[test]
     fn interior_deletes_are_possible_losses() {
         let mut unseen = at(1);
-        assert_eq!(unseen.poll(Held { holes: 7, ..held(1, 100) }, false), 7);
+        assert_eq!(unseen.poll(SourceSnapshot { holes: 7, ..held(1, 100) }, false), 7);
         unseen.delivered(SourceSeq(100));
-        assert_eq!(unseen.poll(Held { holes: 7, ..held(1, 100) }, true), 0, "already counted");
-        assert_eq!(unseen.poll(Held { holes: 20, ..held(1, 100) }, true), 0, "deleted after delivery");
+        assert_eq!(unseen.poll(SourceSnapshot { holes: 7, ..held(1, 100) }, true), 0, "already counted");
+        assert_eq!(unseen.poll(SourceSnapshot { holes: 20, ..held(1, 100) }, true), 0, "deleted after delivery");
     }
 
     #[test]
     fn restart_resumes_at_the_checkpoint() {
         let mut unseen = at(1);
-        unseen.poll(Held { holes: 5, ..held(1, 100) }, true);
-        unseen.poll(Held { holes: 5, ..held(1, 100) }, true);
+        unseen.poll(SourceSnapshot { holes: 5, ..held(1, 100) }, true);
+        unseen.poll(SourceSnapshot { holes: 5, ..held(1, 100) }, true);
         let seen = unseen.checkpoint();
-        assert_eq!(seen, SeenCheckpoint { next: SourceSeq(101), holes: 5, unsaid: 0 });
-        let mut next = Unseen::resume(seen, SourceSeq(20));
-        assert_eq!(next.poll(Held { holes: 5, ..held(90, 200) }, true), 0);
-        let mut later = Unseen::resume(seen, SourceSeq(20));
-        assert_eq!(later.poll(Held { holes: 5, ..held(150, 200) }, true), 49);
+        assert_eq!(seen, LossCheckpoint { next: SourceSeq(101), holes: 5, unsaid: 0 });
+        let mut next = LossEstimator::resume(seen, SourceSeq(20));
+        assert_eq!(next.poll(SourceSnapshot { holes: 5, ..held(90, 200) }, true), 0);
+        let mut later = LossEstimator::resume(seen, SourceSeq(20));
+        assert_eq!(later.poll(SourceSnapshot { holes: 5, ..held(150, 200) }, true), 49);
     }
 }

@@ -1,7 +1,7 @@
 //! Last-write-wins conflict resolution for keys with several writers.
 //!
 //! A key-value bucket that is replicated in both directions, or from several authors, converges on each key's greatest
-//! value by [`Written`]. Every node compares the source timestamp and then the author, so arrival order does not
+//! value by [`ValueVersion`]. Every node compares the source timestamp and then the author, so arrival order does not
 //! matter. The comparison and the write must be atomic, so the write is conditional on the message that was read.
 
 use crate::id::PublicKey;
@@ -9,7 +9,7 @@ use crate::log::record::Position;
 
 /// The version of a value. The greater of two versions wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Written {
+pub struct ValueVersion {
     /// The source timestamp, in nanoseconds since the Unix epoch.
     pub time: u64,
     /// The node of the source stream. Breaks ties.
@@ -18,7 +18,7 @@ pub struct Written {
 
 /// The destination's last message on a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Last {
+pub enum LastValue {
     /// The subject has no message.
     Nothing,
     /// A server's marker for an expired value.
@@ -26,7 +26,7 @@ pub enum Last {
     /// A value from the incoming record's author, with its source position.
     Own(Position),
     /// A value from a local application or another author.
-    Others(Written),
+    Others(ValueVersion),
 }
 
 /// Whether to write an incoming record.
@@ -40,7 +40,7 @@ pub enum LastWriteDecision {
     Passed,
 }
 
-impl Last {
+impl LastValue {
     /// Compares an author's record with the stored value. An expiry marker applies only to that author's value, and is
     /// redundant if the value has already expired here.
     pub fn judge(self, author: PublicKey, position: Position, is_expiry_marker: bool) -> LastWriteDecision {
@@ -50,7 +50,7 @@ impl Last {
             Self::Own(last) => position.seq < last.seq && position.time < last.time,
             // A stored expiry marker does not supersede other writers' values.
             Self::Nothing | Self::End => is_expiry_marker,
-            Self::Others(last) => is_expiry_marker || last > Written { time: position.time, author },
+            Self::Others(last) => is_expiry_marker || last > ValueVersion { time: position.time, author },
         };
         if is_passed { LastWriteDecision::Passed } else { LastWriteDecision::Write }
     }
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn values_of_one_author_follow_source_order() {
-        let judge = |last, record| Last::Own(last).judge(author(1), record, false);
+        let judge = |last, record| LastValue::Own(last).judge(author(1), record, false);
         assert_eq!(judge(at(5, 50), at(6, 60)), LastWriteDecision::Write);
         assert_eq!(judge(at(5, 50), at(5, 50)), LastWriteDecision::There);
         assert_eq!(judge(at(5, 50), at(4, 40)), LastWriteDecision::Passed);
@@ -82,13 +82,13 @@ mod tests {
 
     #[test]
     fn expiry_marker_applies_only_to_its_authors_value() {
-        let judge = |last: Last| last.judge(author(1), at(5, 50), true);
-        assert_eq!(judge(Last::Own(at(4, 40))), LastWriteDecision::Write);
-        let other = Written { time: 1, author: author(2) };
-        for last in [Last::Nothing, Last::End, Last::Others(other), Last::Own(at(6, 60))] {
+        let judge = |last: LastValue| last.judge(author(1), at(5, 50), true);
+        assert_eq!(judge(LastValue::Own(at(4, 40))), LastWriteDecision::Write);
+        let other = ValueVersion { time: 1, author: author(2) };
+        for last in [LastValue::Nothing, LastValue::End, LastValue::Others(other), LastValue::Own(at(6, 60))] {
             assert_eq!(judge(last), LastWriteDecision::Passed, "{last:?}");
         }
-        assert_eq!(Last::End.judge(author(1), at(5, 50), false), LastWriteDecision::Write);
+        assert_eq!(LastValue::End.judge(author(1), at(5, 50), false), LastWriteDecision::Write);
     }
 
     proptest! {
@@ -106,7 +106,7 @@ mod tests {
                 log.push(at(log.len() as u64 + 1, before + 1 + pause));
             }
             let newest = (0..3).flat_map(|writer| {
-                logs[usize::from(writer)].iter().map(move |at| Written { time: at.time, author: author(writer + 1) })
+                logs[usize::from(writer)].iter().map(move |at| ValueVersion { time: at.time, author: author(writer + 1) })
             });
             let newest = newest.max().unwrap();
 
@@ -118,16 +118,16 @@ mod tests {
                 next[writer] += 1;
                 let writer = writer as u8;
                 let last = match stored {
-                    None => Last::Nothing,
-                    Some((of, last)) if of == writer => Last::Own(last),
-                    Some((of, last)) => Last::Others(Written { time: last.time, author: author(of + 1) }),
+                    None => LastValue::Nothing,
+                    Some((of, last)) if of == writer => LastValue::Own(last),
+                    Some((of, last)) => LastValue::Others(ValueVersion { time: last.time, author: author(of + 1) }),
                 };
                 if last.judge(author(writer + 1), *record, false) == LastWriteDecision::Write {
                     stored = Some((writer, *record));
                 }
             }
             let (writer, last) = stored.unwrap();
-            prop_assert_eq!(Written { time: last.time, author: author(writer + 1) }, newest);
+            prop_assert_eq!(ValueVersion { time: last.time, author: author(writer + 1) }, newest);
         }
     }
 }

@@ -38,12 +38,12 @@ impl PartialOperation {
 
     /// Whether the author has left a record out.
     pub(super) fn omits(&self, index: usize) -> bool {
-        self.omissions.iter().any(|omission| omission.said().has(index))
+        self.omissions.iter().any(|omission| omission.statement().has(index))
     }
 
     /// Whether the author omitted the record because the source had dropped it.
     pub(super) fn is_dropped(&self, index: usize) -> bool {
-        self.omissions.iter().any(|omission| omission.said().is_dropped(index))
+        self.omissions.iter().any(|omission| omission.statement().is_dropped(index))
     }
 
     /// Merges another replica's part. Returns whether it added anything.
@@ -147,7 +147,7 @@ impl Applier {
     /// when the provider is the author, which needs no proof.
     pub(super) fn verified_omission(&self, operation: &Operation, raw: Option<&Bytes>) -> Option<SignedOmission> {
         let signed = SignedOmission::read(raw.filter(|_| self.replica.is_some())?.clone()).ok()?;
-        let is_valid = signed.by() == operation.author() && signed.said().concerns(operation.hash(), &self.filter);
+        let is_valid = signed.by() == operation.author() && signed.statement().concerns(operation.hash(), &self.filter);
         is_valid.then_some(signed)
     }
 

@@ -71,7 +71,12 @@ impl Node {
     }
 
     /// Loads the resume point of a subscription with earlier filters.
-    fn load_with_earlier(&self, earlier: &[Earlier<Self>], log: &LogDescriptor, interrupted: bool) -> ResumePoint {
+    fn load_with_earlier(
+        &self,
+        earlier: &[EarlierSubscription<Self>],
+        log: &LogDescriptor,
+        interrupted: bool,
+    ) -> ResumePoint {
         match pin!(load(self, earlier, self, log, interrupted)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(resumed)) => resumed,
             Poll::Pending => panic!("the fakes never return Pending"),
@@ -242,9 +247,9 @@ fn related_log_contributes_its_watermark_and_destination_sequence() {
 }
 
 /// An earlier subscription with these commits of `log`.
-fn earlier(filter: &str, is_wider: bool, log: &LogDescriptor, commits: &[(u64, u64)]) -> Earlier<Node> {
+fn earlier(filter: &str, is_wider: bool, log: &LogDescriptor, commits: &[(u64, u64)]) -> EarlierSubscription<Node> {
     let (filter, copies) = (Filter::parse(filter).unwrap(), Node::with(log, commits, &[]));
-    Earlier { is_narrower: Some(&filter) != log.filter(), filter, is_wider, copies }
+    EarlierSubscription { is_narrower: Some(&filter) != log.filter(), filter, is_wider, copies }
 }
 
 fn watermark(filter: &str, seq: u64) -> Floor {
@@ -301,7 +306,7 @@ fn first_record_of_a_queue_covers_only_its_writers_filter() {
     let node = Node { drops_consumed: true, left: 1, ..Node::with(&log, &[], &[20]) };
     let before =
         |filter, seq: u64| Floor { through: Position { time: (seq + 1) * 10, ..at(seq) }, ..watermark(filter, seq) };
-    let floors = |first, earlier: &[Earlier<Node>]| {
+    let floors = |first, earlier: &[EarlierSubscription<Node>]| {
         *node.scans.borrow_mut() = vec![vec![first]];
         node.load_with_earlier(earlier, &log, false).floors
     };

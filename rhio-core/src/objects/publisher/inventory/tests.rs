@@ -42,12 +42,12 @@ fn listing_detects_new_changed_and_deleted_objects() {
     assert_eq!(observe(&mut inventory, "d", 1), Observed::New);
     assert_eq!(observe(&mut inventory, "b", 2), Observed::Changed);
     assert_eq!(observe(&mut inventory, "a", 1), Observed::Same);
-    assert_eq!(inventory.end_listing(true), Ended::Gone(vec![key("c")]));
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Gone(vec![key("c")]));
     inventory.begin_listing();
     for name in ["a", "b", "c"] {
         observe(&mut inventory, name, 1);
     }
-    assert_eq!(inventory.end_listing(true), Ended::Gone(vec![]));
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Gone(vec![]));
 }
 
 #[test]
@@ -64,21 +64,21 @@ fn size_mtime_and_etag_each_distinguish_versions() {
 #[test]
 fn failed_or_empty_listing_deletes_nothing() {
     let mut inventory = of(&[put("a", 1), put("b", 1)]);
-    assert_eq!(inventory.end_listing(true), Ended::Incomplete, "no listing was started");
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Incomplete, "no listing was started");
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
-    assert_eq!(inventory.end_listing(false), Ended::Incomplete);
-    assert_eq!(inventory.end_listing(true), Ended::Incomplete, "the listing has already ended");
+    assert_eq!(inventory.end_listing(false), ListingOutcome::Incomplete);
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Incomplete, "the listing has already ended");
     inventory.begin_listing();
-    assert_eq!(inventory.end_listing(true), Ended::Empty { known: 2 });
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Empty { known: 2 });
     // A restarted listing does not count the objects of the abandoned one.
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
     inventory.begin_listing();
-    assert_eq!(inventory.end_listing(true), Ended::Empty { known: 2 });
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Empty { known: 2 });
     let mut empty = Inventory::new();
     empty.begin_listing();
-    assert_eq!(empty.end_listing(true), Ended::Gone(vec![]));
+    assert_eq!(empty.end_listing(true), ListingOutcome::Gone(vec![]));
 }
 
 #[test]
@@ -87,10 +87,10 @@ fn object_published_during_a_listing_is_not_deleted() {
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
     inventory.apply(&put("b", 1));
-    assert_eq!(inventory.end_listing(true), Ended::Gone(vec![]));
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Gone(vec![]));
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
-    assert_eq!(inventory.end_listing(true), Ended::Gone(vec![key("b")]));
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Gone(vec![key("b")]));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn foreign_objects_are_not_published() {
     inventory.begin_listing();
     observe(&mut inventory, "a", 1);
     assert_eq!(observe(&mut inventory, "f", 7), Observed::Foreign);
-    assert_eq!(inventory.end_listing(true), Ended::Gone(vec![]));
+    assert_eq!(inventory.end_listing(true), ListingOutcome::Gone(vec![]));
     assert_eq!(inventory.len(), 1);
 
     // A local overwrite is published.
@@ -193,14 +193,14 @@ fn empty_listing_is_distrusted_until_the_epoch_is_complete() {
         inventory.end_listing(true)
     };
     let mut inventory = Inventory::new();
-    assert_eq!(list(&mut inventory), Ended::Gone(vec![]), "a bucket that is published for the first time");
+    assert_eq!(list(&mut inventory), ListingOutcome::Gone(vec![]), "a bucket that is published for the first time");
     inventory.expect(2);
-    assert_eq!(list(&mut inventory), Ended::Empty { known: 2 });
+    assert_eq!(list(&mut inventory), ListingOutcome::Empty { known: 2 });
     inventory.apply(&put("a", 1));
     inventory.apply(&CatalogEntry::Delete(key("a")));
-    assert_eq!(list(&mut inventory), Ended::Empty { known: 2 });
+    assert_eq!(list(&mut inventory), ListingOutcome::Empty { known: 2 });
     inventory.apply(&CatalogEntry::Complete);
-    assert_eq!(list(&mut inventory), Ended::Gone(vec![]));
+    assert_eq!(list(&mut inventory), ListingOutcome::Gone(vec![]));
     inventory.expect(2);
-    assert_eq!(list(&mut inventory), Ended::Gone(vec![]), "the epoch is already complete");
+    assert_eq!(list(&mut inventory), ListingOutcome::Gone(vec![]), "the epoch is already complete");
 }

@@ -8,7 +8,7 @@ use super::*;
 use crate::log::catalog::tests::{author, put_entry, signer};
 use crate::log::catalog::{Catalog, CatalogEntry};
 use crate::log::writer::Writer;
-use crate::objects::publisher::inventory::Ended;
+use crate::objects::publisher::inventory::ListingOutcome;
 
 fn log(epoch: u64) -> LogDescriptor {
     LogDescriptor::bucket(author(), epoch, "b")
@@ -116,7 +116,7 @@ fn uncertain_end_starts_an_epoch_that_distrusts_empty_listings() {
         assert_eq!((found.descriptor.epoch, found.begun, epochs(&found.older)), (10, true, vec![2, 9]));
         assert_eq!((found.end, found.inventory.len(), found.remembered.len()), (CatalogEnd::default(), 0, 1));
         found.inventory.begin_listing();
-        assert_eq!(found.inventory.end_listing(true), Ended::Empty { known: 1 });
+        assert_eq!(found.inventory.end_listing(true), ListingOutcome::Empty { known: 1 });
     }
     assert_eq!(restarted.logs.borrow().len(), 3, "the new descriptor is stored");
     let first = Node::default().resume(false);

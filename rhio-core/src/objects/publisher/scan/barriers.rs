@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{ScanScheduler, ScannedObject};
 use crate::log::catalog::CatalogEntry;
 use crate::object::ObjectKey;
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 use crate::objects::known::AttributePool;
 use crate::objects::markers::{self, CommitMarkers, Rank};
 use crate::objects::publisher::inventory::{Inventory, Observed};
@@ -20,7 +20,7 @@ const PAGE: usize = 1_000;
 
 #[derive(Debug)]
 enum Entry {
-    Put(Known),
+    Put(ObjectVersion),
     Other(Box<CatalogEntry>),
 }
 
@@ -137,7 +137,7 @@ impl ScanScheduler {
         }
         let barriers = &mut self.barriers;
         let entry = match entry {
-            CatalogEntry::Put(put) => Entry::Put(Known::new(&put, &mut barriers.pool)),
+            CatalogEntry::Put(put) => Entry::Put(ObjectVersion::new(&put, &mut barriers.pool)),
             entry => Entry::Other(Box::new(entry)),
         };
         let name: Box<str> = markers::table(key.as_str()).into();

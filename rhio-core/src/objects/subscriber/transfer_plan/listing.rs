@@ -5,7 +5,7 @@ use super::selection::Remote;
 use super::state::{ChangeKind, Object};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 
 /// An object that the author has.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +13,7 @@ pub struct LiveObject<'a> {
     /// The object key.
     pub key: &'a ObjectKey,
     /// `None` when the author cannot read it.
-    pub known: Option<&'a Known>,
+    pub known: Option<&'a ObjectVersion>,
     /// The size in bytes.
     pub size: u64,
     /// The number of its catalog entry; `None` if the current epoch has not repeated it yet.
@@ -38,7 +38,7 @@ impl TransferPlan {
     }
 
     fn live_remote<'a>(&self, key: &'a ObjectKey, remote: &'a Remote) -> LiveObject<'a> {
-        let size = remote.listed.as_ref().map_or_else(|size| *size, Known::size);
+        let size = remote.listed.as_ref().map_or_else(|size| *size, ObjectVersion::size);
         let (known, entry) = (remote.listed.as_ref().ok(), (remote.epoch == self.epoch).then_some(remote.entry));
         LiveObject { key, known, size, entry, is_stored: remote.is_stored(), is_selected: false }
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::folder_index::{ByFolder, FolderIndex, Item, first_in, folder_id, position_of};
 use super::state::{Change, ChangeKind, Object};
-use super::{Admission, Backlog, SMALL, TransferPlan};
+use super::{Admission, Backlog, MAX_SMALL_OBJECT_SIZE, TransferPlan};
 use crate::object::ObjectKey;
 use crate::objects::index::key_prefix;
 use crate::objects::markers::{self, CommitMarkers};
@@ -126,7 +126,9 @@ impl TransferPlan {
                 is_placed
             }
             ChangeKind::Put(known) => {
-                known.size() > SMALL || change.position != position_of(change.entry) || object.in_flight().is_some()
+                known.size() > MAX_SMALL_OBJECT_SIZE
+                    || change.position != position_of(change.entry)
+                    || object.in_flight().is_some()
             }
         };
         order.unindexed.extend(change.is_tracked.then_some(item));

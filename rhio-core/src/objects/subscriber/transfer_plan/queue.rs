@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::SMALL;
+use super::MAX_SMALL_OBJECT_SIZE;
 use super::state::ChangeKind;
 
 /// A change's entry index and slot. The slot distinguishes the deletes that one entry implies.
@@ -62,7 +62,7 @@ impl Queue {
 /// All queues of a bucket.
 #[derive(Debug, Default)]
 pub struct Queues {
-    /// Puts of up to [`SMALL`] bytes.
+    /// Puts of up to [`MAX_SMALL_OBJECT_SIZE`] bytes.
     pub small: Queue,
     /// Larger puts.
     pub large: Queue,
@@ -73,7 +73,7 @@ impl Queues {
     /// The queue for this kind of change; `None` if it needs no task.
     pub fn of(&mut self, kind: &ChangeKind) -> Option<&mut Queue> {
         match kind {
-            ChangeKind::Put(known) if known.size() <= SMALL => Some(&mut self.small),
+            ChangeKind::Put(known) if known.size() <= MAX_SMALL_OBJECT_SIZE => Some(&mut self.small),
             ChangeKind::Put(_) => Some(&mut self.large),
             ChangeKind::Delete => Some(&mut self.removals),
             ChangeKind::Unread(..) => None,

@@ -1,12 +1,12 @@
 //! Applies catalog entries to the plan.
 
 use super::state::{Certainty, Change, ChangeKind, Object};
-use super::{Deletes, QUIET_MS, TransferPlan};
+use super::{DELETE_DEBOUNCE_MS, Deletes, TransferPlan};
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::log::operation::Operation;
 use crate::object::ObjectKey;
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 
 impl TransferPlan {
     /// Receives consecutive entries, starting at index `first`. Entries that were already received are skipped. The
@@ -67,7 +67,7 @@ impl TransferPlan {
         if self.defer(index, put) {
             return;
         }
-        let wanted = Known::new(put, &mut self.pool);
+        let wanted = ObjectVersion::new(put, &mut self.pool);
         let (slot, change) = self.replace_change(&put.key, index, ChangeKind::Put(wanted.clone()));
         let is_marker = self.order.markers.contains(put.key.as_str());
         let (was_settled, replaying, epoch) = (self.was_settled(index), self.replaying, self.epoch);
@@ -77,7 +77,7 @@ impl TransferPlan {
         (object.epoch, object.entry) = (epoch, index);
         // During a replay, a presumed state may have been changed by a task from before the restart.
         let certain = object.certainty == Certainty::Certain || (object.certainty == Certainty::Presumed && !replaying);
-        let is_like = |stored: &Known| stored.is_like(&wanted);
+        let is_like = |stored: &ObjectVersion| stored.is_like(&wanted);
         // A new epoch repeats the stored version, which needs no task. An identical rewrite is a new version and gets
         // one, to restore a copy that was deleted locally.
         if certain && !was_pending && object.stored.as_ref() == Some(&wanted) {
@@ -167,7 +167,7 @@ impl TransferPlan {
                 && !is_blocked
                 && object.counted().is_none_or(|stored| stored.hash() != wanted.hash())
             {
-                let has_content = |stored: &Known| stored.hash() == wanted.hash();
+                let has_content = |stored: &ObjectVersion| stored.hash() == wanted.hash();
                 match object.in_flight_mut().filter(|in_flight| in_flight.version.as_ref().is_some_and(has_content)) {
                     Some(in_flight) => in_flight.is_deleted = true,
                     None => self.missed.push(key.clone()),
@@ -262,7 +262,7 @@ impl TransferPlan {
         }
         self.count_delete(false);
         self.delete_burst = match self.delete_burst {
-            Some((first, last)) if now_ms < last.saturating_add(QUIET_MS) => Some((first, now_ms)),
+            Some((first, last)) if now_ms < last.saturating_add(DELETE_DEBOUNCE_MS) => Some((first, now_ms)),
             _ => Some((now_ms, now_ms)),
         };
         self.add_change(slot, change);

@@ -13,7 +13,7 @@ use super::state::{Change, ChangeKind, Object};
 use crate::id::BlobHash;
 #[cfg(feature = "unstable")]
 use crate::object::ObjectKey;
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 use crate::objects::index::hash_prefix;
 
 /// Whether content may be stored.
@@ -59,7 +59,7 @@ impl Screened {
     }
 }
 
-fn content(change: &Change) -> Option<&Known> {
+fn content(change: &Change) -> Option<&ObjectVersion> {
     if let ChangeKind::Put(known) = &change.kind { Some(known) } else { None }
 }
 
@@ -148,7 +148,7 @@ impl TransferPlan {
 
     fn change_admission(&mut self, slot: usize, admission: Admission) {
         let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return };
-        let size = content(change).map_or(0, Known::size);
+        let size = content(change).map_or(0, ObjectVersion::size);
         self.screening.counts.count(std::mem::replace(&mut change.admission, admission), size, u64::saturating_sub);
         self.screening.counts.count(admission, size, u64::saturating_add);
     }

@@ -15,7 +15,7 @@ use crate::id::BlobHash;
 use crate::log::catalog::CatalogEntry;
 use crate::log::catalog::progress::Progress;
 use crate::object::ObjectKey;
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 use crate::objects::index::ObjectTable;
 
 /// Decides which keys a replica stores.
@@ -37,7 +37,7 @@ pub trait Selector: Debug + Send + Sync {
 #[derive(Debug)]
 pub(super) struct Remote {
     /// The size alone, if the author cannot read it.
-    pub listed: Result<Known, u64>,
+    pub listed: Result<ObjectVersion, u64>,
     pub entry: u64,
     pub epoch: u32,
     copy: Option<Box<Leftover>>,
@@ -46,7 +46,7 @@ pub(super) struct Remote {
 /// What an earlier selection has stored under an unselected key.
 #[derive(Debug)]
 struct Leftover {
-    known: Known,
+    known: ObjectVersion,
     /// Its entry in the current epoch.
     entry: Option<u64>,
     /// It is the listed version.
@@ -61,7 +61,7 @@ impl Remote {
     }
 
     fn hash(&self) -> Option<BlobHash> {
-        self.listed.as_ref().ok().map(Known::hash)
+        self.listed.as_ref().ok().map(ObjectVersion::hash)
     }
 }
 
@@ -179,7 +179,7 @@ impl TransferPlan {
         }
         match entry {
             CatalogEntry::Put(put) => {
-                let known = Known::new(put, &mut self.pool);
+                let known = ObjectVersion::new(put, &mut self.pool);
                 self.list_remote(key, index, Ok(known), was_stored);
             }
             CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(unread.size), false),
@@ -200,12 +200,12 @@ impl TransferPlan {
             self.progress.remove(index);
         }
         if let (CatalogEntry::Put(put), true) = (entry, was_stored) {
-            let known = Known::new(put, &mut self.pool);
+            let known = ObjectVersion::new(put, &mut self.pool);
             self.adopt(&put.key, known, self.epoch);
         }
     }
 
-    fn adopt(&mut self, key: &ObjectKey, known: Known, epoch: u32) {
+    fn adopt(&mut self, key: &ObjectKey, known: ObjectVersion, epoch: u32) {
         let slot = self.objects.slot(key).unwrap_or_else(|| {
             self.nesting.add(key);
             self.objects.insert(key.clone(), Object::new(epoch))
@@ -213,14 +213,15 @@ impl TransferPlan {
         self.set_stored(slot, Some(known), Certainty::MaybeChanged);
     }
 
-    fn list_remote(&mut self, key: &ObjectKey, index: u64, listed: Result<Known, u64>, was_stored: bool) {
+    fn list_remote(&mut self, key: &ObjectKey, index: u64, listed: Result<ObjectVersion, u64>, was_stored: bool) {
         let (is_new, epoch, selection) = (!self.was_settled(index), self.epoch, &mut self.selection);
         let slot = selection.remote.slot(key);
         let before = slot.and_then(|slot| selection.take_copy(slot));
         slot.into_iter().for_each(|slot| selection.remove(slot));
         // A new epoch repeats stored versions. For a settled entry, the checkpoint decides.
-        let is_repeated =
-            |known: &Known| is_new && before.as_ref().is_some_and(|copy| copy.is_current && copy.known.is_like(known));
+        let is_repeated = |known: &ObjectVersion| {
+            is_new && before.as_ref().is_some_and(|copy| copy.is_current && copy.known.is_like(known))
+        };
         let copy = match listed.as_ref().ok().filter(|known| was_stored || is_repeated(known)) {
             Some(known) => {
                 let is_seen = before.is_none_or(|copy| copy.is_seen);
@@ -278,7 +279,7 @@ impl TransferPlan {
     }
 
     /// The stored objects under unselected keys. The author may have replaced them since. It scans every key.
-    pub fn unselected_copies(&self) -> impl Iterator<Item = (&ObjectKey, &Known)> {
+    pub fn unselected_copies(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectVersion)> {
         let current = self.selection.remote.iter_from(0).filter(|(.., remote)| remote.epoch == self.epoch);
         current.filter_map(|(_, key, remote)| Some((key, &remote.copy.as_ref()?.known)))
     }

@@ -2,10 +2,10 @@
 
 use super::folder_index::position_of;
 use super::refused::Refusal;
-use super::{Admission, Before, Deletes, SMALL, Task, TransferPlan};
+use super::{Admission, Deletes, MAX_SMALL_OBJECT_SIZE, PriorState, Task, TransferPlan};
 use crate::log::catalog::Put;
 use crate::object::ObjectKey;
-use crate::objects::Known;
+use crate::objects::ObjectVersion;
 
 /// How reliable [`Object::stored`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Certainty {
 #[derive(Debug)]
 pub struct Object {
     /// The version at the destination, subject to `certainty`.
-    pub stored: Option<Known>,
+    pub stored: Option<ObjectVersion>,
     pub certainty: Certainty,
     /// The last epoch with an entry for the key.
     pub epoch: u32,
@@ -78,7 +78,7 @@ pub struct Change {
 
 #[derive(Debug)]
 pub enum ChangeKind {
-    Put(Known),
+    Put(ObjectVersion),
     Delete,
     /// The size of an object that the author cannot read, and the reason. It has no task.
     Unread(u64, Box<str>),
@@ -130,12 +130,12 @@ pub struct InFlight {
     /// The author has deleted the object, so it is missed unless this task stores it.
     pub is_deleted: bool,
     /// The version being written; `None` for a delete.
-    pub version: Option<Known>,
+    pub version: Option<ObjectVersion>,
 }
 
 impl InFlight {
     pub fn is_large(&self) -> bool {
-        self.version.as_ref().is_some_and(|version| version.size() > SMALL)
+        self.version.as_ref().is_some_and(|version| version.size() > MAX_SMALL_OBJECT_SIZE)
     }
 }
 
@@ -182,7 +182,7 @@ impl Object {
     }
 
     /// The version that counts towards the stored totals.
-    pub fn counted(&self) -> Option<&Known> {
+    pub fn counted(&self) -> Option<&ObjectVersion> {
         self.stored.as_ref().filter(|_| self.certainty != Certainty::MaybeWritten)
     }
 }
@@ -195,14 +195,14 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub fn add(&mut self, stored: Option<&Known>) {
+    pub fn add(&mut self, stored: Option<&ObjectVersion>) {
         self.objects += usize::from(stored.is_some());
-        self.bytes = self.bytes.saturating_add(stored.map_or(0, Known::size));
+        self.bytes = self.bytes.saturating_add(stored.map_or(0, ObjectVersion::size));
     }
 
-    pub fn remove(&mut self, stored: Option<&Known>) {
+    pub fn remove(&mut self, stored: Option<&ObjectVersion>) {
         self.objects -= usize::from(stored.is_some());
-        self.bytes = self.bytes.saturating_sub(stored.map_or(0, Known::size));
+        self.bytes = self.bytes.saturating_sub(stored.map_or(0, ObjectVersion::size));
     }
 }
 
@@ -211,9 +211,9 @@ impl TransferPlan {
         self.objects.get(slot).and_then(|(_, object)| object.change())
     }
 
-    pub(super) fn set_stored(&mut self, slot: usize, stored: Option<Known>, certainty: Certainty) {
+    pub(super) fn set_stored(&mut self, slot: usize, stored: Option<ObjectVersion>, certainty: Certainty) {
         let Some(object) = self.objects.get_mut(slot) else { return };
-        let now = stored.as_ref().map(Known::hash);
+        let now = stored.as_ref().map(ObjectVersion::hash);
         self.stored.remove(object.counted());
         let before = std::mem::replace(&mut object.stored, stored).map(|stored| stored.hash());
         object.certainty = certainty;
@@ -231,7 +231,7 @@ impl TransferPlan {
     }
 
     /// Marks a key's state as uncertain, because a task may write `wanted` or delete the copy.
-    pub(super) fn mark_uncertain(&mut self, slot: usize, wanted: Option<Known>) {
+    pub(super) fn mark_uncertain(&mut self, slot: usize, wanted: Option<ObjectVersion>) {
         match self.objects.get(slot).map(|(_, object)| (object.stored.is_some(), object.certainty)) {
             Some((true, certainty)) if certainty != Certainty::MaybeWritten => {
                 self.set_certainty(slot, Certainty::MaybeChanged)
@@ -341,14 +341,14 @@ impl TransferPlan {
             ChangeKind::Put(known) => {
                 let put: Put = known.put(key.clone());
                 // A HEAD costs less than a wasted transfer.
-                let unknown = if change.tried { Before::Other } else { Before::Nothing };
+                let unknown = if change.tried { PriorState::Other } else { PriorState::Nothing };
                 let before = match &object.stored {
                     None => unknown,
                     Some(_) if object.certainty == Certainty::MaybeWritten => unknown,
-                    Some(_) if !object.is_certain(false) => Before::Other,
-                    Some(stored) if stored.is_like(known) => Before::Same,
-                    Some(stored) if stored.hash() == known.hash() => Before::Content,
-                    Some(_) => Before::Other,
+                    Some(_) if !object.is_certain(false) => PriorState::Other,
+                    Some(stored) if stored.is_like(known) => PriorState::Same,
+                    Some(stored) if stored.hash() == known.hash() => PriorState::Content,
+                    Some(_) => PriorState::Other,
                 };
                 (Task::Land { key, entry, put, before }, Some(known.clone()))
             }
@@ -384,7 +384,7 @@ impl TransferPlan {
     }
 
     /// Releases the key of a superseded task. `stored` is the version that the task wrote, if any.
-    pub(super) fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<Known>) {
+    pub(super) fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<ObjectVersion>) {
         match stored {
             Some(_) => self.advance(slot),
             None => self.missed.extend(self.objects.get(slot).filter(|_| is_deleted).map(|(key, _)| key.clone())),

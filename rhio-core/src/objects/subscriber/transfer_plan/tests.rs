@@ -9,7 +9,7 @@ mod restart;
 #[cfg(feature = "unstable")]
 mod screening;
 
-const QUIET: u64 = QUIET_MS;
+const QUIET: u64 = DELETE_DEBOUNCE_MS;
 
 fn key(name: &str) -> ObjectKey {
     ObjectKey::new(name).unwrap()
@@ -119,20 +119,20 @@ fn identical_rewrite_rechecks_the_copy() {
     work(&mut plan, 0);
     receive(&mut plan, &[put_again("a", 1, 2)]);
     assert_eq!((plan.lag().objects, plan.progress().low()), (1, 1));
-    let Some(Task::Land { entry: 1, before: Before::Same, .. }) = plan.next(0) else {
+    let Some(Task::Land { entry: 1, before: PriorState::Same, .. }) = plan.next(0) else {
         panic!("expected a check of the existing copy")
     };
     // After another rewrite the task continues, and a second check follows.
     receive(&mut plan, &[put_again("a", 1, 3)]);
     assert!(plan.is_current(&key("a"), 1));
     done(&mut plan, "a", 1);
-    let Some(Task::Land { entry: 2, before: Before::Same, .. }) = plan.next(0) else {
+    let Some(Task::Land { entry: 2, before: PriorState::Same, .. }) = plan.next(0) else {
         panic!("expected a second check")
     };
     plan.fail(&key("a"), 2, 0);
     // The failure makes the copy's state uncertain.
-    let next = plan.next(FIRST_RETRY_MS);
-    assert!(matches!(next, Some(Task::Land { entry: 2, before: Before::Other, .. })), "{next:?}");
+    let next = plan.next(MIN_BACKOFF_MS);
+    assert!(matches!(next, Some(Task::Land { entry: 2, before: PriorState::Other, .. })), "{next:?}");
     done(&mut plan, "a", 2);
     assert_eq!((plan.progress().low(), plan.lag()), (3, Lag::default()));
 }
@@ -221,7 +221,7 @@ fn transfer_continues_when_its_entry_is_repeated() {
     assert!(plan.is_current(&key("a"), 0));
     assert_eq!(plan.next(0), None);
     plan.fail(&key("a"), 0, 0);
-    assert_eq!(next_put(&mut plan, FIRST_RETRY_MS), ("a".to_owned(), 1, 1));
+    assert_eq!(next_put(&mut plan, MIN_BACKOFF_MS), ("a".to_owned(), 1, 1));
     done(&mut plan, "a", 1);
     assert_eq!((plan.progress().low(), plan.lag()), (2, Lag::default()));
 }
@@ -265,7 +265,7 @@ fn a_conflict_stays_visible_and_is_retried_with_backoff() {
         next_put(&mut plan, now);
         plan.settle(&key("a"), 0, Outcome::Kept, now);
     }
-    next_put(&mut plan, now + LAST_RETRY_MS);
+    next_put(&mut plan, now + MAX_BACKOFF_MS);
     done(&mut plan, "a", 0);
     assert_eq!((plan.conflicts(), plan.progress().low()), (0, 1));
 
@@ -320,7 +320,7 @@ fn continuous_deletes_start_after_the_maximum_delay() {
             first = first.or(Some(now));
         }
     }
-    assert_eq!(first, Some(LONGEST_QUIET_MS));
+    assert_eq!(first, Some(MAX_DELETE_DELAY_MS));
 }
 
 #[test]
@@ -354,7 +354,7 @@ fn a_mass_delete_is_held_until_it_is_confirmed() {
 
     let mut plan = filled(100);
     delete_first(&mut plan, 21);
-    assert_eq!(plan.deletes_held(), Some(HeldBack { count: 21, of: 100 }));
+    assert_eq!(plan.deletes_held(), Some(UnconfirmedDeletes { count: 21, of: 100 }));
     assert_eq!((work(&mut plan, QUIET), plan.next_due()), (vec![], None));
     plan.confirm_deletes();
     let first = plan.next(QUIET).unwrap();
@@ -364,7 +364,7 @@ fn a_mass_delete_is_held_until_it_is_confirmed() {
 
     // A confirmation does not cover later deletes.
     receive(&mut plan, &(30..60).map(|n| delete(&n.to_string())).collect::<Vec<_>>());
-    assert_eq!(plan.deletes_held(), Some(HeldBack { count: 30, of: 79 }));
+    assert_eq!(plan.deletes_held(), Some(UnconfirmedDeletes { count: 30, of: 79 }));
     // New puts supersede the held deletes.
     receive(&mut plan, &(30..60).map(|n| put(&n.to_string(), 1)).collect::<Vec<_>>());
     assert_eq!((plan.deletes_held(), work(&mut plan, u64::MAX).len()), (None, 0));
@@ -382,7 +382,7 @@ fn trickle(plan: &mut TransferPlan, count: u64, interval_ms: u64) {
 fn a_steady_mass_delete_is_held_at_a_fifth_and_slower_retention_is_not() {
     let mut fast = filled(100);
     trickle(&mut fast, 90, 2_000);
-    assert_eq!(fast.deletes_held(), Some(HeldBack { count: 70, of: 80 }));
+    assert_eq!(fast.deletes_held(), Some(UnconfirmedDeletes { count: 70, of: 80 }));
     let mut slow = filled(100);
     trickle(&mut slow, 100, 6_000);
     assert_eq!((slow.deletes_held(), slow.stored_objects()), (None, 0));
@@ -391,7 +391,7 @@ fn a_steady_mass_delete_is_held_at_a_fifth_and_slower_retention_is_not() {
 #[test]
 fn a_hold_outlasts_its_minute_a_restart_and_an_epoch() {
     const LATER: u64 = 3_600_000;
-    let held = Some(HeldBack { count: 2, of: 80 });
+    let held = Some(UnconfirmedDeletes { count: 2, of: 80 });
     let puts: Vec<_> = (0..100).map(|number| put(&number.to_string(), 1)).collect();
     let delete_some = |plan: &mut TransferPlan| {
         trickle(plan, 21, 2_000);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::objects::subscriber::transfer_plan::Before;
+use crate::objects::subscriber::transfer_plan::PriorState;
 
 const MIB: u64 = 1 << 20;
 /// The part size of a multipart upload, unless the bucket's limits require a larger one.
@@ -236,8 +236,8 @@ pub struct WriteStrategy {
 
 impl WriteStrategy {
     /// Whether to send a HEAD before the write. A multipart upload always does: its completion may have gone unconfirmed.
-    pub fn needs_head(self, size: u64, before: Before) -> bool {
-        !self.skips_head || before != Before::Nothing || self.is_multipart(size)
+    pub fn needs_head(self, size: u64, before: PriorState) -> bool {
+        !self.skips_head || before != PriorState::Nothing || self.is_multipart(size)
     }
 
     /// Whether an object of this size needs a multipart upload.
@@ -305,11 +305,14 @@ mod tests {
     #[test]
     fn only_a_small_new_object_on_a_conditional_server_skips_the_head() {
         let strategy = conditional().strategy(Observations::default());
-        assert!(!strategy.needs_head(INITIAL_SINGLE_PUT, Before::Nothing));
-        assert!(strategy.needs_head(INITIAL_SINGLE_PUT + 1, Before::Nothing) && strategy.needs_head(1, Before::Other));
+        assert!(!strategy.needs_head(INITIAL_SINGLE_PUT, PriorState::Nothing));
+        assert!(
+            strategy.needs_head(INITIAL_SINGLE_PUT + 1, PriorState::Nothing)
+                && strategy.needs_head(1, PriorState::Other)
+        );
         for conditional_put in [None, Some(false)] {
             let capabilities = BucketCapabilities { conditional_put, ..Default::default() };
-            assert!(capabilities.strategy(Observations::default()).needs_head(1, Before::Nothing));
+            assert!(capabilities.strategy(Observations::default()).needs_head(1, PriorState::Nothing));
             assert_eq!(capabilities.probes_conditional_put(MAX_PROBE_SIZE), conditional_put.is_none());
             assert!(!capabilities.probes_conditional_put(MAX_PROBE_SIZE + 1));
         }
@@ -375,7 +378,7 @@ mod tests {
             max_parts: 1_000,
             ..conditional()
         };
-        assert!(capabilities.strategy(Observations::default()).needs_head(1, Before::Nothing));
+        assert!(capabilities.strategy(Observations::default()).needs_head(1, PriorState::Nothing));
         let text = "rejects conditional PUT, matching ETags, requests of at most 8 MiB, at most 1000 parts";
         assert_eq!(capabilities.to_string(), text);
     }

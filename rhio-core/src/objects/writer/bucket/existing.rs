@@ -10,7 +10,7 @@
 //! runs the check, records it in the [`Evidence`] and calls again.
 
 use crate::object::ObjectKey;
-use crate::objects::subscriber::transfer_plan::Before;
+use crate::objects::subscriber::transfer_plan::PriorState;
 
 /// A question that costs a request. Each is asked at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,13 +147,13 @@ impl Existing {
     }
 
     /// The source has put an object of this size under the key.
-    pub fn on_put(&self, size: u64, before: Before, evidence: &Evidence) -> Result<PutAction, Check> {
+    pub fn on_put(&self, size: u64, before: PriorState, evidence: &Evidence) -> Result<PutAction, Check> {
         let matches_source = || evidence.get(Check::MatchesSource);
         if self.origin == Origin::OtherKey && !evidence.get(Check::IsListed)? {
             return Ok(PutAction::Conflict);
         }
         if self.is_same_version(size) {
-            return Ok(if before == Before::Same && self.has_written_etag != Some(false) {
+            return Ok(if before == PriorState::Same && self.has_written_etag != Some(false) {
                 PutAction::Keep
             } else if matches_source()? {
                 PutAction::Confirm
@@ -165,7 +165,7 @@ impl Existing {
         }
         if self.is_replica(evidence)? {
             // After a restart the plan cannot vouch for the content. Reading it locally costs less than downloading it.
-            let has_content = self.claims_content(size) && (before == Before::Content || matches_source()?);
+            let has_content = self.claims_content(size) && (before == PriorState::Content || matches_source()?);
             return Ok(if has_content { PutAction::UpdateMetadata } else { PutAction::Overwrite });
         }
         // If it claims the content and is no replica, it has just been found to differ.
@@ -179,7 +179,7 @@ impl Existing {
     }
 
     /// The source has written a commit marker again. Pipelines watch its time, so an identical replica is written again too.
-    pub fn on_rewritten_marker(&self, size: u64, before: Before, evidence: &Evidence) -> Result<PutAction, Check> {
+    pub fn on_rewritten_marker(&self, size: u64, before: PriorState, evidence: &Evidence) -> Result<PutAction, Check> {
         if self.is_same_version(size) && self.is_replica(evidence)? {
             return Ok(PutAction::Overwrite);
         }
@@ -187,10 +187,10 @@ impl Existing {
     }
 
     /// The source has put a folder marker under the key. An empty object has nothing to lose, whoever wrote it.
-    pub fn on_folder_marker(&self, before: Before) -> PutAction {
+    pub fn on_folder_marker(&self, before: PriorState) -> PutAction {
         if self.size > 0 {
             PutAction::Conflict
-        } else if before == Before::Same || self.is_published {
+        } else if before == PriorState::Same || self.is_published {
             PutAction::Keep
         } else {
             PutAction::Overwrite
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     const CHECKS: [Check; 5] = [IsListed, KeepsStaleMetadata, HasUploadCheckpoint, MatchesOrigin, MatchesSource];
-    const BEFORE: [Before; 4] = [Before::Nothing, Before::Same, Before::Content, Before::Other];
+    const BEFORE: [PriorState; 4] = [PriorState::Nothing, PriorState::Same, PriorState::Content, PriorState::Other];
     const FOREIGN: Existing = Existing { origin: Origin::None, size: 5, has_written_etag: None, is_published: false };
 
     fn replica(same_author: bool, same_hash: bool, same_attributes: bool) -> Existing {
@@ -257,7 +257,7 @@ mod tests {
         }
     }
 
-    fn put(existing: Existing, before: Before, yes: &[Check]) -> (PutAction, Vec<Check>) {
+    fn put(existing: Existing, before: PriorState, yes: &[Check]) -> (PutAction, Vec<Check>) {
         run(yes, |evidence| existing.on_put(5, before, evidence))
     }
 
@@ -280,40 +280,43 @@ mod tests {
 
     #[test]
     fn an_equal_object_in_a_published_bucket_stays_local() {
-        assert_eq!(put(Existing { is_published: true, ..FOREIGN }, Before::Nothing, &[MatchesSource]).0, Keep);
-        assert_eq!(put(Existing { size: 6, ..FOREIGN }, Before::Nothing, &CHECKS), (Conflict, vec![MatchesSideFile]));
+        assert_eq!(put(Existing { is_published: true, ..FOREIGN }, PriorState::Nothing, &[MatchesSource]).0, Keep);
+        assert_eq!(
+            put(Existing { size: 6, ..FOREIGN }, PriorState::Nothing, &CHECKS),
+            (Conflict, vec![MatchesSideFile])
+        );
     }
 
     #[test]
     fn an_object_that_the_original_rhio_fetched_is_a_replica() {
         for existing in [FOREIGN, Existing { is_published: true, ..FOREIGN }] {
-            assert_eq!(put(existing, Before::Nothing, &[MatchesSideFile, MatchesSource]).0, Adopt);
-            assert_eq!(put(existing, Before::Nothing, &[MatchesSideFile]).0, Overwrite);
+            assert_eq!(put(existing, PriorState::Nothing, &[MatchesSideFile, MatchesSource]).0, Adopt);
+            assert_eq!(put(existing, PriorState::Nothing, &[MatchesSideFile]).0, Overwrite);
             assert!(deletes(existing, "k", &[MatchesSideFile]));
         }
-        assert_eq!(put(FOREIGN, Before::Nothing, &[MatchesSource]), (Adopt, vec![MatchesSource]));
+        assert_eq!(put(FOREIGN, PriorState::Nothing, &[MatchesSource]), (Adopt, vec![MatchesSource]));
         let copy = Existing { origin: Origin::OtherKey, ..FOREIGN };
-        assert_eq!(put(copy, Before::Nothing, &[IsListed, MatchesSideFile]).0, Conflict);
+        assert_eq!(put(copy, PriorState::Nothing, &[IsListed, MatchesSideFile]).0, Conflict);
     }
 
     #[test]
     fn a_replica_follows_the_source_without_being_read() {
         let probe = vec![KeepsStaleMetadata];
-        assert_eq!(put(replica(true, true, true), Before::Same, &[]), (Keep, vec![]));
-        assert_eq!(put(replica(true, false, true), Before::Other, &[]), (Overwrite, probe.clone()));
-        assert_eq!(put(replica(true, true, false), Before::Content, &[]), (UpdateMetadata, probe));
+        assert_eq!(put(replica(true, true, true), PriorState::Same, &[]), (Keep, vec![]));
+        assert_eq!(put(replica(true, false, true), PriorState::Other, &[]), (Overwrite, probe.clone()));
+        assert_eq!(put(replica(true, true, false), PriorState::Content, &[]), (UpdateMetadata, probe));
         assert!(deletes(replica(true, false, false), "k", &[]) && !deletes(replica(false, false, false), "k", &CHECKS));
     }
 
     #[test]
     fn an_unconfirmed_write_is_read_back() {
         let written = replica(true, true, true);
-        assert_eq!(put(written, Before::Other, &[MatchesSource]), (Confirm, vec![MatchesSource]));
-        assert_eq!(put(written, Before::Other, &[]).0, Repair);
+        assert_eq!(put(written, PriorState::Other, &[MatchesSource]), (Confirm, vec![MatchesSource]));
+        assert_eq!(put(written, PriorState::Other, &[]).0, Repair);
         let multipart = Existing { has_written_etag: None, ..written };
-        assert_eq!(put(multipart, Before::Other, &[HasUploadCheckpoint]).0, Repair);
-        assert_eq!(put(multipart, Before::Other, &[]).0, Conflict);
-        assert_eq!(put(replica(true, true, false), Before::Other, &[]).0, Overwrite);
+        assert_eq!(put(multipart, PriorState::Other, &[HasUploadCheckpoint]).0, Repair);
+        assert_eq!(put(multipart, PriorState::Other, &[]).0, Conflict);
+        assert_eq!(put(replica(true, true, false), PriorState::Other, &[]).0, Overwrite);
     }
 
     #[test]
@@ -322,9 +325,9 @@ mod tests {
         for (existing, yes) in
             [(old, vec![KeepsStaleMetadata]), (Existing { has_written_etag: Some(false), ..old }, vec![])]
         {
-            assert!(put(existing, Before::Other, &yes).0 == Conflict && !deletes(existing, "k", &yes));
+            assert!(put(existing, PriorState::Other, &yes).0 == Conflict && !deletes(existing, "k", &yes));
             let intact = [&yes[..], &[MatchesOrigin]].concat();
-            assert!(put(existing, Before::Other, &intact).0 == Overwrite && deletes(existing, "k", &intact));
+            assert!(put(existing, PriorState::Other, &intact).0 == Overwrite && deletes(existing, "k", &intact));
         }
         let copies = |yes| run(yes, |evidence| replica(false, true, false).is_copy_source(5, evidence)).0;
         assert!(copies(&[]) && !copies(&[KeepsStaleMetadata]));
@@ -334,7 +337,7 @@ mod tests {
     fn a_folder_marker_follows_the_source_unless_its_bucket_is_published() {
         let marker = Existing { size: 0, ..FOREIGN };
         let published = Existing { is_published: true, ..marker };
-        let actions = [marker, published, FOREIGN].map(|existing| existing.on_folder_marker(Before::Nothing));
+        let actions = [marker, published, FOREIGN].map(|existing| existing.on_folder_marker(PriorState::Nothing));
         assert_eq!(actions, [Overwrite, Keep, Conflict]);
         assert!(deletes(marker, "d/", &[]) && !deletes(published, "d/", &[]) && !deletes(marker, "d", &[]));
     }

@@ -30,7 +30,7 @@ impl Session {
         while let Some(delivered) = next.take() {
             self.take(delivered, signatures, now).await?;
             taken += 1;
-            if taken <= MAX_BURST && self.ingest.sealer.has_room_within(limit) {
+            if taken <= MAX_BURST && self.ingest.sealer.has_capacity_within(limit) {
                 next = follower.next_update().now_or_never().transpose()?.flatten();
             }
         }

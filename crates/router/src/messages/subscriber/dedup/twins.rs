@@ -70,7 +70,7 @@ impl<'a> Twins<'a> {
     ) -> Result<Self, ApplyError> {
         let mut twins = Self {
             recovery,
-            life: recovery.descriptor.life(),
+            life: recovery.descriptor.incarnation(),
             rivals: rivals.iter().map(|rival| rival.author.to_string()).collect(),
             logs: Vec::new(),
             anchors: BTreeMap::new(),
@@ -103,7 +103,7 @@ impl<'a> Twins<'a> {
         for checkpoint in state.checkpoints(id).await? {
             let Some(log) = checkpoint.descriptor else { continue };
             let Some(filter) = log.filter().and_then(|published| published.intersection(subscribed)) else { continue };
-            let life = log.life();
+            let life = log.incarnation();
             if checkpoint.is_own && life == self.life {
                 continue;
             }

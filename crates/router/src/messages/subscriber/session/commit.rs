@@ -69,7 +69,7 @@ impl Session<'_> {
 
     /// The commit is stored. Returns what the provider is to be told.
     pub(super) fn committed(&mut self) -> Option<Head> {
-        let (before, lost, unclear) = (self.applier.durable(), self.applier.lost(), self.applier.unclear());
+        let (before, lost, unclear) = (self.applier.durable(), self.applier.lost(), self.applier.possible_losses());
         let head = self.applier.committed()?;
         let after = self.applier.durable();
         if let Some(delta) = self.tracker.committed(&after) {
@@ -86,7 +86,7 @@ impl Session<'_> {
         let bytes = after.total.bytes - before.total.bytes;
         self.subscription.status.progress(Count { messages, bytes });
         self.subscription.status.missing(self.applier.lost().since(lost), self.absence.of(before.next()));
-        self.subscription.status.may_have_lost(self.applier.unclear().since(unclear));
+        self.subscription.status.may_have_lost(self.applier.possible_losses().since(unclear));
         self.show_end();
         self.subscription.status.active();
         self.note_latency(head.seq);

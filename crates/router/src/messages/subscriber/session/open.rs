@@ -6,10 +6,10 @@ use std::time::Duration;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::{Applier, Conceded, Cursor, Violation};
+use rhio_core::messages::subscriber::applier::{Applier, Cursor, LossBounds, Violation};
 use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::messages::subscriber::resume::ResumePoint;
-use rhio_core::peers::grant::{Admission, Offer, Trimmed};
+use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, LogState};
 use rhio_nats::sink::{Renamed, Sink};
@@ -106,7 +106,7 @@ async fn recover(recovery: &Recovery<'_>, filter: &Filter, fenced: bool) -> Resu
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
     let mut standing = checkpoint::load(recovery, fenced).await?;
     let renamed = match writers(cx, subscription) {
-        1 => Box::pin(sink.renamed(&descriptor.life(), standing.cursor.local, standing.found.len())).await?,
+        1 => Box::pin(sink.renamed(&descriptor.incarnation(), standing.cursor.local, standing.found.len())).await?,
         // Each would read what all the others have written.
         _ => Renamed::default(),
     };
@@ -174,7 +174,7 @@ pub async fn run(
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");
-    let found = if !sink.capabilities().deletes || retry.is_denied() { found.fixed() } else { found };
+    let found = if !sink.capabilities().deletes || retry.is_denied() { found.without_deletes() } else { found };
     let mut applier =
         Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found)
             .with_history(absence.history_through)
@@ -183,7 +183,7 @@ pub async fn run(
     let held = subscription.held.hold(descriptor, &subject, end_of(&cursor));
     let conceded = conceded(cx, subscription, provider, descriptor);
     if let Some(conceded) = conceded {
-        applier = applier.fed_by_holder(conceded);
+        applier = applier.with_replica_provider(conceded);
         let is_short = || is_short(cx, provider, subscription.author, log, cursor.total);
         tokio::select! {
             more = wait_for_more(provider, &mut logs, (log, cursor.next()), is_short, &halt) => more?,
@@ -208,7 +208,7 @@ pub async fn run(
         log,
         applier: applier.with_pieces(pieces),
         tracker,
-        skips_missing: conceded.is_some_and(|conceded| conceded.trimmed == Trimmed::ALL),
+        skips_missing: conceded.is_some_and(|conceded| conceded.trimmed == RetainedRange::ALL),
         absence,
         renamed,
         guard,
@@ -258,7 +258,7 @@ fn replaces(sink: &Sink, descriptor: &LogDescriptor) -> bool {
 fn is_shared(cx: &Context, descriptor: &LogDescriptor) -> bool {
     let charter = cx.replication.grants.get(descriptor.author, Offer::of(descriptor).name());
     charter.is_some_and(
-        |charter| !matches!(&charter.said().admission, Admission::Marked { marks, .. } if marks.len() <= 1),
+        |charter| !matches!(&charter.statement().admission, Admission::Marked { marks, .. } if marks.len() <= 1),
     )
 }
 
@@ -268,11 +268,11 @@ fn conceded(
     subscription: &Subscription,
     provider: &Provider,
     descriptor: &LogDescriptor,
-) -> Option<Conceded> {
+) -> Option<LossBounds> {
     let mut conceded = provider.conceded(descriptor)?;
     // An author that answers is not gone for good.
     if subscription.skips_missing() && cx.replication.links.get(&subscription.author).is_none() {
-        conceded.trimmed = Trimmed::ALL;
+        conceded.trimmed = RetainedRange::ALL;
     }
     Some(conceded)
 }

@@ -8,8 +8,8 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, PublicKey};
-use rhio_core::messages::headers::{Stamp, ends_by_age};
-use rhio_core::messages::subscriber::applier::{Last, LastWriteDecision, Outgoing, Write};
+use rhio_core::messages::headers::{Stamp, is_max_age_marker};
+use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, Write};
 use rhio_core::messages::subscriber::burst::MAX_BYTES;
 use rhio_nats::fault::ServerFault;
 use rhio_nats::reader::ReadError;
@@ -55,15 +55,17 @@ impl KeyPolicy {
 
     /// What becomes of a record, given the last message of its subject. With a single writer, object metadata is written on a
     /// condition only for the sake of recovery, and replaces what an app has put there.
-    fn judge(self, last: Last, author: PublicKey, record: &Outgoing) -> LastWriteDecision {
+    fn judge(self, last: LastValue, author: PublicKey, record: &Outgoing) -> LastWriteDecision {
         match last {
-            Last::Others(_) if !self.decide(record) && is_metadata(&record.parts.subject) => LastWriteDecision::Write,
+            LastValue::Others(_) if !self.decide(record) && is_metadata(&record.parts.subject) => {
+                LastWriteDecision::Write
+            }
             _ => last.judge(author, record.position, self.ends(record)),
         }
     }
 
     fn ends(self, record: &Outgoing) -> bool {
-        !self.is_consumed && ends_by_age(&record.parts.headers, &record.parts.payload)
+        !self.is_consumed && is_max_age_marker(&record.parts.headers, &record.parts.payload)
     }
 }
 
@@ -162,7 +164,7 @@ impl StreamWriter<'_> {
         keys: KeyPolicy,
     ) -> Result<Option<LocalSeq>, ApplyError> {
         let stamp = self.stamp(write);
-        let mut there: HashMap<&[u8], (LocalSeq, Last)> = HashMap::new();
+        let mut there: HashMap<&[u8], (LocalSeq, LastValue)> = HashMap::new();
         let mut rest: Vec<&Outgoing> = records.iter().collect();
         let (mut last, mut passed, mut moved) = (None::<LocalSeq>, 0_usize, Instant::now());
         while !rest.is_empty() {
@@ -189,7 +191,8 @@ impl StreamWriter<'_> {
             }
             let (mut decided, mut sent) = (HashSet::new(), Vec::new());
             for record in next {
-                let (seq, value) = there.get(&*record.parts.subject).copied().unwrap_or((LocalSeq(0), Last::Nothing));
+                let (seq, value) =
+                    there.get(&*record.parts.subject).copied().unwrap_or((LocalSeq(0), LastValue::Nothing));
                 match keys.judge(value, self.subscription.author, record) {
                     LastWriteDecision::Write => sent.push((record, seq)),
                     LastWriteDecision::There => {
@@ -208,7 +211,7 @@ impl StreamWriter<'_> {
             for ((record, _), fate) in sent.into_iter().zip(fates) {
                 let subject = &*record.parts.subject;
                 if let Fate::Stored(local) = fate {
-                    there.insert(subject, (local, Last::Own(record.position)));
+                    there.insert(subject, (local, LastValue::Own(record.position)));
                     last = last.max(Some(local));
                     decided.insert(record.index);
                 } else {

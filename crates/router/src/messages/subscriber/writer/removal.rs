@@ -11,7 +11,7 @@ use std::time::Duration;
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::applier::{Last, LastWriteDecision, Lost, Outgoing, Write};
+use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Lost, Outgoing, Write};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
 use rhio_nats::fault::{Limit, ServerFault};
@@ -80,7 +80,7 @@ impl Gaps {
 impl Removal {
     /// `None` when the destination lets nothing be removed.
     pub(super) fn new(cx: &Context, subscription: &Subscription, log: &LogState, sink: &Sink) -> Option<Self> {
-        let (life, log_filter, is_consumed) = (log.descriptor.life(), log.descriptor.filter()?, log.consumed);
+        let (life, log_filter, is_consumed) = (log.descriptor.incarnation(), log.descriptor.filter()?, log.consumed);
         let scope =
             subscription.to_local(log_filter).filter(|_| sink.allows_rollups() && !subscription.scope.is_covered())?;
         // In a queue, a missing message was consumed and says nothing about keys or objects.
@@ -92,7 +92,7 @@ impl Removal {
         let purger = Purger::new(cx.client.clone(), sink.remover(), subscription.stream.clone(), scope);
         let copies = subscription.held.all().into_iter();
         let copies =
-            copies.filter(|copy| copy.descriptor.life() == life && copy.descriptor.filter() == Some(log_filter));
+            copies.filter(|copy| copy.descriptor.incarnation() == life && copy.descriptor.filter() == Some(log_filter));
         let objects = copies.max_by_key(|copy| copy.descriptor.epoch).filter(|_| has_objects).map(|copy| {
             let (links, state) = (cx.replication.links.clone(), Arc::clone(&cx.state));
             let prober = Prober {
@@ -303,9 +303,9 @@ impl StreamWriter<'_> {
         outcome
     }
 
-    async fn last_of(&self, record: &Outgoing) -> Result<(LocalSeq, Last), SinkError> {
+    async fn last_of(&self, record: &Outgoing) -> Result<(LocalSeq, LastValue), SinkError> {
         let found = self.sink.last_under([&*record.parts.subject], self.here).await?;
-        Ok(found.into_values().next().unwrap_or((LocalSeq(0), Last::Nothing)))
+        Ok(found.into_values().next().unwrap_or((LocalSeq(0), LastValue::Nothing)))
     }
 
     /// Purges a record's subject up to `through`. Reports a failure and returns `false`.

@@ -3,9 +3,9 @@
 use super::*;
 use crate::messages::select::{Selected, Selection};
 
-fn conceded(first: u64, via_replica: u64, before: u64) -> Conceded {
-    let trimmed = Trimmed { first: OpSeq(first), from: SourceSeq(via_replica), ..Trimmed::default() };
-    Conceded { trimmed, before: OpSeq(before) }
+fn conceded(first: u64, via_replica: u64, before: u64) -> LossBounds {
+    let trimmed = RetainedRange { first: OpSeq(first), from: SourceSeq(via_replica), ..RetainedRange::default() };
+    LossBounds { trimmed, before: OpSeq(before) }
 }
 
 fn lacking(from: u64, until: u64) -> Violation {
@@ -43,9 +43,9 @@ fn records_truncated_from_the_source_are_lost() {
     let mut batch = author.batch(&[1, 2, 3]);
     (batch.slots[1], batch.slots[2]) = (Slot::Gone, Slot::Gone);
     let fed = |to| {
-        let trimmed = Trimmed { to: SourceSeq(to), ..Trimmed::default() };
+        let trimmed = RetainedRange { to: SourceSeq(to), ..RetainedRange::default() };
         applier()
-            .with_replica_provider(Conceded { trimmed, before: OpSeq(1) })
+            .with_replica_provider(LossBounds { trimmed, before: OpSeq(1) })
             .receive(batch.clone())
             .map(|write| sources(&write))
     };
@@ -57,7 +57,7 @@ fn records_truncated_from_the_source_are_lost() {
 fn pruning_at_a_replica_does_not_prove_a_loss() {
     let mut author = Author::new();
     let batches: Vec<_> = (1..=4).map(|seq| author.batch(&[seq])).collect();
-    let pruned = |bounds: Conceded, first: u64| {
+    let pruned = |bounds: LossBounds, first: u64| {
         let mut applier = applier().with_replica_provider(bounds);
         applier.pruned(OpSeq(first))?;
         applier.receive(batches[first as usize].clone()).map(|_| ())

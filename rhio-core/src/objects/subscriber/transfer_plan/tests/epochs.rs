@@ -54,7 +54,7 @@ fn keep_mode_only_untracks_omitted_keys() {
 fn empty_snapshot_is_held_as_a_mass_delete() {
     let mut plan = TransferPlan::next_epoch(filled(50));
     receive(&mut plan, &[CatalogEntry::Complete]);
-    assert_eq!(plan.deletes_held(), Some(HeldBack { count: 50, of: 50 }));
+    assert_eq!(plan.deletes_held(), Some(UnconfirmedDeletes { count: 50, of: 50 }));
     assert_eq!(plan.next(u64::MAX), None);
     // The next epoch has all objects again.
     let mut plan = TransferPlan::next_epoch(plan);

@@ -134,7 +134,7 @@ fn deletes_wait_for_entries_that_are_not_received_yet() {
     let mut plan = filled(1);
     plan.set_backlog(Backlog::Entries);
     delete_first(&mut plan, 1);
-    assert_eq!((plan.next(QUIET), plan.next_due()), (None, Some(LONGEST_QUIET_MS)));
+    assert_eq!((plan.next(QUIET), plan.next_due()), (None, Some(MAX_DELETE_DELAY_MS)));
     plan.set_backlog(Backlog::Changes);
     assert_eq!(work(&mut plan, QUIET).len(), 1);
 }
@@ -173,7 +173,7 @@ fn a_replaced_folder_has_no_marker_meanwhile_also_across_restarts() {
 fn a_held_mass_delete_leaves_the_old_folder_whole() {
     let (mut plan, _) = replaced_folder(20);
     assert_eq!((plan.next(QUIET), plan.next_due()), (None, None));
-    assert_eq!(plan.deletes_held(), Some(HeldBack { count: 20, of: 21 }));
+    assert_eq!(plan.deletes_held(), Some(UnconfirmedDeletes { count: 20, of: 21 }));
     plan.confirm_deletes();
     let tasks = work(&mut plan, QUIET);
     assert_eq!((tasks.len(), names(&tasks)[0], names(&tasks)[22]), (23, "t/_SUCCESS", "t/_SUCCESS"));
@@ -189,7 +189,7 @@ fn a_refused_marker_delete_does_not_wait_for_the_objects_that_it_blocks() {
         let task = plan.next(now).unwrap();
         plan.refuse(task.key(), task.entry(), Refusal::Full, now);
     }
-    assert_eq!(names(&work(&mut plan, LAST_RETRY_MS)), ["t/_SUCCESS", "t/a"]);
+    assert_eq!(names(&work(&mut plan, MAX_BACKOFF_MS)), ["t/_SUCCESS", "t/a"]);
 }
 
 #[test]
@@ -239,7 +239,7 @@ proptest! {
             match action {
                 0..=3 => {
                     let CatalogEntry::Put(put) = put(KEYS[pick], log.len() as u8) else { unreachable!() };
-                    log.push(CatalogEntry::Put(Put { size: if action == 0 { SMALL + 1 } else { 1 }, ..put }));
+                    log.push(CatalogEntry::Put(Put { size: if action == 0 { MAX_SMALL_OBJECT_SIZE + 1 } else { 1 }, ..put }));
                 }
                 // The first five keys are data.
                 4 => log.push(unread(KEYS[pick % 5])),
@@ -268,7 +268,7 @@ proptest! {
         plan.receive(0, &log, now);
         flights.iter().for_each(|task| plan.fail(task.key(), task.entry(), now));
         for _ in 0..KEYS.len() {
-            now += LAST_RETRY_MS;
+            now += MAX_BACKOFF_MS;
             work(&mut plan, now);
         }
         prop_assert_eq!((plan.lag(), plan.settled_below(), plan.next_due()), (Lag::default(), plan.received(), None));

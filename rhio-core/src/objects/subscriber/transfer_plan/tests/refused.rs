@@ -3,7 +3,7 @@
 use super::*;
 
 /// Issues all due tasks, and returns each key with its prior state.
-fn take(plan: &mut TransferPlan, now: u64) -> Vec<(String, Before)> {
+fn take(plan: &mut TransferPlan, now: u64) -> Vec<(String, PriorState)> {
     let tasks = std::iter::from_fn(|| match plan.next(now)? {
         Task::Land { key, before, .. } => Some((key.as_str().to_owned(), before)),
         task => panic!("{task:?}"),
@@ -31,8 +31,8 @@ fn forbidden_objects_have_one_trial_per_folder() {
     for (entry, name) in (0..).zip(["a/1", "a/2", "a/3", "b/1"]) {
         refuse(&mut plan, name, entry, 0);
     }
-    assert_eq!((plan.next(FIRST_RETRY_MS - 1), plan.next_due()), (None, Some(FIRST_RETRY_MS)));
-    assert_eq!(keys(&mut plan, FIRST_RETRY_MS), ["a/1", "b/1"]);
+    assert_eq!((plan.next(MIN_BACKOFF_MS - 1), plan.next_due()), (None, Some(MIN_BACKOFF_MS)));
+    assert_eq!(keys(&mut plan, MIN_BACKOFF_MS), ["a/1", "b/1"]);
     refuse(&mut plan, "a/1", 0, 1000);
     done(&mut plan, "b/1", 3);
     // Trials rotate, with backoff.
@@ -81,12 +81,12 @@ fn full_bucket_retries_the_smallest_object_first() {
 #[test]
 fn small_objects_overtake_large_ones() {
     let mut plan = follow();
-    let count = MAX_LARGE as u64 + 1;
-    let large: Vec<_> = (0..count).map(|number| of_size(&number.to_string(), SMALL + 1)).collect();
+    let count = MAX_LARGE_TRANSFERS as u64 + 1;
+    let large: Vec<_> = (0..count).map(|number| of_size(&number.to_string(), MAX_SMALL_OBJECT_SIZE + 1)).collect();
     receive(&mut plan, &large);
-    receive(&mut plan, &[of_size("small", SMALL)]);
+    receive(&mut plan, &[of_size("small", MAX_SMALL_OBJECT_SIZE)]);
     let taken = keys(&mut plan, 0);
-    assert_eq!((taken.len(), taken.last().map(String::as_str)), (MAX_LARGE + 1, Some("small")));
+    assert_eq!((taken.len(), taken.last().map(String::as_str)), (MAX_LARGE_TRANSFERS + 1, Some("small")));
     assert_eq!(plan.next_due(), None);
     plan.fail(&key("7"), 7, 0);
     assert_eq!(plan.next_due(), Some(0));
@@ -98,14 +98,14 @@ fn retry_checks_the_destination_before_fetching() {
     let mut plan = follow();
     receive(&mut plan, &[put("theirs", 1), put("broken", 1)]);
     let named = |before| vec![("theirs".to_owned(), before), ("broken".to_owned(), before)];
-    assert_eq!(take(&mut plan, 0), named(Before::Nothing));
+    assert_eq!(take(&mut plan, 0), named(PriorState::Nothing));
     plan.settle(&key("theirs"), 0, Outcome::Kept, 0);
     plan.fail(&key("broken"), 1, 0);
-    assert_eq!(take(&mut plan, LAST_RETRY_MS), named(Before::Other));
+    assert_eq!(take(&mut plan, MAX_BACKOFF_MS), named(PriorState::Other));
     plan.settle(&key("theirs"), 0, Outcome::Kept, 0);
     plan.fail(&key("broken"), 1, 0);
     // That also applies to a newer version.
     receive(&mut plan, &[put("theirs", 2), put("broken", 2), put("new", 1)]);
-    let expected = [named(Before::Other), vec![("new".to_owned(), Before::Nothing)]].concat();
+    let expected = [named(PriorState::Other), vec![("new".to_owned(), PriorState::Nothing)]].concat();
     assert_eq!(take(&mut plan, 0), expected);
 }

@@ -119,5 +119,5 @@ fn deletes_are_still_held_after_a_restart() {
     let log: Vec<_> = (0..40).map(|n| put(&n.to_string(), 1)).chain((0..39).map(|n| delete(&n.to_string()))).collect();
     let puts: Vec<_> = (0..40).collect();
     let plan = replay(follow(), &puts, &log);
-    assert_eq!(plan.deletes_held(), Some(HeldBack { count: 39, of: 40 }));
+    assert_eq!(plan.deletes_held(), Some(UnconfirmedDeletes { count: 39, of: 40 }));
 }

@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn span_fields_follow_the_message_in_text() {
         let lines = in_spans(LogFormat::Text);
-        let rest = |line: &str| line.split_once("  WARN rhio::logging::tests: ").unwrap().1.to_owned();
+        let rest = |line: &str| line.split_once("  WARN rhio::telemetry::logging::tests: ").unwrap().1.to_owned();
         assert_eq!(rest(&lines[0]), r#"one code="a" peer="event" stream="inner" subject="s""#);
         assert_eq!(rest(&lines[1]), r#"two code="b" bucket=in n=7"#);
     }

@@ -15,19 +15,17 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, StatusCode, Url, redirect};
+use rhio_config::Tracing;
 use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::throttle::Throttle;
+use rhio_router::Metrics;
+use rhio_router::traces::{Traces, text};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
-
-use rhio_config::Tracing;
-use rhio_router::Metrics;
-
-use rhio_router::traces::{Traces, text};
 
 /// Spans that wait to be sent, at most; what comes then is dropped.
 const QUEUE: usize = 4096;

@@ -1,0 +1,4 @@
+//! Logs, and the export of traces.
+
+pub mod logging;
+pub mod otlp;
