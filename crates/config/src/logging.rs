@@ -24,6 +24,21 @@ const OTHERS: &[(&str, &str)] = &[
     ("reqsign", "off"),
 ];
 
+/// Modules that a filter written for 0.3 may name, and their paths today. The first match counts.
+const RENAMED: &[(&str, &str)] = &[
+    ("rhio::control::collections::nats", "rhio::server::nats::collections"),
+    ("rhio::control::collections", "rhio::server::nats::collections"),
+    ("rhio::control::forward", "rhio::server::http::tunnelled"),
+    ("rhio::control::service", "rhio::server::nats"),
+    ("rhio::control", "rhio::server"),
+    ("rhio::logging::sparing", "rhio::telemetry::logging::rate_limit"),
+    ("rhio::logging", "rhio::telemetry::logging"),
+    ("rhio::otlp", "rhio::telemetry::otlp"),
+    ("rhio::relaying::door", "rhio::relay::acceptor"),
+    ("rhio::relaying", "rhio::relay"),
+    ("rhio_net::nearby", "rhio_net::mdns"),
+];
+
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 
 /// How a log line looks.
@@ -112,7 +127,12 @@ fn part_of_filter(part: &str) -> Result<(String, String), LogFilterError> {
     let level = level(name.trim()).ok_or(LogFilterError::Level)?;
     let target = target.trim();
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':' | '-' | '.');
-    if target.chars().all(good) { Ok((target.into(), level.into())) } else { Err(LogFilterError::Part) }
+    if target.chars().all(good) { Ok((current_path(target), level.into())) } else { Err(LogFilterError::Part) }
+}
+
+fn current_path(target: &str) -> String {
+    let renamed = RENAMED.iter().find_map(|(old, new)| Some(format!("{new}{}", target.strip_prefix(old)?)));
+    renamed.unwrap_or_else(|| target.to_owned())
 }
 
 impl fmt::Display for LogFilter {
@@ -123,5 +143,16 @@ impl fmt::Display for LogFilter {
             if target.is_empty() { write!(f, "{comma}{level}")? } else { write!(f, "{comma}{target}={level}")? }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_for_a_renamed_module_applies_to_its_successor() {
+        let filter = LogFilter::parse("rhio::control::http=debug,rhio::relaying=off,rhio::app=warn").unwrap();
+        assert!(filter.to_string().ends_with(",rhio::server::http=debug,rhio::relay=off,rhio::app=warn"), "{filter}");
     }
 }
