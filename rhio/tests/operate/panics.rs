@@ -13,7 +13,7 @@ async fn expect_panic(cluster: &mut Cluster, point: &str) {
     assert_eq!(errors.len(), 1, "{errors:#?}");
     assert_eq!(errors[0].code(), "panic");
     assert!(errors[0].message.contains(&format!(": fail point {point};")), "{}", errors[0].raw);
-    assert!(errors[0].field("location").unwrap().as_str().unwrap().contains("rhio-failpoint"), "{}", errors[0].raw);
+    assert!(errors[0].field("location").unwrap().as_str().unwrap().contains("crates/failpoint"), "{}", errors[0].raw);
 }
 
 #[tokio::test]
