@@ -10,7 +10,7 @@ use crate::secret::Secret;
 
 /// Stream for rhio's own operation log, unless set.
 pub const DEFAULT_STATE_STREAM: &str = "RHIO";
-/// What the subjects of answers begin with, unless set.
+/// The default inbox prefix.
 pub const DEFAULT_INBOX_PREFIX: &str = "_INBOX";
 /// Port of a NATS server, unless set.
 pub const DEFAULT_NATS_PORT: u16 = 4222;
@@ -79,7 +79,7 @@ pub struct Nats {
     pub credentials: Option<Credentials>,
     /// TLS settings. When set, TLS is required; else a server that asks for TLS gets it with the system's CAs.
     pub tls: Option<Tls>,
-    /// What the subjects begin with that answers come to. Default `_INBOX`.
+    /// The prefix of reply subjects. Default `_INBOX`.
     pub inbox_prefix: String,
     /// The JetStream domain to talk to. Default: the one of the server.
     pub domain: Option<String>,
@@ -132,8 +132,8 @@ pub struct State {
     pub replicas: u8,
     /// Its storage, for when rhio creates it. Default file.
     pub storage: Storage,
-    /// The bytes that it may take, for when rhio creates it; some accounts want every stream to say that. Beyond it
-    /// nothing new is taken. Default: no limit, or a share of the account's storage if it requires one.
+    /// Its `max_bytes` when rhio creates it, which some accounts require. A full stream rejects writes.
+    /// Default: no limit, or a share of the account's storage if it requires one.
     pub max_bytes: Option<u64>,
 }
 

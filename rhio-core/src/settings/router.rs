@@ -121,11 +121,11 @@ pub struct Node {
     pub public_key: PublicKey,
     /// Where to reach it; empty when only it dials us, or a relay leads there.
     pub endpoints: Vec<NodeEndpoint>,
-    /// Bytes per second that are sent there; `None`: as many as can be.
+    /// The send rate limit in bytes per second; `None` for unlimited.
     pub max_rate: Option<u64>,
 }
 
-/// What this node offers.
+/// This node's publications.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publish {
     /// Local buckets.
@@ -134,7 +134,7 @@ pub struct Publish {
     pub nats_subjects: Vec<PublishSubject>,
 }
 
-/// A bucket that this node offers.
+/// A bucket publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishBucket {
     /// A label for commands and status.
@@ -147,28 +147,28 @@ pub struct PublishBucket {
     pub commit_markers: Option<KeyPatterns>,
     /// Who may read it; `None`: as `access` says.
     pub allow: Option<Vec<PeerRef>>,
-    /// Readers that get objects from this node itself; further ones are sent to those.
+    /// Maximum subscribers that this node serves itself; further ones are redirected to them.
     pub max_direct: u32,
 }
 
-/// A subject that this node offers.
+/// A subject publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishSubject {
     /// A label for commands and status.
     pub name: Option<String>,
-    /// What is offered.
+    /// The subject filter.
     pub subject: Filter,
     /// The local stream that captures it.
     pub stream: String,
     /// Who may read it; `None`: as `access` says.
     pub allow: Option<Vec<PeerRef>>,
-    /// Most readers that this node serves itself, when others hold it. Default 8.
+    /// Maximum subscribers that this node serves itself while replicas exist. Default 8.
     pub max_direct: u32,
-    /// What is asked of apps' signatures. Default check.
+    /// The requirement on application signatures. Default check.
     pub signatures: Signatures,
 }
 
-/// What this node wants.
+/// This node's subscriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscribe {
     /// Other nodes' buckets. No two go into the same local bucket.
@@ -177,7 +177,7 @@ pub struct Subscribe {
     pub nats_subjects: Vec<SubscribeSubject>,
 }
 
-/// A bucket that this node wants.
+/// A bucket subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeBucket {
     /// A label for commands and status.
@@ -190,7 +190,7 @@ pub struct SubscribeBucket {
     pub fetch: Fetch,
     /// The author.
     pub author: PeerRef,
-    /// What becomes of an object here that the author deletes.
+    /// Whether the author's deletes are replicated.
     pub deletes: Deletes,
     /// Only the author's keys that start with it are replicated.
     pub prefix: String,
@@ -246,18 +246,18 @@ impl Fetch {
     }
 }
 
-/// A subject that this node wants.
+/// A subject subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeSubject {
     /// A label for commands and status.
     pub name: Option<String>,
-    /// What is wanted.
+    /// The subject filter.
     pub subject: Filter,
     /// The local stream that must capture it.
     pub stream: String,
     /// The author.
     pub author: PeerRef,
-    /// What happens when the author is away and nobody who can be asked has what comes next.
+    /// What to do when the author is offline and no replica has the next message.
     pub missing: Missing,
     /// Where it starts.
     pub start: Start,
@@ -284,12 +284,12 @@ impl SubscribeSubject {
     }
 }
 
-/// Peers that serve what they hold of others.
+/// Whether replicas serve the logs of other authors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forwarding {
     /// This node serves what it holds of other authors, as far as those allow. Default true.
     pub enabled: bool,
-    /// How long others may forward what this node publishes without hearing from it; zero forbids it. Default 7 days.
+    /// The lifetime of this node's forwarding grants; zero forbids forwarding. Default 7 days.
     pub valid_for: Duration,
 }
 
@@ -306,8 +306,7 @@ pub struct S3 {
     pub endpoint: S3Endpoint,
     /// Region that requests are signed for. Default: `AWS_REGION`, else `eu-central-1`.
     pub region: String,
-    /// Keys. Default: what the surroundings give, as to every S3 tool; nothing, and requests are not signed, where they
-    /// give none.
+    /// Static keys. Default: the AWS credential chain, else unsigned requests.
     pub credentials: Option<S3Credentials>,
     /// The CA that signed the server's certificate, PEM. Default: the system's CAs.
     pub ca: Option<PathBuf>,
@@ -315,7 +314,7 @@ pub struct S3 {
     pub path_style: bool,
     /// Time between two listings of a bucket, 100 ms to a day. `None`: it grows while nothing changes.
     pub poll_interval: Option<Duration>,
-    /// How long an object must have been still before it is read, up to an hour. Default: see [`S3::settle`].
+    /// How long an object must be unmodified before it is read, up to an hour. Default: see [`S3::settle`].
     pub settle: Option<Duration>,
     /// Subject under which the server's notifications of changes arrive. Default: none.
     pub events: Option<Filter>,
@@ -341,7 +340,7 @@ pub enum S3Endpoint {
 /// Keys for S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Credentials {
-    /// The key's name.
+    /// The access key id.
     pub access_key: String,
     /// Its secret.
     pub secret_key: Secret,
@@ -354,11 +353,11 @@ pub struct S3Credentials {
 pub struct Import {
     /// Files below these folders, and no others. Default: none.
     pub dirs: Vec<PathBuf>,
-    /// The bucket for what names none. Default: the first published one.
+    /// The bucket for a request that names none. Default: the first published one.
     pub bucket: Option<String>,
 }
 
-/// What becomes of a subscription when its author is away and nobody who can be asked has what comes next.
+/// What a subscription does when its author is offline and no replica has the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missing {
     /// It waits: the author may have it.
@@ -388,8 +387,8 @@ impl Default for S3 {
 }
 
 impl S3 {
-    /// How long an object must have been still before it is read. By default 2 s in folders, where a file is there before
-    /// it is whole, and nothing on servers, where an object is not.
+    /// How long an object must be unmodified before it is read. The default is 2 s in a folder, where partly written files
+    /// are visible, and zero on a server.
     pub fn settle(&self) -> Duration {
         let default = match self.endpoint {
             S3Endpoint::Server(_) => Duration::ZERO,

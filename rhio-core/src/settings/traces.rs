@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use crate::id::OpHash;
 
-/// The trace of an operation: the beginning of its hash, which its author's signature covers. So both nodes know it
-/// although nothing is sent for it, and nobody else can choose it.
+/// An operation's trace id: a prefix of its signed hash. Both nodes derive it without context propagation, and no
+/// other node can choose it.
 pub fn trace_id(operation: &OpHash) -> [u8; 16] {
     operation.as_bytes().first_chunk().copied().unwrap_or_default()
 }

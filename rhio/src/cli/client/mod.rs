@@ -14,13 +14,12 @@ use std::sync::Arc;
 
 use rhio_api::model::{NodeStatus, Outcome};
 use rhio_client::datasets::Transport;
+use rhio_config::Config;
 
 use self::http::Http;
 pub use self::order::Target;
 use self::order::{Step, Via};
 pub use self::poller::StatusPoller;
-use rhio_config::Config;
-
 use self::reply::{NO_LEADER, SendError, StatusError};
 use self::transports::Tunnel;
 use crate::node_key;

@@ -1,4 +1,4 @@
-//! Runs the object requests that [`Census`](rhio_core::objects::publisher::scan::ScanScheduler) asks for.
+//! Runs the object requests that [`ScanScheduler`](rhio_core::objects::publisher::scan::ScanScheduler) asks for.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::id::PublicKey;
