@@ -110,6 +110,9 @@ pub struct Publisher {
     own: Mutex<Own>,
 }
 
+// Released as unwind safe, which the connection's mutexes would take away.
+impl std::panic::UnwindSafe for Publisher {}
+
 #[derive(Debug)]
 struct Own {
     key: Identity,

@@ -23,6 +23,10 @@ pub struct Subscription {
     verifier: Verifier,
 }
 
+// Released as unwind safe, which the connection's mutexes would take away.
+impl std::panic::UnwindSafe for Subscription {}
+impl std::panic::RefUnwindSafe for Subscription {}
+
 impl Subscription {
     /// Begins. The filter may have wildcards.
     ///
