@@ -125,7 +125,7 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
                 Ok(is_settled) => {
                     failing_since = None;
                     let has_recovered = client.failure.take().is_some();
-                    if is_settled && !has_recovered { IDLE_INTERVAL } else { MIN_BACKOFF }
+                    round_interval(is_settled && !has_recovered, is_subscribed)
                 }
                 Err(failure) => {
                     let lasted = failing_since.get_or_insert_with(Instant::now).elapsed();
@@ -138,6 +138,16 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
         client.log_problem();
         let is_urgent = started.elapsed() < STARTUP || local.progress().is_holding;
         tokio::time::sleep(if is_urgent { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+    }
+}
+
+/// The time from a successful round to the next, unless a [`Trigger`] comes first.
+fn round_interval(is_settled: bool, is_subscribed: bool) -> Duration {
+    match (is_settled, is_subscribed) {
+        (false, _) => MIN_BACKOFF,
+        // No subscription would end if the member dropped this node, so only a round can detect it.
+        (true, false) => MAX_BACKOFF,
+        (true, true) => IDLE_INTERVAL,
     }
 }
 
