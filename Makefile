@@ -52,9 +52,9 @@ state-fixtures: servers ## Records rhio/tests/fixtures/state again with the rele
 	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
 	@RHIO_TEST_WRITE_FIXTURES=1 scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
 
-# T is a part of the name, such as T=random or T=power_cut::readers. MINIO=1 installs MinIO and versitygw first.
+# T is a part of the name, such as T=random or T=power_cut::readers. EXTRA=1 (or MINIO=1) installs MinIO and versitygw first.
 .PHONY: test-one
-test-one: servers $(if $(MINIO),minio) ## Runs the tests whose names contain T=name, ignored ones too, and shows their output
+test-one: servers $(if $(EXTRA)$(MINIO),minio) ## Runs the tests whose names contain T=name, ignored ones too, and shows their output
 	@scripts/nextest run --workspace --no-capture --run-ignored all --ignore-default-filter \
 		-E 'test($(or $(T),$(error which one? make test-one T=name)))'
 

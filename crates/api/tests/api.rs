@@ -5,20 +5,10 @@ use std::collections::BTreeSet;
 use rhio_api::operations::{AccessRule, Method, Operation, Route, Verb};
 
 mod reference {
-    const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
-
     #[test]
     fn the_openapi_document_is_current() {
         let generated = serde_json::to_string_pretty(&rhio_api::openapi::document()).unwrap() + "\n";
-        if std::env::var_os("RHIO_UPDATE_DOCS").is_some() {
-            std::fs::write(FILE, &generated).unwrap();
-        }
-        let stored = std::fs::read_to_string(FILE).unwrap_or_default();
-        let difference = stored.lines().zip(generated.lines()).find(|(stored, generated)| stored != generated);
-        assert!(
-            stored == generated,
-            "docs/openapi.json is out of date; run `make docs`. First difference: {difference:?}"
-        );
+        testkit::check_generated("docs/openapi.json", &generated);
     }
 }
 

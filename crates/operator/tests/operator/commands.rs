@@ -18,12 +18,7 @@ fn secret(arguments: &[&str]) -> SecretData {
 
 #[test]
 fn the_chart_has_the_current_crds() {
-    let (path, crds) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/../../charts/rhio-operator/crds/crds.yaml"), run(&["crd"]));
-    if std::env::var_os("RHIO_UPDATE_DOCS").is_some() {
-        std::fs::write(path, &crds).unwrap();
-    }
-    assert!(std::fs::read_to_string(path).unwrap() == crds, "the CRDs are outdated; run `make docs`");
+    testkit::check_generated("charts/rhio-operator/crds/crds.yaml", &run(&["crd"]));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use rhio_config::{KeyInfo, keys};
 use serde_json::{Value, json};
 
 use super::schema;
-use crate::support::{check_generated, root};
+use crate::support::root;
 
 const PATH: &str = "charts/rhio/values.schema.json";
 
@@ -61,5 +61,5 @@ fn the_chart_schema_is_current() {
     let (_, after) = rest.split_once("\n    }").unwrap();
     let text = format!("{before}{start}{}{after}", schema::print(&config, 4));
     jsonschema::validator_for(&serde_json::from_str(&text).unwrap()).expect("a schema whose references resolve");
-    check_generated(PATH, &text);
+    testkit::check_generated(PATH, &text);
 }

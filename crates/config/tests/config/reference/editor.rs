@@ -7,7 +7,7 @@ use rhio_config::KeyInfo;
 use serde_json::{Value, json};
 
 use super::schema;
-use crate::support::{KEY_A, check_generated, load, load_with, switched_on};
+use crate::support::{KEY_A, load, load_with, switched_on};
 
 fn document() -> Value {
     let mut document = schema::object("", adjust);
@@ -60,7 +60,7 @@ pub fn validate(text: &str) -> Result<(), String> {
 
 #[test]
 fn the_schema_is_current() {
-    check_generated("docs/config.schema.json", &(schema::print(&document(), 0) + "\n"));
+    testkit::check_generated("docs/config.schema.json", &(schema::print(&document(), 0) + "\n"));
 }
 
 #[test]

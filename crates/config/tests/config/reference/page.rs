@@ -3,7 +3,7 @@
 use rhio_config::{CHAPTERS, DEFAULT_BIND_PORT, DEFAULT_MAX_DIRECT, Forwarding, KeyInfo, KeyKind, Nats, S3, keys};
 use rhio_core::settings::net::DEFAULT_ADDRESS_PORT;
 
-use crate::support::{check_generated, load, load_with};
+use crate::support::{load, load_with};
 
 const INTRODUCTION: &str = r#"<!-- Generated from the source by `make docs`. -->
 # Configuration
@@ -139,7 +139,7 @@ fn the_configuration_reference_is_current() {
         page += &table(heading, sections.iter().copied().flatten().filter(|key| !key.is_legacy));
     }
     page += &table("Keys of the original rhio", keys().filter(|key| key.is_legacy));
-    check_generated("docs/reference/configuration.md", &(page + APPENDIX));
+    testkit::check_generated("docs/reference/configuration.md", &(page + APPENDIX));
 }
 
 #[test]
