@@ -20,6 +20,17 @@ pub fn expected_of(source: &[Record], filter: &str) -> Vec<Record> {
 /// Compares the messages that should be there, in their order, with what a destination stream holds. Of that, only
 /// messages of the author that match the filter count; the stream may hold others.
 pub fn compare(expected: &[Record], destination: &[Record], filter: &str, author: &str) -> Report {
+    compare_allowing(expected, destination, filter, author, &[])
+}
+
+/// The same for a subscription whose options add these headers.
+pub fn compare_allowing(
+    expected: &[Record],
+    destination: &[Record],
+    filter: &str,
+    author: &str,
+    added: &[&str],
+) -> Report {
     let arrived: Vec<&Record> = destination
         .iter()
         .filter(|record| record.header(PUBLIC_KEY) == Some(author) && subject_matches(filter, &record.subject))
@@ -49,7 +60,7 @@ pub fn compare(expected: &[Record], destination: &[Record], filter: &str, author
             report.reordered.add(|| format!("{} came after {}", record.describe(), expected[before].describe()));
         }
         last = last.max(Some(index));
-        for difference in differences(&expected[index], record) {
+        for difference in differences(&expected[index], record, added) {
             report.altered.add(|| format!("{}: {difference}", record.describe()));
         }
     }
@@ -59,7 +70,7 @@ pub fn compare(expected: &[Record], destination: &[Record], filter: &str, author
         match found.get_mut(place) {
             Some(there) if !*there => {
                 *there = true;
-                report.altered.add(|| changed(&expected[place], record));
+                report.altered.add(|| changed(&expected[place], record, added));
             }
             _ => report.unexpected.add(|| record.describe()),
         }
@@ -103,7 +114,7 @@ fn check_marks(arrived: &[&Record], report: &mut Report) {
 }
 
 /// Says how a message differs from the one that was published.
-fn changed(published: &Record, arrived: &Record) -> String {
+fn changed(published: &Record, arrived: &Record, added: &[&str]) -> String {
     let mut parts = Vec::new();
     if published.subject != arrived.subject {
         parts.push(format!("the subject is {}", arrived.subject));
@@ -112,7 +123,7 @@ fn changed(published: &Record, arrived: &Record) -> String {
         let same = published.payload.iter().zip(&arrived.payload).take_while(|(a, b)| a == b).count();
         parts.push(format!("{} bytes, different from byte {same} on", arrived.payload.len()));
     }
-    parts.extend(differences(published, arrived));
+    parts.extend(differences(published, arrived, added));
     format!("{} became #{}: {}", published.describe(), arrived.sequence, parts.join(", "))
 }
 
@@ -127,6 +138,8 @@ pub struct Check {
     pub filter: String,
     /// The author's public key.
     pub author: String,
+    /// Headers that the subscription's options add; `Cluster::check` reads them from the destination's configuration.
+    pub added_headers: Vec<&'static str>,
 }
 
 impl Check {
@@ -139,7 +152,7 @@ impl Check {
     /// Compares the destination with an explicit list, for a source that no longer holds everything.
     pub async fn against(&self, expected: &[Record]) -> anyhow::Result<Report> {
         let destination = read_stream(&self.destination.0, &self.destination.1, &self.filter).await?;
-        Ok(compare(expected, &destination, &self.filter, &self.author))
+        Ok(compare_allowing(expected, &destination, &self.filter, &self.author, &self.added_headers))
     }
 
     /// Waits until everything that the source holds has arrived; fails the test when it has not in time, or at once

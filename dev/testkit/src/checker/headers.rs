@@ -20,14 +20,16 @@ const CONDITION: &str = "Nats-Expected-Last-Subject-Sequence";
 const CONTROL: &[&str] =
     &["Nats-Expected-", "Nats-Batch-", "Nats-Rollup", "Nats-Schedule", "Nats-Incr", "Nats-Required-Api-Level"];
 
-/// What is wrong with the headers of an arrived message, seen beside the message that was published.
-pub(super) fn differences(published: &Record, arrived: &Record) -> Vec<String> {
+/// What is wrong with the headers of an arrived message, seen beside the message that was published. It may also
+/// have one value of each `added` header.
+pub(super) fn differences(published: &Record, arrived: &Record, added: &[&str]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut rest: BTreeMap<String, &Vec<String>> =
         arrived.headers.iter().map(|(name, values)| (name.clone(), values)).collect();
     for own in [PUBLIC_KEY, OPERATION, SOURCE, CONDITION] {
         rest.remove(own);
     }
+    rest.retain(|name, values| values.len() != 1 || !added.contains(&name.as_str()));
     for (name, values) in &published.headers {
         let kept = format!("X-Rhio-{name}");
         let places: &[&str] = if name == MESSAGE_ID {
@@ -93,17 +95,25 @@ mod tests {
             (PUBLIC_KEY, "k"),
             (OPERATION, "o"),
         ]);
-        assert_eq!(differences(&published, &arrived), Vec::<String>::new());
+        assert_eq!(differences(&published, &arrived, &[]), Vec::<String>::new());
     }
 
     #[test]
     fn headers_that_changed_vanished_appeared_or_still_steer_are_found() {
         let published = record(&[("A", "1"), ("B", "1"), ("Nats-Rollup", "all")]);
         let arrived = record(&[("A", "2"), ("C", "1"), ("Nats-Rollup", "all")]);
-        let wrong = differences(&published, &arrived).join("\n");
+        let wrong = differences(&published, &arrived, &[]).join("\n");
         for part in ["header A was", "header B [\"1\"] is missing", "is missing as X-Rhio-Nats-Rollup", "header C"] {
             assert!(wrong.contains(part), "{part} in\n{wrong}");
         }
+    }
+
+    #[test]
+    fn an_added_header_is_accepted_only_once_and_where_expected() {
+        let (published, id) = (record(&[]), (MESSAGE_ID, "1"));
+        assert!(differences(&published, &record(&[id]), &[MESSAGE_ID]).is_empty());
+        assert_eq!(differences(&published, &record(&[id]), &[]).len(), 1);
+        assert_eq!(differences(&published, &record(&[id, id]), &[MESSAGE_ID]).len(), 1);
     }
 
     #[test]

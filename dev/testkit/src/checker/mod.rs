@@ -11,7 +11,7 @@ mod record;
 mod report;
 mod witness;
 
-pub use compare::{Check, compare, expected_of};
+pub use compare::{Check, compare, compare_allowing, expected_of};
 pub use publisher::{Publisher, Running};
 pub use record::{Record, read_stream, subject_matches};
 pub use report::{Findings, Report};

@@ -139,8 +139,7 @@ impl RhioBuilder {
 
     /// Wants a subject of an author's, in a local stream.
     pub fn subscribe(mut self, subject: &str, stream: &str, public_key: &str) -> Self {
-        let entry = Subscribe { subject: subject.into(), stream: stream.into(), public_key: public_key.into() };
-        self.config.subscribe.push(entry);
+        self.config.subscribe.push(Subscribe::new(subject, stream, public_key));
         self
     }
 

@@ -74,7 +74,7 @@ pub struct Publish {
 }
 
 /// An entry of `subscribe.nats_subjects`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Subscribe {
     /// Subject filter.
     pub subject: String,
@@ -82,6 +82,48 @@ pub struct Subscribe {
     pub stream: String,
     /// The author.
     pub public_key: String,
+    /// Nothing else writes to the stream.
+    pub exclusive: bool,
+    /// Messages get a `Nats-Msg-Id`.
+    pub deduplicate: bool,
+    /// One message is in flight, unless the server enforces order.
+    pub strict_order: bool,
+}
+
+impl Subscribe {
+    /// A subscription with default options.
+    pub fn new(subject: impl Into<String>, stream: impl Into<String>, public_key: impl Into<String>) -> Self {
+        Self { subject: subject.into(), stream: stream.into(), public_key: public_key.into(), ..Self::default() }
+    }
+
+    /// Sets `exclusive: true`.
+    pub fn exclusive(self) -> Self {
+        Self { exclusive: true, ..self }
+    }
+
+    /// Sets `deduplicate: true`.
+    pub fn deduplicate(self) -> Self {
+        Self { deduplicate: true, ..self }
+    }
+
+    /// Sets `strict_order: true`.
+    pub fn strict_order(self) -> Self {
+        Self { strict_order: true, ..self }
+    }
+
+    /// The headers that its options add to messages, for [`compare_allowing`](crate::checker::compare_allowing).
+    pub fn added_headers(&self) -> Vec<&'static str> {
+        enabled([("Nats-Expected-Last-Sequence", self.exclusive), ("Nats-Msg-Id", self.deduplicate)])
+    }
+
+    /// The keys that are true. The others are omitted, because released versions do not know them.
+    fn flags(&self) -> Vec<&'static str> {
+        enabled([("exclusive", self.exclusive), ("deduplicate", self.deduplicate), ("strict_order", self.strict_order)])
+    }
+}
+
+fn enabled(names: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<&'static str> {
+    names.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect()
 }
 
 /// The section `s3`.
@@ -260,6 +302,7 @@ impl RhioConfig {
             line(format!("    - subject: {}", quoted(&entry.subject)));
             line(format!("      stream: {}", quoted(&entry.stream)));
             line(format!("      public_key: {}", quoted(&entry.public_key)));
+            entry.flags().into_iter().for_each(|flag| line(format!("      {flag}: true")));
         }
     }
 }
