@@ -67,11 +67,14 @@ impl Scan {
         from: u64,
         headers_only: bool,
     ) -> Result<Self, ReadError> {
-        let leader = if stream.cached_info().config.num_replicas > 1 {
+        // In a cluster, the stream may have gained replicas since it was opened.
+        let opened = stream.cached_info();
+        let is_clustered = opened.cluster.as_ref().is_some_and(|cluster| cluster.name.is_some());
+        let leader = if is_clustered || opened.config.num_replicas > 1 {
             let info =
                 Box::pin(leader::info(stream)).await.map_err(|error| ReadError::Nats(client.explained(error)))?;
             let (client, name, filter) = (client.clone(), info.config.name, filter.to_owned());
-            Some(Leader { client, name, filter, last: info.state.last_sequence })
+            (info.config.num_replicas > 1).then_some(Leader { client, name, filter, last: info.state.last_sequence })
         } else {
             None
         };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_nats::jetstream::message::StreamMessage;
-use async_nats::jetstream::stream::{Config as StreamConfig, RawMessageErrorKind, Stream};
+use async_nats::jetstream::stream::{Config as StreamConfig, InfoWithSubjects, RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -23,6 +23,7 @@ use thiserror::Error;
 use tracing::warn;
 
 use super::client::Client;
+use super::leader::{self, Detail};
 use super::raw::exchange::AskError;
 use super::reader::ReadError;
 
@@ -243,14 +244,18 @@ impl StateStore {
         }
     }
 
+    /// The subjects that match a filter, with their message counts, from the stream's leader.
+    async fn subject_counts(&self, filter: &str) -> Result<InfoWithSubjects, StateError> {
+        Box::pin(leader::details(&self.stream, Detail::Subjects(filter))).await.map_err(|error| self.failed(error))
+    }
+
     /// Appends a commit behind the message with sequence number `expected` (0 when there is none). Returns its own.
     ///
     /// # Errors
     /// [`StateError::Refused`] when another message is the last; any other error leaves open whether it was stored.
     pub async fn append(&self, subject: &LogSubject, commit: &Commit, expected: u64) -> Result<u64, StateError> {
         let on_sent = || failpoint::hit("commit-sent");
-        let written = self.compare_and_set(subject.0.clone(), expected, commit.encode(), on_sent).await;
-        written.map_err(|error| self.write_failed(error))
+        self.compare_and_set(&subject.0, expected, commit.encode(), on_sent).await
     }
 
     async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
@@ -475,7 +480,7 @@ impl StateStore {
     /// When NATS does not answer.
     pub async fn copies(&self, author: PublicKey, log: LogId) -> Result<Vec<LogSubject>, StateError> {
         let filter = StatePattern::Copies { author, log }.of(self.node);
-        let info = self.stream.info_with_subjects(filter).await.map_err(|e| self.failed(e))?;
+        let info = self.subject_counts(&filter).await?;
         let subjects = info.collect::<Vec<_>>().await;
         subjects
             .into_iter()

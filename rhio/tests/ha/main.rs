@@ -14,3 +14,4 @@ mod messages;
 mod network;
 mod objects;
 mod random;
+mod state;

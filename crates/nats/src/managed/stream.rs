@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{StorageType, Stream};
+use async_nats::jetstream::stream::{ClusterInfo, StorageType, Stream};
 use bytes::Bytes;
 use rhio_core::settings::nats;
 use serde::Deserialize;
@@ -18,6 +18,7 @@ use crate::account::AccountFacts;
 use crate::client::Client;
 use crate::creation::get_or_create;
 use crate::fault::{ServerFault, Setting};
+use crate::leader::Retries;
 use crate::raw::exchange::AskError;
 use crate::raw::js::{AnswerError, Api, GetRequest, LastRequest, Single, is_nobody};
 use crate::raw::parse::Message;
@@ -87,6 +88,7 @@ struct Described<S> {
     #[serde(default)]
     total: usize,
     config: Settings,
+    cluster: Option<ClusterInfo>,
     state: S,
 }
 
@@ -268,11 +270,17 @@ impl ManagedStream {
     }
 
     async fn describe<S: DeserializeOwned>(&self, request: Bytes) -> Result<Described<S>, Error> {
-        let described: Described<S> = self.request("INFO", request).await?;
-        if described.config.num_replicas > 1 {
-            self.is_direct.store(false, Ordering::Relaxed);
+        let retries = Retries::start();
+        loop {
+            let described: Described<S> = self.request("INFO", request.clone()).await?;
+            if described.config.num_replicas > 1 {
+                self.is_direct.store(false, Ordering::Relaxed);
+            }
+            let accepted = retries.accept(described.config.num_replicas, described.cluster.as_ref()).await;
+            if accepted.map_err(|error| Error::new(ServerFault::Silent, error.to_string()).on(self.name()))? {
+                return Ok(described);
+            }
         }
-        Ok(described)
     }
 
     async fn request<T: DeserializeOwned>(&self, verb: &str, request: Bytes) -> Result<T, Error> {

@@ -5,6 +5,7 @@ use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
+use crate::leader::{self, Detail};
 use crate::raw::js::GetRequest;
 use crate::reader::Scanned;
 use crate::reader::single::glance;
@@ -33,7 +34,7 @@ impl SourceStream {
     /// # Errors
     /// When NATS does not reply.
     pub async fn holes(&self) -> Result<(Extent, Vec<u64>), SourceError> {
-        let info = self.stream.info_builder().with_deleted(true).fetch().await.map_err(|e| self.failed(e))?.info;
+        let info = Box::pin(leader::details(&self.stream, Detail::Deleted)).await.map_err(|e| self.failed(e))?.info;
         Ok((extent(&info), info.state.deleted.unwrap_or_default()))
     }
 

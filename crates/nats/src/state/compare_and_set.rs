@@ -1,35 +1,51 @@
 //! The conditional write behind commits, notes and the lease.
 
+use std::time::Duration;
+
 use async_nats::HeaderMap;
-use async_nats::jetstream::context::{PublishError, PublishErrorKind};
+use async_nats::jetstream::ErrorCode;
 use bytes::Bytes;
+use tokio::time::{Instant, sleep};
 
 use super::{StateError, StateStore};
+use crate::fault::ServerFault;
+
+/// A replicated stream's response while another write to the subject is not committed yet.
+const WRITE_IN_FLIGHT: ServerFault = ServerFault::Refused(ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0);
+/// How long that write is awaited before it counts as a conflict.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl StateStore {
     /// Appends `payload` if the subject's last message has the sequence number `expected`, which is 0 for an empty
     /// subject. Returns the new sequence number. Unless the server rejects the write, an error leaves its outcome unknown.
     ///
+    /// A conflict is [`StateError::Refused`]. A competing write is awaited first, so that the caller's next read finds it.
+    ///
     /// `on_sent` runs before the acknowledgement is awaited, for a fail point.
     pub(super) async fn compare_and_set(
         &self,
-        subject: String,
+        subject: &str,
         expected: u64,
         payload: Bytes,
-        on_sent: impl FnOnce(),
-    ) -> Result<u64, PublishError> {
-        let mut headers = HeaderMap::new();
-        headers.insert("Nats-Expected-Last-Subject-Sequence", expected.to_string());
-        let ack = self.context.publish_with_headers(subject, headers, payload).await?;
-        on_sent();
-        Ok(ack.await?.sequence)
-    }
-
-    /// Maps a write conflict to [`StateError::Refused`].
-    pub(super) fn write_failed(&self, error: PublishError) -> StateError {
-        match error.kind() {
-            PublishErrorKind::WrongLastSequence => StateError::Refused { stream: self.name.clone() },
-            _ => self.failed(error),
+        on_sent: impl Fn(),
+    ) -> Result<u64, StateError> {
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        loop {
+            let mut headers = HeaderMap::new();
+            headers.insert("Nats-Expected-Last-Subject-Sequence", expected.to_string());
+            let sent = self.context.publish_with_headers(subject.to_owned(), headers, payload.clone()).await;
+            let ack = sent.map_err(|error| self.failed(error))?;
+            on_sent();
+            let error: async_nats::Error = match ack.await {
+                Ok(ack) => return Ok(ack.sequence),
+                Err(error) => error.into(),
+            };
+            match ServerFault::of(&error) {
+                WRITE_IN_FLIGHT if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                fault if fault.is_outdated() => return Err(StateError::Refused { stream: self.name.clone() }),
+                _ => return Err(self.failed(error)),
+            }
         }
     }
 }

@@ -25,7 +25,7 @@ impl StateStore {
     /// When NATS does not answer, or a message is damaged.
     pub async fn count_operations(&self) -> Result<u64, StateError> {
         let filter = StatePattern::Operations.of(self.node);
-        let info = self.stream.info_with_subjects(filter).await.map_err(|e| self.failed(e))?;
+        let info = self.subject_counts(&filter).await?;
         let subjects = info.take(MAX_LOGS).map(|found| found.map_err(|e| self.failed(e)));
         let ranges = subjects.map_ok(|(subject, _)| async move {
             let Some(log) = log_of(self.node, &subject) else { return Ok(None) };
@@ -112,7 +112,7 @@ impl StateStore {
     /// When NATS does not answer.
     pub async fn logs(&self) -> Result<Vec<LogId>, StateError> {
         let filter = StatePattern::Operations.of(self.node);
-        let info = self.stream.info_with_subjects(filter).await.map_err(|e| self.failed(e))?;
+        let info = self.subject_counts(&filter).await?;
         let mut logs = Vec::new();
         let mut subjects = info.take(MAX_LOGS);
         while let Some(found) = subjects.next().await {
@@ -127,8 +127,7 @@ impl StateStore {
     /// Where a log is: the own one, or one of the copies.
     async fn subject_of(&self, log: LogId) -> Result<Option<LogSubject>, StateError> {
         for pattern in [StatePattern::Log(log), StatePattern::CopiesOf(log)] {
-            let found = self.stream.info_with_subjects(pattern.of(self.node)).await;
-            let mut subjects = found.map_err(|e| self.failed(e))?;
+            let mut subjects = self.subject_counts(&pattern.of(self.node)).await?;
             if let Some(found) = subjects.next().await {
                 return Ok(Some(LogSubject(found.map_err(|e| self.failed(e))?.0)));
             }

@@ -72,7 +72,7 @@ impl StateStore {
     }
 
     pub(super) async fn matching(&self, filter: String) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
-        let subjects = self.stream.info_with_subjects(filter).await.map_err(|error| self.failed(error))?;
+        let subjects = self.subject_counts(&filter).await?;
         let subjects: Vec<_> = subjects.take(MAX_SUBJECTS).try_collect().await.map_err(|error| self.failed(error))?;
         let parse = |(subject, _): (String, usize)| {
             let node = subject.split('.').nth(1)?.parse().ok()?;

@@ -28,14 +28,13 @@ impl StateStore {
     pub(crate) async fn write_lease(&self, record: &Record, expected: u64) -> Result<LeaseWrite, StateError> {
         let json = serde_json::to_vec(record).map_err(|error| self.failed(error))?;
         let subject = StateSubject::Lease.of(self.node);
-        let error = match self.compare_and_set(subject, expected, json.into(), || {}).await {
-            Ok(seq) => return Ok(LeaseWrite::Stored(seq)),
-            Err(error) => error.into(),
-        };
-        match ServerFault::of(&error) {
-            ServerFault::Full(_) => Ok(LeaseWrite::Full),
-            fault if fault.is_outdated() => Ok(LeaseWrite::Conflict),
-            _ => Err(self.failed(error)),
+        match self.compare_and_set(&subject, expected, json.into(), || {}).await {
+            Ok(seq) => Ok(LeaseWrite::Stored(seq)),
+            Err(StateError::Refused { .. }) => Ok(LeaseWrite::Conflict),
+            Err(StateError::Nats { source, .. }) if matches!(ServerFault::of(&source), ServerFault::Full(_)) => {
+                Ok(LeaseWrite::Full)
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -97,7 +97,7 @@ impl StateStore {
     /// When NATS does not answer.
     pub async fn drop_other_landings(&self, subscription: &str, logs: &[LogId]) -> Result<(), StateError> {
         let filter = StatePattern::Landings(subscription.to_owned()).of(self.node);
-        let mut subjects = self.stream.info_with_subjects(filter).await.map_err(|e| self.failed(e))?;
+        let mut subjects = self.subject_counts(&filter).await?;
         while let Some(found) = subjects.next().await {
             let (subject, _) = found.map_err(|e| self.failed(e))?;
             let is_own = matches!(
@@ -252,8 +252,7 @@ impl StateStore {
     /// # Errors
     /// [`StateError::Refused`] on a write conflict; any other error leaves open whether it was stored.
     pub async fn write_note(&self, note: &mut Note, payload: Bytes) -> Result<(), StateError> {
-        let written = self.compare_and_set(note.subject.clone(), note.seq, payload, || {}).await;
-        note.seq = written.map_err(|error| self.write_failed(error))?;
+        note.seq = self.compare_and_set(&note.subject, note.seq, payload, || {}).await?;
         note.written += 1;
         if note.written % PURGE_EVERY == 1 {
             self.purge(&note.subject, note.seq).await?;
