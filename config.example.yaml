@@ -345,6 +345,14 @@
       # When the publisher is unreachable and no replica has the next message: "wait", or "skip" if the publisher is
       # permanently gone. Skipped messages are counted as lost.
 #      missing: "wait"
+      # Declares that only this node writes to the stream. NATS then enforces order, and a crash repeats no message,
+      # even in a work queue. All subscriptions into the stream must agree.
+#      exclusive: false
+      # Instead of "exclusive", for a queue with other writers: adds Nats-Msg-Id, which prevents duplicates within the
+      # stream's duplicate window.
+#      deduplicate: false
+      # Keeps one message in flight, unless "exclusive" or the stream's allow_batched already enforces order.
+#      strict_order: false
 #    - subject: "meters.>"
 #      stream: "meters"
 #      node: "hamburg"

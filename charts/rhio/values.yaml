@@ -20,6 +20,8 @@ config:
   # subscribe:
   #   nats_subjects:
   #     - { subject: "energy.>", stream: "energy", node: "hamburg" }
+  #     # A work queue. If it has other writers, set deduplicate instead of exclusive.
+  #     - { subject: "jobs.>", stream: "JOBS", node: "hamburg", exclusive: true }
   # collections:
   #   - { name: "users", members: ["hamburg"], resolve: { visits: "sum" } }
 

@@ -84,6 +84,8 @@ config:
       - { name: meters, node: hamburg, subject: "m.>", stream: incoming, local_subject: "hamburg.m.>", start: new }
       - { node: hamburg, subject: "n.>", stream: incoming, start: 12345678901 }
       - { node: hamburg, subject: "o.>", stream: incoming, start: 2026-01-31T12:00:00Z }
+      - { node: hamburg, subject: "jobs.>", stream: jobs, exclusive: true }
+      - { node: hamburg, subject: "mail.>", stream: mail, deduplicate: true, strict_order: true }
   collections:
     - name: users
       members: [hamburg]

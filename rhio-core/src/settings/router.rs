@@ -11,6 +11,7 @@ use crate::messages::subject_map::SubjectMap;
 use crate::messages::subscriber::overlap;
 pub use crate::messages::subscriber::overlap::Conflict;
 pub use crate::messages::subscriber::start::Start;
+pub use crate::messages::subscriber::write_strategy::WriteOptions;
 pub use crate::objects::keys::{KeyFilter, KeyPatterns};
 pub use crate::objects::subscriber::transfer_plan::Deletes;
 use crate::secret::Secret;
@@ -263,6 +264,8 @@ pub struct SubscribeSubject {
     pub start: Start,
     /// How its subjects are mapped to local ones.
     pub subjects: SubjectMap,
+    /// How it writes. All subscriptions into one stream agree on `exclusive`.
+    pub writes: WriteOptions,
     /// It is paused, whatever the stored requests say.
     pub paused: bool,
 }

@@ -38,6 +38,7 @@ pub fn desired(config: &Config, me: PublicKey) -> Desired {
             missing: Default::default(),
             start: Default::default(),
             subjects: Default::default(),
+            writes: Default::default(),
             paused: false,
         }));
         desired.publish.nats_subjects.push(PublishSubject {

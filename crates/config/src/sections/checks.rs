@@ -194,6 +194,23 @@ pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket
     values(entries)
 }
 
+/// To an exclusive subscription, one without the setting would be a foreign writer.
+pub(super) fn exclusive_streams(notes: &Notes, entries: &Located<SubscribeSubject>) {
+    let mut first = HashMap::new();
+    for (at, entry) in entries {
+        let (stream, exclusive) = (&entry.stream, entry.writes.exclusive);
+        let (before, expected) = *first.entry(stream).or_insert((at, exclusive));
+        if exclusive != expected {
+            let message = format!(
+                "is {exclusive}, but {expected} for another subscription into the stream \"{stream}\" ({}), \
+                 expected the same value for all of them",
+                entry_of(before).describe()
+            );
+            notes.problem(&at.origin, &format!("{}.exclusive", entry_of(at).key), message);
+        }
+    }
+}
+
 /// `keys` has the named nodes: an author is the same by name and by key.
 pub(super) fn subscribed_subjects(
     notes: &Notes,

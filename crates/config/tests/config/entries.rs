@@ -1,6 +1,6 @@
-//! Names, `start` and `local_subject` in the configuration.
+//! Names, `start`, `local_subject` and write options in the configuration.
 
-use rhio_config::{PeerRef, Start};
+use rhio_config::{PeerRef, Start, WriteOptions};
 
 use crate::support::{KEY_A, KEY_B, assert_problem, load, load_with};
 
@@ -162,4 +162,28 @@ fn one_authors_subscriptions_overlap_only_with_one_mapping_and_ordered_starts() 
     );
     load(&with("node: hamburg, subject: 'x.>', local_subject: 'a.>'"));
     load(&with("node: munich, subject: 'a.>', local_subject: 'x.>'"));
+}
+
+#[test]
+fn write_options_are_off_by_default_and_exclusive_rules_out_deduplicate() {
+    let text = |keys: &str| subscriptions(&[&format!("node: hamburg, subject: s, {keys}")]);
+    let writes = |keys: &str| load(&text(keys)).subscribe.nats_subjects[0].writes;
+    let off = WriteOptions { exclusive: false, deduplicate: false, strict_order: false };
+    assert_eq!(writes("name: n"), off);
+    assert_eq!(writes("exclusive: true, deduplicate: false"), WriteOptions { exclusive: true, ..off });
+    assert_eq!(writes("deduplicate: true"), WriteOptions { deduplicate: true, ..off });
+    assert_eq!(writes("strict_order: true"), WriteOptions { strict_order: true, ..off });
+    let at = "config.yaml:4: subscribe.nats_subjects[0].deduplicate: ";
+    assert_problem(&text("exclusive: true, deduplicate: true"), at, &["together with \"exclusive\""]);
+}
+
+#[test]
+fn subscriptions_into_one_stream_agree_on_exclusive() {
+    let (exclusive, plain) = ("node: hamburg, subject: a, exclusive: true", "node: munich, subject: b");
+    let at = "config.yaml:5: subscribe.nats_subjects[1].exclusive: ";
+    assert_problem(&subscriptions(&[exclusive, plain]), at, &["is false, but true", "nats_subjects[0] in line 4"]);
+    assert_problem(&subscriptions(&[plain, exclusive]), at, &["is true, but false", "stream \"S\""]);
+    load(&subscriptions(&[exclusive, "node: munich, subject: b, exclusive: true"]));
+    load(&subscriptions(&[plain, "node: hamburg, subject: a, deduplicate: true, strict_order: true"]));
+    load(&(subscriptions(&[exclusive]) + "  - {stream: T, node: munich, subject: b}"));
 }

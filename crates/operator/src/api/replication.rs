@@ -103,6 +103,13 @@ pub struct SubjectSubscription {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::int_or_string")]
     pub start: Option<Value>,
+    /// Declares that only this service writes to the stream, which enforces order and prevents duplicates. All
+    /// subscriptions into the stream must agree.
+    pub exclusive: Option<bool>,
+    /// Adds `Nats-Msg-Id`, which prevents duplicates within the stream's duplicate window. Not with `exclusive`.
+    pub deduplicate: Option<bool>,
+    /// Keeps one message in flight, unless `exclusive` or the stream's `allow_batched` already enforces order.
+    pub strict_order: Option<bool>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

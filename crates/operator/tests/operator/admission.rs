@@ -258,3 +258,33 @@ fn a_second_service_takes_no_resource_from_the_first() {
     assert_eq!(service_of(Some("c"), None, &["a"]).unwrap_err().reason, "NoService");
     assert_eq!(service_of(None, Some("a"), &[]).unwrap_err().reason, "NoService");
 }
+
+/// A subscription to the subject `name` into one shared stream.
+fn subscription(name: &str, mut item: Value) -> Arc<Resource> {
+    item["subject"] = name.into();
+    item["stream"] = "JOBS".into();
+    resource(Kind::StreamSubscription, name, 0, json!({"node": "berlin", "subscriptions": [item]}))
+}
+
+#[test]
+fn write_options_reach_the_configuration_unless_they_contradict() {
+    let members = members(&[
+        subscription("a", json!({"deduplicate": true, "strictOrder": true})),
+        subscription("b", json!({"deduplicate": true, "exclusive": true})),
+    ]);
+    let config = &accepted(&members).next().unwrap().config;
+    assert!(config["deduplicate"] == true && config["strict_order"] == true, "{config}");
+    let found = refusals(&members);
+    assert!(found.len() == 1 && found[0].starts_with("b InvalidSpec: spec.subscriptions[0], deduplicate"), "{found:?}");
+}
+
+#[test]
+fn a_resource_that_becomes_exclusive_waits_for_the_others_of_its_stream() {
+    let exclusive = |name| subscription(name, json!({"exclusive": true}));
+    let edited = exclusive("a");
+    let mixed = admit(&service().configuration, vec![edited.clone(), subscription("b", json!({}))], &[], running("b"));
+    let found = refusals(&mixed);
+    assert!(found.len() == 1 && found[0].starts_with("a Conflict: spec.subscriptions[0], exclusive"), "{found:?}");
+    assert_eq!(mixed[0].rival.as_deref(), Some("ReplicatedMessageStreamSubscription/b"));
+    assert_eq!(accepted(&readmit(&mixed, &[edited, exclusive("b")])).count(), 2);
+}

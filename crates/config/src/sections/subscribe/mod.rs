@@ -27,6 +27,7 @@ pub fn decode(root: &Table, context: &Context) -> Subscribe {
     let subjects: Located<_> = subjects.iter().filter_map(|item| subjects::decode(item, context)).collect();
     let names = buckets.iter().map(|(at, entry)| (at, &entry.name));
     checks::entry_names(root.notes(), names.chain(subjects.iter().map(|(at, entry)| (at, &entry.name))));
+    checks::exclusive_streams(root.notes(), &subjects);
     Subscribe {
         s3_buckets: checks::subscribed_buckets(root.notes(), buckets),
         nats_subjects: checks::subscribed_subjects(root.notes(), subjects, &context.keys),

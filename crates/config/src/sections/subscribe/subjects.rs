@@ -1,7 +1,7 @@
 //! The entries of `subscribe.nats_subjects`.
 
 use rhio_core::messages::subject_map::SubjectMap;
-use rhio_core::settings::router::{Missing, Start, SubscribeSubject};
+use rhio_core::settings::router::{Missing, Start, SubscribeSubject, WriteOptions};
 use rhio_core::subject::Filter;
 use serde_json::json;
 use time::OffsetDateTime;
@@ -9,7 +9,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::{author, with_author};
 use crate::key::{Key, key, keys, raw};
-use crate::reader::{At, Item};
+use crate::reader::{At, Item, Table};
 use crate::sections::context::Context;
 use crate::types::{Choice, Raw, Text, array_of};
 use crate::units::integer;
@@ -42,6 +42,14 @@ keys! {
         .default_doc("`subject`");
     /// `wait` or `skip` when the author is unreachable and no replica has the next message.
     MISSING: Key<Missing> = key("subscribe.nats_subjects[].missing", &GAP_POLICIES).default("wait");
+    /// Declares that only this node writes to the stream, which
+    /// [enforces order and prevents duplicates](../guides/streams.md#order-and-duplicates). All subscriptions into the
+    /// stream must agree.
+    EXCLUSIVE: Key<bool> = key("subscribe.nats_subjects[].exclusive", &values::BOOLEAN).default("false");
+    /// Adds `Nats-Msg-Id`, which prevents duplicates within the stream's duplicate window. Not with `exclusive`.
+    DEDUPLICATE: Key<bool> = key("subscribe.nats_subjects[].deduplicate", &values::BOOLEAN).default("false");
+    /// Keeps one message in flight, unless `exclusive` or the stream's `allow_batched` already enforces order.
+    STRICT_ORDER: Key<bool> = key("subscribe.nats_subjects[].strict_order", &values::BOOLEAN).default("false");
     /// [Pauses](../guides/control.md#pause-and-resume) the subscription. `rhio resume` does not override it.
     PAUSED: Key<bool> = key("subscribe.nats_subjects[].paused", &values::BOOLEAN).default("false");
 }
@@ -59,6 +67,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeSubject)> 
         Some(item) => subject_map(&item, subject.as_ref()),
         None => Some(SubjectMap::default()),
     };
+    let writes = write_options(&table);
     let paused = PAUSED.value(&table);
     let at = SUBJECT.at(&table);
     table.done();
@@ -70,9 +79,25 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeSubject)> 
         missing,
         start,
         subjects: subjects?,
+        writes: writes?,
         paused,
     };
     Some((at, entry))
+}
+
+fn write_options(table: &Table) -> Option<WriteOptions> {
+    let writes = WriteOptions {
+        exclusive: EXCLUSIVE.value(table),
+        deduplicate: DEDUPLICATE.value(table),
+        strict_order: STRICT_ORDER.value(table),
+    };
+    if writes.exclusive && writes.deduplicate {
+        let message = "is set together with \"exclusive\", expected only one of them: \"exclusive\" if nothing else \
+                       writes to the stream, otherwise \"deduplicate\"";
+        DEDUPLICATE.problem(table, message.into());
+        return None;
+    }
+    Some(writes)
 }
 
 fn subject_map(item: &Item, source: Option<&Filter>) -> Option<SubjectMap> {
