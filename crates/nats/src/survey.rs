@@ -70,6 +70,24 @@ pub struct StreamFacts {
     pub sealed: bool,
     /// It copies another stream and takes nothing else.
     pub mirror: bool,
+    /// It also stores the messages of other streams.
+    pub has_sources: bool,
+    /// The server writes a marker when a subject's last message expires.
+    pub has_delete_markers: bool,
+    /// The server may write scheduled messages to it.
+    pub allow_schedules: bool,
+    /// It accepts fast-ingest batches.
+    pub allow_batched: bool,
+    /// It sends no publish acknowledgements.
+    pub no_ack: bool,
+    /// Single messages cannot be deleted.
+    pub deny_delete: bool,
+    /// It publishes stored messages again, with their headers.
+    pub republishes: bool,
+    /// How long it remembers a `Nats-Msg-Id`; zero disables deduplication.
+    pub duplicate_window: Duration,
+    /// The JetStream API level of its server, which need not be the connected one; 0 before NATS 2.11.
+    pub api_level: u32,
     /// Messages that it holds.
     pub messages: u64,
     /// Bytes that it holds.
@@ -114,6 +132,15 @@ impl From<&Info> for StreamFacts {
                 .is_some_and(|cluster| cluster.name.is_some() && cluster.name != cluster.leader),
             sealed: config.sealed,
             mirror: config.mirror.is_some(),
+            has_sources: config.sources.as_ref().is_some_and(|sources| !sources.is_empty()),
+            has_delete_markers: config.subject_delete_marker_ttl.is_some_and(|ttl| !ttl.is_zero()),
+            allow_schedules: config.allow_message_schedules,
+            allow_batched: config.allow_batch_publish,
+            no_ack: config.no_ack,
+            deny_delete: config.deny_delete,
+            republishes: config.republish.is_some(),
+            duplicate_window: config.duplicate_window,
+            api_level: config.metadata.get("_nats.level").and_then(|level| level.parse().ok()).unwrap_or(0),
             messages: info.state.messages,
             bytes: info.state.bytes,
             consumers: info.state.consumer_count as u64,

@@ -7,7 +7,7 @@ use async_nats::jetstream;
 use common::peer::Peer;
 use common::{SOON, expect_departures, pair};
 use futures_util::TryStreamExt;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, Node, PublishBucket, eventually, link};
 
 use crate::relay::Relay;
@@ -181,7 +181,7 @@ async fn streams_that_are_not_as_they_should_be() {
     let author = Peer::beside(&cluster).await;
     cluster.create_stream("OTHER", &["other.>"]).await;
     cluster.create_stream("PART", &["part.a"]).await;
-    let counter = serde_json::json!({"allow_msg_counter": true, "allow_direct": true});
+    let counter = json!({"allow_msg_counter": true, "allow_direct": true});
     cluster.create_stream_with("COUNT", &["c.>"], counter).await;
     cluster.publish("s.>", "MISSING");
     cluster.publish("s.>", "OTHER");
@@ -216,6 +216,63 @@ async fn streams_that_are_not_as_they_should_be() {
     // The author is not in 'nodes'.
     expect(&found, "node", "warn", &["without a configured address"]);
     assert_eq!(streams(&cluster).await, before, "nothing was created");
+}
+
+#[tokio::test]
+async fn destinations_show_their_guarantees_and_how_to_strengthen_them() {
+    let mut cluster = Cluster::new("a").await;
+    let queue = json!({"retention": "workqueue", "duplicate_window": 90_000_000_000_u64});
+    let markers = json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 60_000_000_000_u64});
+    let exclusive = "exclusive: true";
+    let cases = [
+        ("PLAIN", json!({}), "exclusive: false", "ok", "nats stream edit 'PLAIN' --allow-fast"),
+        ("FAST", json!({"allow_batched": true}), "exclusive: false", "ok", "enforced by the server (allow_batched)"),
+        ("STRICT", json!({}), "strict_order: true", "ok", "one round trip per message"),
+        ("QUEUE", queue.clone(), "exclusive: false", "warn", "to prevent duplicates, set `exclusive: true`"),
+        ("OWNED", queue.clone(), exclusive, "ok", "none (exclusive)"),
+        ("SHARED", queue, "deduplicate: true", "ok", "duplicate window of 1 min 30 s"),
+        ("SOURCES", json!({"sources": [{"name": "PLAIN"}]}), exclusive, "warn", "has sources"),
+        ("MARKERS", markers, exclusive, "warn", "delete markers"),
+        ("TIMERS", json!({"allow_msg_schedules": true}), exclusive, "warn", "schedules"),
+        ("COPIED", json!({"republish": {"src": "COPIED.>", "dest": "copy.>"}}), exclusive, "warn", "republishes"),
+        ("LOCAL", json!({}), exclusive, "warn", "also publishes"),
+    ];
+    let mut entries = Vec::new();
+    for (stream, settings, option, ..) in &cases {
+        cluster.create_stream_with(stream, &[&format!("{stream}.>")], settings.clone()).await;
+        entries.push(format!("{{node: hamburg, subject: '{stream}.in', stream: {stream}, {option}}}"));
+    }
+    cluster.publish("LOCAL.out", "LOCAL");
+    let extra = format!("subscribe: {{nats_subjects: [{}]}}", entries.join(", "));
+    cluster.rhio.rewrite_config(|config| config.extra = extra);
+    let (found, code) = findings(&cluster).await;
+    assert_eq!(code, Some(0), "{found:#?}");
+    for (stream, _, _, result, text) in cases {
+        expect(&named(found.clone(), stream), "subscribe_stream", result, &[text]);
+    }
+}
+
+#[tokio::test]
+async fn a_queue_that_can_fill_the_storage_of_the_state_stream_is_a_warning() {
+    let account = "no_auth_user: app\n\
+                   accounts { A { users: [{ user: app, password: app }], jetstream: { max_mem: -1, max_file: 4MB } } }";
+    let limited_account = || NatsOptions::new().config(account);
+    let limited_server = || NatsOptions::new().jetstream("max_file_store: 4MB");
+    for (server, mut settings, result, text) in [
+        (limited_server(), json!({}), "warn", "nats stream edit 'Q' --discard new --max-bytes"),
+        (limited_server(), json!({"storage": "memory"}), "ok", "a work queue"),
+        (limited_account(), json!({}), "warn", "storage limit of 4.0 MiB"),
+        (limited_account(), json!({"max_bytes": 4_000_000}), "warn", "fill the account's storage"),
+        (limited_account(), json!({"max_bytes": 2_000_000}), "ok", "max_file_store"),
+    ] {
+        let mut cluster = Cluster::with("a", server, |rhio| rhio).await;
+        settings["retention"] = "workqueue".into();
+        cluster.create_stream_with("Q", &["q.>"], settings).await;
+        cluster.publish("q.>", "Q");
+        let (found, code) = findings(&cluster).await;
+        expect(&found, "publish_stream", result, &[text]);
+        assert_eq!(code, Some(0), "{found:#?}");
+    }
 }
 
 #[tokio::test]

@@ -5,8 +5,8 @@ use serde::Serialize;
 
 use crate::cli::render::text::{Tone, padded, paint, plain, width};
 
-/// How it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The result of a check, ordered by severity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     /// As it should be, as far as can be seen.
@@ -57,6 +57,11 @@ impl CheckResult {
         Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None }
     }
 
+    /// It passes, and can be improved.
+    pub fn advice(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: Some(remedy.into()) }
+    }
+
     /// Worth knowing.
     pub fn warn(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { outcome: Outcome::Warn, detail: detail.into(), remedy: Some(remedy.into()) }
@@ -70,6 +75,14 @@ impl CheckResult {
     /// It could not be looked at, because of something that another line tells of.
     pub fn skipped(reason: &str) -> Self {
         Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None }
+    }
+
+    /// Combines two results for one item. The more severe one decides the outcome, and its remedy comes first.
+    pub fn and(self, other: Self) -> Self {
+        let detail = format!("{}; {}", self.detail, other.detail);
+        let (worse, better) = if other.outcome > self.outcome { (other, self) } else { (self, other) };
+        let remedy = worse.remedy.into_iter().chain(better.remedy).reduce(|first, second| format!("{first}; {second}"));
+        Self { outcome: worse.outcome, detail, remedy }
     }
 }
 
@@ -122,9 +135,25 @@ pub fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// The shell command that applies `flags` to a stream in a JetStream domain.
+pub fn stream_edit(stream: &str, flags: &str, domain: Option<&str>) -> String {
+    let domain = domain.map(|domain| format!(" --js-domain {}", quoted(domain))).unwrap_or_default();
+    if stream.starts_with('-') {
+        format!("nats stream edit {flags}{domain} -- {}", quoted(stream))
+    } else {
+        format!("nats stream edit {} {flags}{domain}", quoted(stream))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stream_name_is_neither_shell_syntax_nor_a_flag() {
+        assert_eq!(stream_edit("a';$b", "--ack", Some("hub")), r"nats stream edit 'a'\'';$b' --ack --js-domain 'hub'");
+        assert_eq!(stream_edit("-f", "--ack", None), "nats stream edit --ack -- '-f'");
+    }
 
     #[test]
     fn a_finding_is_one_line_and_one_object() {

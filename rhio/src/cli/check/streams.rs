@@ -9,12 +9,14 @@ use rhio_core::messages::subscriber::write_strategy::Contention;
 use rhio_core::subject::Filter;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_nats::survey::{Retention, StreamFacts};
+use rhio_nats::survey::{Retention, StreamFacts, Survey};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::time::timeout;
 
 use super::finding::quoted;
-use super::nats::NO_NATS;
+use super::guarantees::Destination;
+use super::nats::{ANSWER, NO_NATS};
+use super::queue_storage;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::{bytes, counted, duration};
@@ -62,7 +64,11 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let about = format!("{}publishes '{}'", named(entry.name.as_deref()), entry.subject);
     match timeout(OPEN, SourceStream::open(client, &entry.stream, &entry.subject)).await {
-        Ok(Ok(source)) => source_remarks(&about, &source.info()),
+        Ok(Ok(source)) => {
+            let stream = source.info();
+            let storage = queue_storage::check(&Survey::new(client, ANSWER), &world.config.nats, &stream).await;
+            storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
+        }
         Ok(Err(SourceError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
         Ok(Err(SourceError::NotCaptured { subjects, .. })) => {
             not_captured(&about, &entry.stream, &entry.subject, &subjects)
@@ -142,15 +148,18 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     );
     match timeout(OPEN, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
         Ok(Ok(sink)) => {
-            let swallowed = world
-                .config
-                .publish
-                .nats_subjects
-                .iter()
-                .find(|published| published.stream == entry.stream && published.subject.overlaps(&entry.subject));
+            let stream = sink.info();
+            let publications = || world.config.publish.nats_subjects.iter().filter(|it| it.stream == entry.stream);
+            let swallowed = publications().find(|published| published.subject.overlaps(&entry.subject));
+            let destination = Destination {
+                stream: &stream,
+                writes: entry.writes,
+                is_published: publications().next().is_some(),
+                domain: world.config.nats.domain.as_deref(),
+            };
             let capabilities = sink.capabilities();
             let about = format!("{about} (writes: {}; {capabilities})", capabilities.strategy(Contention::default()));
-            sink_remarks(&about, entry, &sink.info(), swallowed)
+            sink_remarks(&about, entry, &stream, swallowed).and(destination.guarantees())
         }
         Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
         Ok(Err(SinkError::NotCaptured { subjects, .. })) => {
@@ -206,10 +215,7 @@ fn sink_remarks(
         );
     }
     if queue {
-        return CheckResult::ok(format!(
-            "{about}: captured; queue retention: after a crash, a batch that was already consumed may be \
-             duplicated"
-        ));
+        return CheckResult::ok(format!("{about}: captured, queue retention"));
     }
     if let Some(most) = config.max_message {
         return CheckResult::warn(
@@ -259,6 +265,7 @@ mod tests {
             name: None,
             start: Default::default(),
             subjects: Default::default(),
+            writes: Default::default(),
             paused: false,
         }
     }
