@@ -15,13 +15,13 @@ fn domain(name: Option<&str>) -> NatsOptions {
 }
 
 /// A leaf node of `hub`; `remote` has further settings of the link.
-fn leaf_of(hub: &NatsServer, name: Option<&str>, remote: &str) -> NatsOptions {
+pub fn leaf_of(hub: &NatsServer, name: Option<&str>, remote: &str) -> NatsOptions {
     let url = hub.leaf_url();
     domain(name).config(&format!("leafnodes {{ reconnect: 1, remotes: [ {{ url: \"{url}\"\n{remote} }} ] }}\n"))
 }
 
 /// Waits until the leaf node knows all that the hub has subscribed to so far.
-async fn until_linked(hub: &NatsServer, leaf: &NatsServer) {
+pub async fn until_linked(hub: &NatsServer, leaf: &NatsServer) {
     let (at_hub, at_leaf) = (hub.client().await, leaf.client().await);
     let mut pings = at_hub.subscribe("ping").await.unwrap();
     eventually!(SOON, "the leaf node connection", {

@@ -17,6 +17,7 @@ mod identity;
 mod keys;
 mod local_subject;
 mod migration;
+mod order;
 mod overlaps;
 mod recovery;
 mod removal;

@@ -31,14 +31,14 @@ fn replicate(from: &mut Cluster, to: &mut Cluster, filter: &str, stream: &str) {
 }
 
 /// Bucket `K` with a history of 5, from `a` to `b`.
-async fn buckets() -> (Cluster, Cluster, kv::Store, kv::Store) {
+pub async fn buckets() -> (Cluster, Cluster, kv::Store, kv::Store) {
     let (mut a, mut b) = clusters().await;
     let (source, copy) = tokio::join!(bucket(&a), bucket(&b));
     replicate(&mut a, &mut b, "$KV.K.>", "KV_K");
     (a, b, source, copy)
 }
 
-async fn wait_for_value(bucket: &kv::Store, key: &str, value: &str) {
+pub async fn wait_for_value(bucket: &kv::Store, key: &str, value: &str) {
     eventually!(
         SOON,
         format!("{key} to be {value}"),
@@ -52,14 +52,14 @@ async fn store(cluster: &Cluster) -> ObjectStore {
 }
 
 /// Object store `O` of 5 MB, from `a` to `b`.
-async fn stores() -> (Cluster, Cluster, ObjectStore, ObjectStore) {
+pub async fn stores() -> (Cluster, Cluster, ObjectStore, ObjectStore) {
     let (mut a, mut b) = clusters().await;
     let (source, copy) = tokio::join!(store(&a), store(&b));
     replicate(&mut a, &mut b, "$O.O.>", "OBJ_O");
     (a, b, source, copy)
 }
 
-async fn put(store: &ObjectStore, name: &str, fill: u8, len: usize) {
+pub async fn put(store: &ObjectStore, name: &str, fill: u8, len: usize) {
     store.put(name, &mut vec![fill; len].as_slice()).await.unwrap();
 }
 
@@ -72,7 +72,7 @@ async fn subject_counts(cluster: &Cluster) -> BTreeMap<String, usize> {
 }
 
 /// Waits until both streams have the same subjects, and reads `objects` (name, fill, length) from the copy, which lists no others.
-async fn wait_until_equal(a: &Cluster, b: &Cluster, copy: &ObjectStore, objects: &[(&str, u8, usize)]) {
+pub async fn wait_until_equal(a: &Cluster, b: &Cluster, copy: &ObjectStore, objects: &[(&str, u8, usize)]) {
     eventually!(SOON, "the same chunks and metadata", {
         let (expected, found) = tokio::join!(subject_counts(a), subject_counts(b));
         let newest = async |cluster| {

@@ -4,6 +4,7 @@ mod each;
 mod identity;
 mod leaders;
 mod limits;
+mod order;
 mod redundancy;
 mod restarts;
 mod soak;

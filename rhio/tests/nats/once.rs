@@ -1,0 +1,191 @@
+//! With `exclusive` or `deduplicate`, no message repeats, even if workers have consumed every trace of it.
+
+use common::admin::{backup, restore};
+use common::{SOON, by_key, expect_departures, stream, wait_for_commits};
+use serde_json::json;
+use testkit::{Cluster, PublishFault, eventually, link};
+
+use crate::writes::{BATCH, DEDUPLICATE, EXCLUSIVE, MIDDLE, Mode, Pair, cases};
+
+cases! {
+    exclusive_interest_stream_survives_crashes: crashes(EXCLUSIVE, "interest", Outage::Quiet);
+    exclusive_queue_survives_crashes_and_nats_restarts: crashes(EXCLUSIVE, "workqueue", Outage::NatsRestart);
+    exclusive_queue_of_two_publications_survives_crashes: crashes_with_two_publications(EXCLUSIVE);
+    an_unconsumed_foreign_write_hides_nothing: crashes(EXCLUSIVE, "workqueue", Outage::UnconsumedWrite);
+    deduplicated_queue_survives_crashes: crashes(DEDUPLICATE, "workqueue", Outage::ConsumedWrite);
+    deduplicated_interest_stream_survives_crashes: crashes(DEDUPLICATE, "interest", Outage::ConsumedWrite);
+    a_foreign_write_while_idle_is_reported: foreign_write(EXCLUSIVE, None);
+    a_foreign_write_mid_batch_is_reported: foreign_write(EXCLUSIVE, Some(MIDDLE));
+    exclusive_stream_is_resynced_after_a_purge: resync(EXCLUSIVE);
+    deduplicated_stream_is_resynced_after_a_purge: resync(DEDUPLICATE);
+    exclusive_stream_is_forwarded: forwarding(EXCLUSIVE);
+    deduplicated_stream_is_forwarded: forwarding(DEDUPLICATE);
+}
+
+mod batched {
+    use super::*;
+
+    cases! {
+        exclusive_interest_stream_survives_crashes: crashes(EXCLUSIVE.batched(), "interest", Outage::Quiet);
+        exclusive_queue_survives_crashes_and_nats_restarts:
+            crashes(EXCLUSIVE.batched(), "workqueue", Outage::NatsRestart);
+        exclusive_queue_of_two_publications_survives_crashes: crashes_with_two_publications(EXCLUSIVE.batched());
+        deduplicated_queue_survives_crashes: crashes(DEDUPLICATE.batched(), "workqueue", Outage::ConsumedWrite);
+        a_foreign_write_while_idle_is_reported: foreign_write(EXCLUSIVE.batched(), None);
+        a_foreign_write_mid_batch_is_reported: foreign_write(EXCLUSIVE.batched(), Some(MIDDLE));
+    }
+}
+
+/// What happens while rhio is down, after the worker has consumed everything.
+#[derive(Clone, Copy)]
+enum Outage {
+    Quiet,
+    NatsRestart,
+    /// Another client writes a message, which the worker consumes.
+    ConsumedWrite,
+    /// Another client writes a message, which stays until rhio has recovered.
+    UnconsumedWrite,
+}
+
+async fn crashes(mode: Mode, retention: &str, outage: Outage) {
+    crash_at_each_point(Pair::new(mode, json!({"retention": retention})).await, outage).await;
+}
+
+async fn crashes_with_two_publications(mode: Mode) {
+    let mut pair = Pair::new(mode, json!({"retention": "workqueue"})).await;
+    pair.a.rhio.config.publish.clear();
+    pair.a.publish("s.a", "S");
+    pair.a.publish("s.b", "S");
+    crash_at_each_point(pair, Outage::Quiet).await;
+}
+
+async fn crash_at_each_point(mut pair: Pair, outage: Outage) {
+    pair.a.start().await;
+    let intent = pair.b.rhio.config.subscribe[0].exclusive.then_some("intent-stored:1");
+    // The first crash precedes every checkpoint.
+    for point in ["records-acknowledged:1", "record-published:7", "commit-stored:1"].into_iter().chain(intent) {
+        println!("crashing at {point}");
+        if pair.b.rhio.is_running() {
+            pair.b.rhio.terminate().await;
+        }
+        pair.publish(None).await;
+        pair.b.rhio.set_env("RHIO_FAILPOINTS", point);
+        pair.b.rhio.spawn().unwrap();
+        let status = pair.b.rhio.wait_exit(SOON).await.expect("rhio reaches the fail point");
+        assert_eq!(status.code(), None, "rhio aborts");
+        pair.b.rhio.remove_env("RHIO_FAILPOINTS");
+        recover(&mut pair, outage).await;
+    }
+    // At a fail point, the batch may still be in rhio's write buffer.
+    println!("crashing with half of a batch stored");
+    pair.publish(Some((MIDDLE, PublishFault::Blackhole))).await;
+    pair.until_fault().await;
+    pair.b.rhio.kill();
+    recover(&mut pair, outage).await;
+    pair.finish().await;
+}
+
+async fn recover(pair: &mut Pair, outage: Outage) {
+    eventually!(SOON, "NATS to read what was in flight", pair.proxy.connections() == 0);
+    pair.consume().await;
+    match outage {
+        Outage::Quiet => {}
+        Outage::NatsRestart => pair.b.nats.restart().await,
+        Outage::ConsumedWrite => {
+            pair.write_foreign().await;
+            pair.consume().await;
+        }
+        Outage::UnconsumedWrite => pair.write_foreign().await,
+    }
+    // The arrival of new messages shows that recovery is complete.
+    pair.publish(None).await;
+    pair.b.start().await;
+    pair.until_stored().await;
+    pair.assert_delivered().await;
+}
+
+/// Another client writes just before a batch's message at `index`, or else between two batches.
+async fn foreign_write(mode: Mode, index: Option<usize>) {
+    let mut pair = Pair::new(mode, json!({"retention": "workqueue"})).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    if let Some(index) = index {
+        pair.publish(Some((index, PublishFault::Hold))).await;
+        pair.until_fault().await;
+    }
+    pair.write_foreign().await;
+    pair.consume().await;
+    match index {
+        Some(_) => pair.proxy.release(),
+        None => pair.publish(None).await,
+    }
+    pair.consume_all().await;
+    pair.b.rhio.wait_for_event("exclusive_stream_shared", SOON).await;
+    eventually!(SOON, "the error code", {
+        let entry = pair.b.rhio.get("/api/v1/subscriptions").await.json()[0].clone();
+        if entry["last_error_code"] == "stream-not-exclusive" { Ok(()) } else { Err(entry.to_string()) }
+    });
+    if !mode.is_batched {
+        // Only fast ingest keeps the interrupted batch in order.
+        let published = &pair.publisher.acknowledged;
+        pair.consumed.sort_by_key(|record| published.iter().position(|sent| sent.payload == record.payload));
+    }
+    pair.finish().await;
+}
+
+#[tokio::test]
+async fn exclusive_stream_is_refilled_after_a_restore() {
+    let mut pair = Pair::new(EXCLUSIVE, json!({})).await;
+    pair.b.rhio.allow_event("destination_lost_messages");
+    pair.start().await;
+    pair.replicate(None).await;
+    let older = backup(&pair.b, "S").await;
+    pair.replicate(None).await;
+    pair.b.rhio.kill();
+    restore(&pair.b, &older).await;
+    pair.b.start().await;
+    pair.until_stored().await;
+    pair.finish().await;
+}
+
+/// NATS remembers the ids and the last sequence of purged messages.
+async fn resync(mode: Mode) {
+    let mut pair = Pair::new(mode, json!({})).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    stream(&pair.b, "S").await.purge().await.unwrap();
+    pair.b.rhio.cli_ok(&["resync", "S"]).await;
+    pair.b.rhio.wait_for_event("stream_resynced", SOON).await;
+    pair.publish(None).await;
+    pair.a.check("S", "s.>", &pair.b, "S").await.until_clean(SOON).await.assert_clean();
+    pair.stop().await;
+}
+
+/// The author's digests hold at a third node only if the replica strips its added header, and keeps the author's own.
+async fn forwarding(mode: Mode) {
+    let (mut pair, mut c) = (Pair::new(mode, json!({})).await, Cluster::new("c").await);
+    c.create_stream("S", &["s.>"]).await;
+    link(&mut pair.b, &mut c);
+    pair.a.rhio.config.nodes.push(by_key(&c));
+    c.rhio.config.nodes.push(by_key(&pair.a));
+    c.subscribe("s.>", "S", &pair.a);
+    expect_departures(&mut c);
+    let app = pair.a.publisher(&["s.c"]).await;
+    app.header("Nats-Msg-Id", "{n}").header("Nats-Expected-Last-Sequence", "{n}").publish(BATCH as u64).await;
+    pair.start().await;
+    pair.publish(None).await;
+    wait_for_commits(&pair.b, 2 * BATCH as u32).await;
+    eventually!(SOON, "the forwarding grant", {
+        pair.b.rhio.get("/api/v1/subscriptions").await.json()[0]["forwardable_until"].is_string()
+    });
+    pair.a.rhio.kill();
+    // After a restart, the replica can only serve from its stream.
+    pair.b.rhio.kill();
+    pair.b.start().await;
+    c.start().await;
+    for destination in [&pair.b, &c] {
+        pair.a.check("S", "s.>", destination, "S").await.until_clean(SOON).await.assert_clean();
+    }
+    c.rhio.finish().await;
+    pair.stop().await;
+}
