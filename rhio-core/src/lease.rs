@@ -13,10 +13,13 @@ use serde::{Deserialize, Serialize};
 
 /// How often the leader renews.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a renewal lets the leader act. It outlasts a JetStream leader election.
+/// How long a renewal lets the leader act. It must stay below the [`EXPIRY`] of every release, so a slow
+/// JetStream leader election ends the term.
 pub const VALIDITY: Duration = Duration::from_secs(7);
 /// How long a standby waits for the next renewal. The margin covers clock drift, and the leader's time to stop.
 pub const EXPIRY: Duration = Duration::from_secs(8);
+/// The holder's head start after an outage of the state stream, during which it could not renew.
+const OUTAGE_GRACE: Duration = Duration::from_secs(2);
 /// How long a renewal may be missing before standbys start fencing, which takes NATS ten seconds.
 const SUSPICION: Duration = Duration::from_secs(2);
 /// How long a candidate listens for broadcast renewals before it leads without a record.
@@ -88,6 +91,10 @@ pub struct Standby {
     seq: Option<u64>,
     holder: Option<Record>,
     renewed: Duration,
+    /// A request has failed since the last read.
+    is_unavailable: bool,
+    /// When the last [`OUTAGE_GRACE`] ends.
+    grace_end: Duration,
     /// A holder has been seen to renew or release. Any other process with the key is then fenced, not awaited.
     has_seen_activity: bool,
     /// Whether a probe for a process without a lease has ended, and when such a process last responded.
@@ -103,6 +110,8 @@ impl Standby {
             seq: None,
             holder: None,
             renewed: Duration::ZERO,
+            is_unavailable: false,
+            grace_end: Duration::ZERO,
             has_seen_activity: false,
             is_probed: false,
             responded: None,
@@ -124,6 +133,15 @@ impl Standby {
             None if self.has_seen_activity => {}
             None => (self.holder, self.renewed) = (record, now),
         }
+        // Each renewal is extended at most once, so that a flapping stream cannot delay a failover further.
+        if std::mem::take(&mut self.is_unavailable) && self.grace_end <= self.renewed + EXPIRY {
+            self.grace_end = now + OUTAGE_GRACE;
+        }
+    }
+
+    /// A request to the state stream has failed.
+    pub fn unavailable(&mut self) {
+        self.is_unavailable = true;
     }
 
     /// A holder that cannot write to the state stream has broadcast this record.
@@ -153,7 +171,8 @@ impl Standby {
         // This process has bound that socket, so the holder has lost it.
         let is_replaced = |holder: &Record| !holder.socket_id.is_empty() && holder.socket_id == self.me.socket_id;
         let is_other = |holder: &&Record| holder.replica_id != self.me.replica_id && !is_replaced(holder);
-        self.holder.as_ref().filter(is_other).filter(|holder| !holder.released && now < self.renewed + EXPIRY)
+        let expiry = self.grace_end.max(self.renewed + EXPIRY);
+        self.holder.as_ref().filter(is_other).filter(|holder| !holder.released && now < expiry)
     }
 
     /// The holder whose connections are to be fenced.

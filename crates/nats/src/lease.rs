@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `election` | the task that watches, acquires, renews and releases the lease |
 //! | `guard` | one term, as the leader's workers see it |
+//! | `hedge` | repeats a request that NATS may have dropped |
 //! | `broadcast` | authenticated messages between replicas |
 //! | `unleased` | finds a process that has the same key and takes no lease |
 
 mod broadcast;
 mod election;
 mod guard;
+mod hedge;
 mod unleased;
 
 pub use election::{Election, Standing};

@@ -51,6 +51,27 @@ fn a_process_does_not_wait_for_itself_or_for_the_previous_owner_of_its_socket() 
     assert_eq!(unidentified.decide(at(0)), Decision::Wait);
 }
 
+fn after_outage(standby: &mut Standby, seconds: u64, holder: &Record) -> Decision {
+    standby.unavailable();
+    standby.stored(at(seconds), 10, Some(holder.clone()));
+    standby.decide(at(seconds))
+}
+
+#[test]
+fn the_holder_gets_one_head_start_after_an_outage() {
+    let holder = record("a", 3);
+    let mut standby = watching(holder.clone());
+    assert_eq!(after_outage(&mut standby, 3, &holder), Decision::Wait);
+    assert_eq!(standby.decide(at(8)), acquire(10, 4, true), "a short outage delays nothing");
+    assert_eq!(after_outage(&mut standby, 9, &holder), Decision::Wait);
+    assert_eq!(after_outage(&mut standby, 10, &holder), Decision::Wait);
+    assert_eq!(after_outage(&mut standby, 11, &holder), acquire(10, 4, true));
+
+    for free in [record("me", 3), Record { released: true, ..holder }] {
+        assert_eq!(after_outage(&mut watching(free.clone()), 9, &free), acquire(10, 4, true));
+    }
+}
+
 #[test]
 fn a_lost_record_does_not_free_the_lease() {
     for older in [None, Some(Record { released: true, ..record("b", 2) })] {

@@ -148,6 +148,24 @@ async fn a_single_replica_survives_a_nats_restart_and_an_outage_longer_than_the_
     tokio::join!(a.finish(), b.finish());
 }
 
+#[tokio::test]
+async fn the_leader_resumes_after_an_outage_longer_than_the_lease() {
+    let (a, mut b) = replicating_pair().await;
+    let mut a = site(a, 3, &mut b).await;
+    let (leader, _) = tokio::join!(a.start(), b.start());
+    wait_for_renewals(&a, 2).await;
+
+    a.cluster.nats.pause();
+    a.replicas[leader].wait_for_event("leadership_lost", FAILOVER).await;
+    // A request later, the standbys' wait has ended too.
+    a.replicas[leader].wait_for_event("lease_unavailable", FAILOVER).await;
+    a.cluster.nats.resume();
+    assert_eq!(a.leader().await, leader);
+    send(&a, 0..10).await;
+    holds(&b, 0..10).await;
+    tokio::join!(a.finish(), b.rhio.finish());
+}
+
 /// Creates the state stream with a limit, and with a subject for [`fill`].
 async fn limit_state(cluster: &Cluster) {
     let state = format!("$RHIO.{}.>", cluster.rhio.public_key());
@@ -269,9 +287,7 @@ async fn rotated_credentials_cause_no_failover_and_a_standby_keeps_its_reloaded_
     let standby = b.standby().await;
     let (standby, public_key) = (&mut b.replicas[standby], a.rhio.public_key());
     let mark = standby.log_mark();
-    standby.rewrite_config(|config| {
-        config.subscribe.push(Subscribe { subject: "t.>".into(), stream: "T".into(), public_key })
-    });
+    standby.rewrite_config(|config| config.subscribe.push(Subscribe::new("t.>", "T", public_key)));
     standby.reload();
     standby.wait_for_event_after(mark, "config_reloaded", SOON).await;
     let differs =

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
 use super::broadcast::{Channel, Notice};
+use super::hedge::hedged;
 use super::{Lease, unleased};
 use crate::client::Client;
 use crate::fence;
@@ -23,6 +24,8 @@ use crate::state::{LeaseWrite, StateError, StateStore};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of one read or write.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How soon a request without a response is repeated.
+const HEDGE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a release may take. If it fails, the lease expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a candidate that cannot store its record listens for a rival's.
@@ -93,6 +96,7 @@ impl Election {
             config_digest: digest_receiver,
             eviction: None,
             purge: None,
+            stream_check: None,
         };
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -125,8 +129,12 @@ enum Failure {
     Superseded(String),
 }
 
-async fn request<T>(operation: impl Future<Output = Result<T, StateError>>) -> Result<T, Failure> {
-    Ok(timeout(REQUEST_TIMEOUT, operation).await.map_err(|_| Failure::Timeout)??)
+/// Reads or writes the lease. The attempts of a write expect the same sequence number, so at most one is stored.
+async fn request<T, F>(attempt: impl Fn() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, StateError>>,
+{
+    Ok(timeout(REQUEST_TIMEOUT, hedged(HEDGE_INTERVAL, attempt)).await.map_err(|_| Failure::Timeout)??)
 }
 
 struct Candidate {
@@ -149,6 +157,7 @@ struct Candidate {
     /// The replica whose connections are being fenced. It goes on after the takeover.
     eviction: Option<(String, AbortOnDropHandle<()>)>,
     purge: Option<AbortOnDropHandle<()>>,
+    stream_check: Option<AbortOnDropHandle<()>>,
 }
 
 impl Candidate {
@@ -184,7 +193,8 @@ impl Candidate {
                         warn!(code = "lease_unavailable", %error, "failed to read or write the lease; retrying");
                     }
                     self.publish_standing();
-                    self.ensure_stream(&error).await;
+                    self.standby.unavailable();
+                    self.ensure_stream(&error);
                 }
             }
             tokio::select! {
@@ -212,7 +222,7 @@ impl Candidate {
 
     /// `reported` is the holder that was logged last.
     async fn try_acquire(&mut self, reported: &mut Option<String>) -> Result<Option<(Lease, Instant)>, Failure> {
-        let (seq, stored) = request(self.state.lease()).await?;
+        let (seq, stored) = request(|| self.state.lease()).await?;
         let now = self.started.elapsed();
         self.standby.stored(now, seq, stored);
         self.fence_suspect(now);
@@ -278,7 +288,7 @@ impl Candidate {
         (self.record.term, self.seq) = (term, seq);
         self.record.addresses.clear();
         let sent = Instant::now();
-        match request(self.state.write_lease(&self.record, seq)).await? {
+        match request(|| self.state.write_lease(&self.record, seq)).await? {
             LeaseWrite::Stored(seq) => {
                 self.stored(seq);
                 self.channel.send(&Notice::Changed).await;
@@ -338,7 +348,7 @@ impl Candidate {
                         Err(superseded @ Failure::Superseded(_)) => return superseded,
                         Err(error) => {
                             debug!(%error, "failed to renew the lease; retrying");
-                            let _ = timeout_at(deadline, self.ensure_stream(&error)).await;
+                            self.ensure_stream(&error);
                             (due, failure) = (Instant::now() + POLL_INTERVAL, error);
                         }
                     }
@@ -361,12 +371,12 @@ impl Candidate {
     /// Stores the record, or broadcasts it if the stream is full. A conflict may be with this process's own timed-out write.
     async fn write(&mut self) -> Result<(), Failure> {
         loop {
-            let outcome = request(self.state.write_lease(&self.record, self.seq)).await?;
+            let outcome = request(|| self.state.write_lease(&self.record, self.seq)).await?;
             if let LeaseWrite::Stored(seq) = outcome {
                 self.stored(seq);
                 return Ok(());
             }
-            let (seq, stored) = request(self.state.lease()).await?;
+            let (seq, stored) = request(|| self.state.lease()).await?;
             if seq != self.seq && self.record.is_superseded_by(stored.as_ref()) {
                 return Err(Failure::Superseded(stored.unwrap_or_default().replica));
             }
@@ -410,12 +420,16 @@ impl Candidate {
         }
     }
 
-    /// Recreates a deleted state stream: no router may be running that would.
-    async fn ensure_stream(&self, after: &Failure) {
-        if matches!(after, Failure::State(_))
-            && let Err(error) = request(self.state.ensure()).await
-        {
-            debug!(%error, "failed to check the state stream");
+    /// Recreates a deleted state stream: no router may be running that would. It runs beside the retries, because a stream
+    /// that is electing a leader does not respond.
+    fn ensure_stream(&mut self, after: &Failure) {
+        if matches!(after, Failure::State(_)) && self.stream_check.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
+            let state = Arc::clone(&self.state);
+            self.stream_check = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                if let Ok(Err(error)) = timeout(REQUEST_TIMEOUT, state.ensure()).await {
+                    debug!(%error, "failed to check the state stream");
+                }
+            })));
         }
     }
 
