@@ -48,6 +48,7 @@ mod opening;
 mod other_key;
 mod receipts;
 mod record;
+mod reserve;
 pub mod subject;
 
 pub use notes::Note;
@@ -165,6 +166,8 @@ pub struct StateStore {
     format1: Arc<format1::StoredIds>,
     /// The id of the server that was tried last, and what it has shown.
     intake: Arc<tokio::sync::Mutex<Option<(String, Intake)>>>,
+    /// Whether the storage reserve is known to be complete.
+    has_reserve: Arc<tokio::sync::Mutex<bool>>,
 }
 
 impl StateStore {

@@ -108,6 +108,63 @@ async fn a_state_stream_that_is_full_makes_room_and_replication_goes_on() {
     finish(a, b).await;
 }
 
+async fn wait_for_reserve(cluster: &Cluster) {
+    let (client, subject) = (cluster.client().await, format!("$RHIO.{}.reserve", cluster.rhio.public_key()));
+    eventually!(SOON, "a complete reserve", {
+        let info = common::admin::api(&client, "STREAM.INFO.RHIO", json!({"subjects_filter": subject})).await;
+        info["state"]["subjects"][&subject] == 8
+    });
+}
+
+/// Fills the source's storage with jobs of this size while its rhio is stopped. Returns the jobs.
+async fn full_queue(server: NatsOptions, size: usize) -> (Cluster, Cluster, Vec<String>) {
+    let (mut a, mut b) = pair(server, json!({"retention": "workqueue"})).await;
+    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    a.start().await;
+    wait_for_reserve(&a).await;
+    a.rhio.terminate().await;
+    let (context, mut jobs) = (jetstream::new(a.client().await), Vec::new());
+    loop {
+        let job = format!("{:0size$}", jobs.len());
+        if let Err(error) = context.publish("s.x", job.clone().into()).await.expect("it is sent").await {
+            assert!(error.to_string().contains("resource"), "{error}");
+            return (a, b, jobs);
+        }
+        jobs.push(job);
+    }
+}
+
+async fn assert_drains(a: Cluster, b: Cluster, jobs: &[String]) {
+    eventually!(4 * SOON, "the queue to drain", a.stream_len("S").await == 0);
+    assert!(texts(&wait_for_records(&b, "S", jobs.len()).await) == jobs, "each job once and in order");
+    wait_for_reserve(&a).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_queue_that_fills_the_server_or_the_account_drains() {
+    let account =
+        "no_auth_user: app\naccounts { A { jetstream: { max_file: 4MB }, users: [{ user: app, password: app }] } }";
+    for server in [NatsOptions::new().jetstream("  max_file_store: 4MB"), NatsOptions::new().config(account)] {
+        let (mut a, mut b, jobs) = full_queue(server, 4000).await;
+        start(&mut a, &mut b).await;
+        assert_drains(a, b, &jobs).await;
+    }
+}
+
+/// The operations of these small jobs need several times the reserve.
+#[tokio::test]
+async fn a_full_queue_drains_after_a_restart_with_the_reserve_used_up() {
+    let (mut a, mut b, jobs) = full_queue(NatsOptions::new().jetstream("  max_file_store: 3MB"), 100).await;
+    a.start().await;
+    eventually!(SOON, "the reserve to be used", common::counted(&a, "rhio_sealed_messages_total").await > 5000.0);
+    common::waits_with(&a, "nats-storage-full", "free space").await;
+    a.rhio.restart().await;
+    assert_eq!(a.stream_len("S").await, jobs.len() as u64, "no subscriber has stored a job");
+    b.start().await;
+    assert_drains(a, b, &jobs).await;
+}
+
 #[tokio::test]
 async fn a_message_above_the_limit_of_its_server_arrives_where_the_other_side_takes_it() {
     const LARGE: usize = 5 * 1024 * 1024;

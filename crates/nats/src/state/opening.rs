@@ -45,7 +45,18 @@ impl StateStore {
             }
         }
         let (foreign, format1, intake) = (Arc::default(), Arc::default(), Arc::default());
-        Ok(Self { client: client.clone(), context, stream, name, node, wanted, foreign, format1, intake })
+        Ok(Self {
+            client: client.clone(),
+            context,
+            stream,
+            name,
+            node,
+            wanted,
+            foreign,
+            format1,
+            intake,
+            has_reserve: Arc::default(),
+        })
     }
 
     /// Creates the stream again when somebody has deleted it.

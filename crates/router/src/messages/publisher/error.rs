@@ -47,3 +47,8 @@ impl From<StateError> for PublishError {
         }
     }
 }
+
+/// Whether a write was rejected because the state stream, the account or the server is full.
+pub(super) fn is_full(error: &StateError) -> bool {
+    matches!(ErrorCode::from(error), ErrorCode::StateFull | ErrorCode::NatsStorageFull)
+}

@@ -19,6 +19,7 @@ pub(super) async fn make_room(
     publication: &Publication,
     source: &SourceStream,
 ) -> Result<(), PublishError> {
+    cx.state.release_reserve().await;
     let id = StoredAlias::load(cx, &publication.stream, source.created()).await?.id.unwrap_or(source.id());
     let first_held = source.bounds().await?.first;
     for log in cx.state.descriptors(cx.me).await? {

@@ -16,7 +16,7 @@ use rhio_nats::state::{LogSubject, StateError};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::error::PublishError;
+use super::error::{PublishError, is_full};
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::replication::recovery::RecoverySource;
@@ -41,7 +41,7 @@ pub async fn find_log(
     let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
     let (doubt, max_closed) = (cause.mismatch(), if is_rolled_back { 0 } else { cause.max_closed() });
     let wanted = signer::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
-    let logs = Logs { cx, publication, server: cx.keeper() };
+    let logs = Logs { cx, publication, server: cx.keeper(), is_queue: source.is_queue() };
     let found = signer::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
     let (status, log) = (&publication.status, found.descriptor.id());
     let origin = if is_rolled_back { Origin::Begun(RolloverReason::SourceForgot) } else { found.origin };
@@ -109,6 +109,7 @@ struct Logs<'a> {
     publication: &'a Publication,
     /// Who vouched for the state stream when recovery began.
     server: String,
+    is_queue: bool,
 }
 
 impl OwnLogs for Logs<'_> {
@@ -128,7 +129,13 @@ impl OwnLogs for Logs<'_> {
     }
 
     async fn note(&self, log: LogId, after: Position) -> Result<(), PublishError> {
-        self.cx.state.note_server(log, &self.server, after).await?;
+        if let Err(error) = self.cx.state.note_server(log, &self.server, after).await {
+            // Only serving the log drains a queue and frees storage. An earlier record of this server still holds.
+            let is_optional = self.is_queue && is_full(&error) && self.noted(log).await?.is_some();
+            if !is_optional {
+                return Err(error.into());
+            }
+        }
         failpoint::hit("server-noted");
         Ok(())
     }

@@ -15,12 +15,12 @@ use rhio_net::protocol::{receipts, skipped};
 use tokio::sync::{Mutex, watch};
 use tracing::debug;
 
+use super::error::is_full;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::records;
 use crate::replication::format1;
 use crate::replication::server::Prepared;
-use crate::status::diagnostic::ErrorCode;
 
 /// Write conflicts after which the pull ends. Another pull of the same subscriber causes them.
 const MAX_CONFLICTS: u32 = 8;
@@ -62,10 +62,6 @@ pub(super) async fn inherit_format1(
         }
     }
     Ok(())
-}
-
-fn is_full(error: &StateError) -> bool {
-    matches!(ErrorCode::from(error), ErrorCode::StateFull | ErrorCode::NatsStorageFull)
 }
 
 pub(super) struct SentStore {

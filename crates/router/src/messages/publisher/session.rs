@@ -18,7 +18,8 @@ use rhio_nats::source::Follower;
 use rhio_nats::state::StateError;
 use tokio::time::{Instant, timeout};
 
-use super::error::PublishError;
+use super::blocked::Blocked;
+use super::error::{PublishError, is_full};
 use super::queue::{StrandedCheck, Streams};
 use super::stamps::Stamps;
 use crate::messages::context::Context;
@@ -54,6 +55,9 @@ pub(super) struct Session {
     state_seq: u64,
     /// The append in flight.
     append: Option<BoxFuture<'static, Result<u64, StateError>>>,
+    /// The signed operation, until it is stored.
+    staged: Option<Commit>,
+    blocked: Option<Blocked>,
     opened_at: Instant,
     signed_at: Instant,
     pruned_at: Instant,
@@ -82,6 +86,7 @@ impl Session {
             if poll.is_none() && self.ingest.ledger.is_congested() {
                 tick.reset_immediately();
             }
+            let may_read = self.skips_unsigned() || self.ingest.sealer.has_capacity_within(self.memory.limit());
             tokio::select! {
                 biased;
                 Some(result) = OptionFuture::from(self.append.as_mut()) => {
@@ -105,6 +110,10 @@ impl Session {
                     stranded.apply(&mut self.ingest.ledger);
                     self.acknowledge().await?;
                     self.polled(&mut follower, &bounds);
+                    if self.blocked.is_some() && self.append.is_none() {
+                        self.check_server()?;
+                        self.start_append();
+                    }
                     redeliver = follower.poll_missed(counts.deliveries, self.ingest.sealer.is_idle());
                     redeliver |= self.ingest.ledger.poll_orphans(counts);
                     if last_poll.replace((bounds, counts)) != Some((bounds, counts)) || !self.may_back_off(&bounds, counts) {
@@ -116,7 +125,7 @@ impl Session {
                     self.check_server()?;
                     poll = Some(self.poll(follower.consumer().cloned(), redeliver, &tick));
                 }
-                delivered = follower.next_update(), if self.ingest.sealer.has_capacity_within(self.memory.limit()) => {
+                delivered = follower.next_update(), if may_read => {
                     let delivered = delivered?;
                     tick.touch();
                     // A restarted server may deliver other messages under sequences that are already signed.
@@ -147,14 +156,29 @@ impl Session {
         if self.cx.server_id() == self.server { Ok(()) } else { Err(Recovery::ServerRestarted) }
     }
 
+    fn skips_unsigned(&self) -> bool {
+        self.blocked.as_ref().is_some_and(Blocked::skips_unsigned)
+    }
+
     /// Signs the next operation, if records wait, and starts its append.
     fn sign(&mut self) {
         let Some(operation) = self.ingest.sealer.sign_batch(now_micros()) else { return };
-        let commit = Commit::own(operation.raw().clone());
-        let (state, live, expected) = (Arc::clone(&self.cx.state), Arc::clone(&self.live), self.state_seq);
-        let append = async move { state.append_own(&live.descriptor, &state.own(live.log), &commit, expected).await };
-        self.append = Some(Box::pin(append));
+        self.staged = Some(Commit::own(operation.raw().clone()));
         self.signed_at = Instant::now();
+        self.start_append();
+    }
+
+    fn start_append(&mut self) {
+        let Some(commit) = self.staged.clone() else { return };
+        let (state, live, expected) = (Arc::clone(&self.cx.state), Arc::clone(&self.live), self.state_seq);
+        let is_retry = self.blocked.is_some();
+        self.append = Some(Box::pin(async move {
+            // As late as possible, because producers compete for the freed storage.
+            if is_retry {
+                state.release_reserve().await;
+            }
+            state.append_own(&live.descriptor, &state.own(live.log), &commit, expected).await
+        }));
     }
 
     /// Releases the operation that the state stream has stored to subscribers.
@@ -163,7 +187,15 @@ impl Session {
         if let Err(StateError::Refused { .. }) = result {
             self.check_server()?;
         }
-        self.state_seq = result?;
+        self.state_seq = match result {
+            Err(error) if self.live.source.is_queue() && is_full(&error) => {
+                self.blocked = Some(Blocked::after(self.blocked.take(), error));
+                return Ok(());
+            }
+            result => result?,
+        };
+        let has_skipped = self.skips_unsigned();
+        (self.staged, self.blocked) = (None, None);
         failpoint::hit("operation-stored");
         if let Some(sealed) = self.ingest.stored() {
             let bytes = sealed.operation.body().content.amount().bytes;
@@ -174,7 +206,7 @@ impl Session {
             self.live.release(sealed, !self.ingest.sealer.is_idle());
             failpoint::hit("operation-released");
         }
-        Ok(())
+        if has_skipped { Err(Recovery::Start.into()) } else { Ok(()) }
     }
 
     /// Acknowledges the queue's messages that a subscriber has stored.

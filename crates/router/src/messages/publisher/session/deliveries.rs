@@ -40,6 +40,9 @@ impl Session {
 
     async fn take(&mut self, delivered: Delivered, signatures: Signatures, now: u64) -> Result<(), PublishError> {
         let Delivered { position, record, stamped, is_signed, gone, ack, .. } = delivered;
+        if self.skips_unsigned() && position.seq > self.ingest.sealer.durable().through.seq {
+            return Ok(());
+        }
         let is_new = self.ingest.arrived(position)?;
         if gone > 0 {
             if self.ingest.needs_attribution(self.now()) {

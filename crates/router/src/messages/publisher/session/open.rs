@@ -49,6 +49,9 @@ impl Session {
         if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
             return Err(Recovery::FailbackDropped.into());
         }
+        if stream.is_queue() {
+            cx.state.fill_reserve().await;
+        }
         let former = if stream.is_queue() { former_filters(cx, publication).await? } else { Vec::new() };
         let mut follower = stream.follow(cx.me, after.seq.next(), &former).await?;
         // The queue was drained under another filter since this log last ran.
@@ -98,6 +101,8 @@ impl Session {
             memory: cx.budgets.unsealed.join(),
             state_seq,
             append: None,
+            staged: None,
+            blocked: None,
             opened_at: now,
             signed_at: now,
             pruned_at: now,

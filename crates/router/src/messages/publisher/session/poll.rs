@@ -23,6 +23,7 @@ use crate::messages::publisher::pruning::prune_log;
 use crate::messages::publisher::queue::{self, StrandedCheck};
 use crate::runtime::clock::{now_millis, now_nanos};
 use crate::runtime::poll_timer::PollTimer;
+use crate::status::diagnostic::Diagnostic;
 
 /// Interval for pruning the log.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
@@ -43,7 +44,8 @@ impl Session {
         live.make_room();
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
-        let prunes = self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
+        let refills = live.source.is_queue() && self.blocked.is_none() && self.ingest.sealer.is_idle();
+        let prunes = self.blocked.is_some() || self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
         if prunes {
             self.pruned_at = Instant::now();
         }
@@ -68,6 +70,9 @@ impl Session {
             bounds.check(live.source.created(), tail)?;
             if prunes {
                 prune(&state, &live, &bounds, tail, &drained).await?;
+            }
+            if refills {
+                state.refill_reserve().await;
             }
             // Without it the next process only reports more possible losses, so a full state stream must not stop signing.
             if let Some(checkpoint) = checkpoint
@@ -104,7 +109,8 @@ impl Session {
         let now = self.now();
         let stranded =
             self.ingest.ledger.poll_stranded(&self.live.committed().borrow(), now).map(queue::diagnose_stranded);
-        let stall = self.ingest.ledger.stall(now).map(queue::diagnose).or(stranded);
+        let full = self.blocked.as_ref().map(|blocked| Diagnostic::from(&blocked.error));
+        let stall = full.or(self.ingest.ledger.stall(now).map(queue::diagnose)).or(stranded);
         let was_stalled = std::mem::replace(&mut self.is_stalled, stall.is_some());
         match stall {
             Some(stall) => self.publication.status.waiting(stall),
