@@ -29,6 +29,7 @@ mod sites;
 mod stats;
 mod throughput;
 mod usage;
+mod write_modes;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -117,6 +118,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         }
     }
     throughput::targets(options, report, &mut failed).await;
+    write_modes::run(options, report, &mut failed).await;
     if rhio && options.wants(Part::Footprint) {
         eprintln!("memory and state");
         keep(&mut failed, "footprint", footprint::run(options, report).await);

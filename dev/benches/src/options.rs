@@ -149,6 +149,10 @@ pub enum Part {
     Publications,
     /// The same with messages of 1 MB
     LargeMessages,
+    /// Backlog and live messages between clusters of three servers, with three replicas and allow_batched
+    Replicas,
+    /// A backlog into three replicas: by default, and with allow_batched, exclusive, deduplicate and strict_order
+    WriteModes,
     /// Time from publishing to arrival at 1,000 messages a second
     Latency,
     /// Bytes and time to reconnect with everything in common
@@ -215,6 +219,7 @@ impl Part {
                 Some(Self::Messages)
             }
             Self::IdleStreams | Self::Publications | Self::LargeMessages => Some(Self::Messages),
+            Self::Replicas | Self::WriteModes => Some(Self::Messages),
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
             Self::WireBytes
             | Self::LinkMessages

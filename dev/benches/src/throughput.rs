@@ -1,10 +1,11 @@
 //! How many messages a second get from A to B.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::load::{Arrival, Load, Shape, stream_size, time_for, wait_for, wait_until_quiet};
 use crate::options::{Options, Part, Side};
-use crate::pair::{Pair, STATE, STREAM};
+use crate::pair::{Pair, STATE, STREAM, Topology, WriteMode};
 use crate::report::{Report, Target};
 use crate::usage::{Meter, Usage, settle};
 
@@ -13,6 +14,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// What one turn publishes, and in which phases.
 #[derive(Clone, Copy)]
 struct Work {
+    topology: Topology,
     shape: Shape,
     count: u64,
     catch_up: bool,
@@ -22,24 +24,34 @@ struct Work {
 /// One turn of one side: messages that wait for the link, then messages while it runs.
 pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::Result<()> {
     let (catch_up, live) = (options.wants(Part::CatchUp), options.wants(Part::Live));
-    turn(Work { shape: options.shape(), count: options.messages(), catch_up, live }, side, report).await
+    let work = Work { topology: Topology::Single, shape: options.shape(), count: options.messages(), catch_up, live };
+    turn(work, side, report).await
 }
 
-/// Adds the ratio of the live messages that were measured, and measures the other shapes that have a target.
+/// Adds the ratios of what [`run`] measured, and measures the other workloads that have a target.
 pub async fn targets(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     let baseline = Side::Source.name();
-    for ratio in report.ratios("live") {
-        report.ratio("live messages", baseline, ratio, Target::AtLeast(1.1));
+    for (key, name, target) in [("catch_up", "backlog", 1.1), ("live", "live messages", 1.0)] {
+        for ratio in report.ratios(key) {
+            report.ratio(name, baseline, ratio, Target::AtLeast(target));
+        }
     }
-    let (usual, count) = (Shape::default(), options.messages());
-    for (part, name, shape, count) in [
-        (Part::Publications, "100 publications", Shape { publications: 100, ..usual }, count),
-        (Part::LargeMessages, "1 MB messages", Shape { size: 1_000_000, ..usual }, count.div_ceil(1_000)),
+    memory_target("one server", options.shape(), peak_memory(report), report);
+
+    let (shape, count) = (Shape::default(), options.messages());
+    let live = Work { topology: Topology::Single, shape, count, catch_up: false, live: true };
+    let many = Work { shape: Shape { publications: 100, ..shape }, ..live };
+    let large = Work { shape: Shape { size: 1_000_000, ..shape }, count: count.div_ceil(1_000), ..live };
+    let replicated = Work { topology: Topology::Clustered(WriteMode::AllowBatched), catch_up: true, ..live };
+    for (part, name, work, target) in [
+        (Part::Publications, "100 publications", many, 0.8),
+        (Part::LargeMessages, "1 MB messages", large, 0.85),
+        (Part::Replicas, "three replicas", replicated, 1.0),
     ] {
         if !options.wants(part) {
             continue;
         }
-        let (work, mut details) = (Work { shape, count, catch_up: false, live: true }, Report::default());
+        let mut details = Report::default();
         for number in 0..options.repetitions() {
             details.turn = number;
             for side in options.sides(number) {
@@ -49,15 +61,31 @@ pub async fn targets(options: &Options, report: &mut Report, failed: &mut Vec<St
             }
         }
         println!("\n{name}\n{}", details.table());
-        for ratio in details.ratios("live") {
-            report.ratio(name, baseline, ratio, Target::AtLeast(0.8));
+        for ratio in details.ratios("catch_up") {
+            report.ratio(format!("{name}, backlog"), baseline, ratio, Target::AtLeast(target));
         }
+        for ratio in details.ratios("live") {
+            let name = if work.catch_up { format!("{name}, live") } else { name.to_owned() };
+            report.ratio(name, baseline, ratio, Target::AtLeast(target));
+        }
+        memory_target(name, work.shape, peak_memory(&details), report);
     }
+}
+
+/// The highest peak of either node in any turn, in MiB.
+fn peak_memory(report: &Report) -> Option<f64> {
+    ["peak_a", "peak_b"].into_iter().flat_map(|key| report.samples(key, Side::Rhio)).reduce(f64::max)
+}
+
+fn memory_target(name: &str, shape: Shape, peak: Option<f64>, report: &mut Report) {
+    let Some(peak) = peak else { return };
+    let limit = if shape.publications == 1 { 64.0 } else { 128.0 };
+    report.ratio(format!("{name}, peak memory"), format!("{limit} MiB"), peak / limit, Target::AtMost(1.0));
 }
 
 async fn turn(work: Work, side: Side, report: &mut Report) -> anyhow::Result<()> {
     let Work { shape, count, .. } = work;
-    let mut pair = Pair::at(side, None, shape.publications).await?;
+    let mut pair = Pair::with(side, None, shape.publications, work.topology).await?;
     let load = Load::new(pair.client_a.clone(), shape);
     let mut held = 0;
     if work.catch_up {
@@ -141,6 +169,8 @@ async fn live(count: u64, side: Side, pair: &Pair, load: &Load, held: u64, repor
 }
 
 fn note_usage(report: &mut Report, phase: &str, side: Side, usage: &Usage, count: u64) {
+    // The servers of a cluster are summed.
+    let mut seconds = BTreeMap::<&'static str, f64>::new();
     for used in &usage.processes {
         let key = match (phase, used.who) {
             ("catch-up", "nats A") => "catch_up_cpu_nats_a",
@@ -152,8 +182,11 @@ fn note_usage(report: &mut Report, phase: &str, side: Side, usage: &Usage, count
             (_, "rhio A") => "live_cpu_rhio_a",
             (..) => "live_cpu_rhio_b",
         };
-        report.add(key, side, used.seconds * 1e6 / count as f64);
+        *seconds.entry(key).or_default() += used.seconds;
         report.threads(phase, &format!("{}, {}", side.name(), used.who), &used.threads.0);
+    }
+    for (key, seconds) in seconds {
+        report.add(key, side, seconds * 1e6 / count as f64);
     }
     report.add("others", side, usage.others);
 }

@@ -186,7 +186,7 @@ impl Cluster {
     pub fn subscribe(&mut self, subject: &str, stream: &str, author: &Cluster) {
         let public_key = author.rhio.public_key();
         self.rhio.rewrite_config(|config| {
-            config.subscribe.push(Subscribe { subject: subject.into(), stream: stream.into(), public_key });
+            config.subscribe.push(Subscribe::new(subject, stream, public_key));
         });
     }
 
@@ -215,11 +215,14 @@ impl Cluster {
 
     /// What compares this cluster's stream, as the source, with another's.
     pub async fn check(&self, source: &str, filter: &str, to: &Cluster, destination: &str) -> Check {
+        let subscriptions = to.rhio.config.subscribe.iter().filter(|entry| entry.stream == destination);
+        let added_headers = subscriptions.flat_map(Subscribe::added_headers).collect();
         Check {
             source: (self.client().await, source.into()),
             destination: (to.client().await, destination.into()),
             filter: filter.into(),
             author: self.rhio.public_key(),
+            added_headers,
         }
     }
 }

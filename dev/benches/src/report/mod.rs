@@ -45,7 +45,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
 }
 
 /// Everything, in the order of the table.
-const METRICS: [Metric; 58] = [
+const METRICS: [Metric; 63] = [
     metric("catch_up", "catch-up, nothing sealed before", "msg/s", 0, true),
     metric("catch_up_flow", "  from first to last arrival", "msg/s", 0, true),
     metric("catch_up_sealed", "catch-up, A has sealed it", "msg/s", 0, true),
@@ -53,6 +53,11 @@ const METRICS: [Metric; 58] = [
     metric("live", "live, until the last is in B", "msg/s", 0, true),
     metric("live_published", "  published meanwhile in A", "msg/s", 0, true),
     metric("live_behind", "  missing in B when A has all", "msg", 0, false),
+    metric("write_default", "backlog into three replicas, default", "msg/s", 0, false),
+    metric("write_allow_batched", "  allow_batched", "msg/s", 0, false),
+    metric("write_exclusive", "  exclusive", "msg/s", 0, false),
+    metric("write_deduplicate", "  deduplicate", "msg/s", 0, false),
+    metric("write_strict_order", "  strict_order", "msg/s", 0, false),
     metric("plain_p50", "plain publish in B, p50", "ms", 3, false),
     metric("plain_p90", "  p90", "ms", 3, false),
     metric("plain_p99", "  p99", "ms", 3, false),

@@ -107,6 +107,11 @@ pub(crate) async fn ask(client: &async_nats::Client, what: &str, body: String) -
 }
 
 impl NatsServer {
+    /// Starts three servers that form the cluster `name`, and waits until they accept streams with three replicas.
+    pub async fn try_start_cluster(name: &str, options: &NatsOptions) -> anyhow::Result<Vec<Self>> {
+        Ok(start(name, options, false).await?.0)
+    }
+
     /// Ends it as a lame duck: it gives up what it leads, takes no new clients, and closes one connection after the
     /// other.
     pub async fn retire(&mut self) -> Option<Ended> {
