@@ -63,9 +63,14 @@ sim-replay: ## Prints one simulation run: SCENARIO=messages|buckets|holders|held
 	$(CARGO) run --bin sim-replay -- $(or $(SCENARIO),messages) $(or $(SEED),$(error which seed? make sim-replay SCENARIO=messages SEED=7))
 
 # RHIO_CRASH_SEED=… makes the same choices again.
+.PHONY: soak-ha
+soak-ha: servers ## FAULTS=300 random faults in two sites with standbys and every kind of data; SECONDS limits the time
+	@scripts/servers versitygw
+	@RHIO_FAULTS=$(or $(FAULTS),300) RHIO_CRASH_SECONDS=$(SECONDS) $(CARGO) test --workspace --test nats soak::ha -- --ignored --nocapture
+
 .PHONY: soak
-soak: servers ## Random faults: two clusters of three NATS servers for SECONDS=1800, crashes and power cuts for a third of it
-	@RHIO_CRASH_SECONDS=$(or $(SECONDS),1800) $(CARGO) test --workspace --test nats soak -- --ignored --nocapture
+soak: soak-ha ## Runs soak-ha, then cluster faults with default settings for SECONDS=1800, and crashes and power cuts for a third of it
+	@RHIO_CRASH_SECONDS=$(or $(SECONDS),1800) $(CARGO) test --workspace --test nats soak::defaults -- --ignored --nocapture
 	RHIO_CRASH_SECONDS=$$(($(or $(SECONDS),1800) / 3)) $(CARGO) test --workspace --test crash random -- --nocapture --test-threads=1
 	$(CARGO) test --workspace --test buckets soak -- --ignored
 
@@ -109,10 +114,11 @@ demo: servers ## Two clusters on this machine, replicating until Ctrl-C (ONCE=1:
 	@$(CARGO) build --bin rhio --bin rhio-client --bin demo
 	@$(CARGO) run --quiet --bin demo -- $(if $(filter 1 yes true,$(ONCE)),--once)
 
+# RHIO_BIN=… measures that daemon instead of building one.
 .PHONY: bench
 bench: servers ## Measures speed beside NATS's own replication and rclone (ARGS=--quick, ARGS=--help)
 	@scripts/servers rclone
-	@$(CARGO) build --release --bin rhio --bin bench
+	@$(CARGO) build --release $(if $(RHIO_BIN),,--bin rhio) --bin bench
 	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet --release --bin bench -- $(ARGS)
 
 .PHONY: bench-failover

@@ -10,7 +10,7 @@ use serde_json::json;
 use testkit::checker::{Running, Witness};
 use testkit::{Cluster, LossyLink, NatsOptions, Node};
 
-use super::support::{SETTLED, STREAMS};
+use crate::clusters::support::{SETTLED, STREAMS};
 
 /// How long things go wrong before everything must have arrived.
 const ROUND: Duration = Duration::from_secs(60);
