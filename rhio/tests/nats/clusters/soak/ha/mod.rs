@@ -1,6 +1,6 @@
 //! `make soak-ha`: two sites with three NATS servers and a standby each replicate every kind of data on busy CPUs.
 //!
-//! The run ends after `RHIO_FAULTS` faults, or earlier after `RHIO_CRASH_SECONDS`. `RHIO_CRASH_SEED` repeats the faults.
+//! The run ends after `RHIO_FAULTS` faults or `RHIO_CRASH_SECONDS`. `RHIO_CRASH_SEED` repeats the faults.
 
 mod collection;
 mod faults;
