@@ -96,6 +96,12 @@ const MAXIMUM_CONSUMERS: u64 = ErrorCode::MAXIMUM_CONSUMERS_LIMIT.0;
 const MAXIMUM_STREAMS: u64 = ErrorCode::MAXIMUM_STREAMS_LIMIT.0;
 /// Said of a message that expects another one to be the last under its subject; the second while one of them is on its way.
 const OUTDATED: [u64; 2] = [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0];
+/// Fast ingest is disabled, the reply subject is not understood, or the server has too many batches.
+const BATCH_UNAVAILABLE: [u64; 4] = [10205, 10206, 10207, 10211];
+/// The leader has not seen the batch's start.
+const UNKNOWN_BATCH: u64 = 10208;
+/// A message with the same id is not committed yet.
+const DUPLICATE_IN_FLIGHT: u64 = 10158;
 const SUBJECTS_OVERLAP: u64 = ErrorCode::STREAM_SUBJECT_OVERLAP.0;
 const SEALED: u64 = ErrorCode::STREAM_SEALED.0;
 const OF_MAX_BYTES: [u64; 2] = [ErrorCode::STREAM_MAX_BYTES_REQUIRED.0, ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED.0];
@@ -133,6 +139,18 @@ impl ServerFault {
     /// Whether a message was refused because something else was stored that it does not know.
     pub fn is_outdated(self) -> bool {
         matches!(self, Self::Refused(code) if OUTDATED.contains(&code))
+    }
+
+    /// Whether a message was refused for being part of a fast ingest batch.
+    pub(crate) fn is_batch_unavailable(self) -> bool {
+        matches!(self, Self::Refused(code) if BATCH_UNAVAILABLE.contains(&code))
+    }
+
+    /// Whether a refused write may succeed once the writer knows where the stream ends.
+    pub(crate) fn is_retryable_write(self) -> bool {
+        matches!(self, Self::Missing | Self::Refused(UNKNOWN_BATCH | DUPLICATE_IN_FLIGHT))
+            || self.is_outdated()
+            || self.is_batch_unavailable()
     }
 
     /// What an error of the library is, by the first of it and its causes that says.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, Stream};
 use rhio_core::id::{LocalSeq, OpHash, PublicKey};
 use rhio_core::log::record::MAX_HEADERS_LEN;
-use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::headers::{Condition, Stamp};
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::subject::Filter;
@@ -26,7 +26,7 @@ use super::raw::connect::Needs;
 use super::raw::connection::{Denied, Lost, WriteError};
 use super::raw::encode::Publish;
 use super::raw::exchange::{AskError, Exchange};
-use super::raw::js::{Api, GetRequest};
+use super::raw::js::{Api, GetRequest, batch};
 use super::reader::ReadError;
 use super::reader::single::glance;
 use super::state::{is_missing, keeper};
@@ -34,6 +34,7 @@ use super::subjects::changes;
 use super::survey::StreamFacts;
 
 mod acks;
+mod burst;
 mod end;
 mod fencing;
 mod history;
@@ -48,8 +49,10 @@ mod purge;
 mod remover;
 mod replies;
 mod rights;
+mod tally;
 
 use acks::{Acks, Destination, StreamId};
+use burst::{BATCH_MARK, Burst};
 pub use end::Filling;
 pub use last::can_be_asked_for;
 use lines::Lines;
@@ -59,6 +62,7 @@ pub use presence::Renamed;
 use proof::Proof;
 pub use remover::Remover;
 use rights::Rights;
+pub use tally::{Tally, Verdict};
 
 /// Bytes of the header with a condition, at most.
 const MAX_CONDITION: usize = 60;
@@ -233,6 +237,14 @@ fn capabilities(client: &Client, info: &Info) -> StreamCapabilities {
     }
 }
 
+/// Where the replies to a record go.
+#[derive(Clone, Copy)]
+enum ReplyTo<'a> {
+    Nowhere,
+    Mark(u64),
+    Batch(&'a [u8]),
+}
+
 /// A connection that writes to one stream.
 pub struct Sink {
     client: Client,
@@ -252,6 +264,7 @@ pub struct Sink {
     proof: Proof,
     lines: Lines,
     acks: Acks,
+    burst: Burst,
     guard: Guard,
     /// The API prefix of the stream's domain, where that is not the domain of the server that the connection leads to.
     far: Option<String>,
@@ -316,6 +329,10 @@ impl Sink {
         let destination = Destination { may_drop: capabilities.may_drop, is_replicated: probe::is_replicated(info) };
         // A stream that never answers does not say what it has made of a record.
         let proof = if info.config.no_ack { Proof::Done } else { Proof::None };
+        let allows_batches = info.config.allow_batch_publish && capabilities.acks;
+        if allows_batches {
+            exchange.expect_answer(&batch::replies(exchange.inbox()), BATCH_MARK).await?;
+        }
         let (client, name) = (client.clone(), name.to_owned());
         Ok(Self {
             client,
@@ -332,6 +349,7 @@ impl Sink {
             proof,
             lines: Lines::default(),
             acks: Acks::new(id, destination),
+            burst: Burst::new(allows_batches),
             guard: Guard::default(),
             far,
             author,
@@ -454,7 +472,18 @@ impl Sink {
         mark: Option<u64>,
         last: Option<LocalSeq>,
     ) -> Result<(), SinkError> {
-        let sent = self.try_publish(stamp, record, mark, last).await;
+        let reply = mark.map_or(ReplyTo::Nowhere, ReplyTo::Mark);
+        self.send(stamp, record, reply, last.map(Condition::LastOfSubject)).await
+    }
+
+    async fn send(
+        &mut self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        reply: ReplyTo<'_>,
+        condition: Option<Condition<'_>>,
+    ) -> Result<(), SinkError> {
+        let sent = self.try_send(stamp, record, reply, condition).await;
         if matches!(&sent, Err(error) if !matches!(error, SinkError::Lost(_))) {
             // Should that fail, the next attempt sends it again.
             let _ = self.exchange.writer.round_trip().await;
@@ -462,29 +491,32 @@ impl Sink {
         sent
     }
 
-    async fn try_publish(
-        &mut self,
-        stamp: &Stamp,
-        record: &Outgoing,
-        mark: Option<u64>,
-        last: Option<LocalSeq>,
-    ) -> Result<(), SinkError> {
-        let subject = &record.parts.subject;
+    /// Checks that the stream captures a subject, and that the user may publish to it.
+    fn check_subject(&self, subject: &[u8]) -> Result<(), SinkError> {
         if !self.subjects.iter().any(|filter| filter.matches(subject)) {
             let subjects = self.subjects.iter().map(Filter::as_str).collect::<Vec<_>>().join(", ");
             let (stream, subject) = (self.name.clone(), String::from_utf8_lossy(subject).into_owned());
             return Err(SinkError::NotCaptured { stream, subject, subjects });
         }
+        self.rights.forbid(&self.wire(subject)).map_or(Ok(()), |denied| Err(SinkError::Denied(denied)))
+    }
+
+    async fn try_send(
+        &mut self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        reply: ReplyTo<'_>,
+        condition: Option<Condition<'_>>,
+    ) -> Result<(), SinkError> {
+        let subject = &record.parts.subject;
+        self.check_subject(subject)?;
         let wire = self.wire(subject);
-        if let Some(denied) = self.rights.forbid(&wire) {
-            return Err(SinkError::Denied(denied));
-        }
         if self.guard.is_pending() {
             Box::pin(self.check_acks()).await?;
         }
         let lifetimes = self.lifetimes();
         self.block.clear();
-        stamp.put_conditional(&mut self.block, &record.parts.headers, record.index, record.position, lifetimes, last);
+        stamp.put_if(&mut self.block, &record.parts.headers, record.index, record.position, lifetimes, condition);
         let len = self.block.len() + record.parts.payload.len();
         if let Some(max) = self.max_message.filter(|max| len > *max) {
             // The server would say so too, and take what is sent behind it.
@@ -496,11 +528,12 @@ impl Sink {
         if let Some(len) = self.long_line(stamp, record) {
             return Err(SinkError::TooLong(len));
         }
-        let reply = match mark {
-            Some(mark) => Some(self.reply(subject, mark).await?),
-            None => None,
+        let (mark, reply) = match reply {
+            ReplyTo::Nowhere => (None, None),
+            ReplyTo::Mark(mark) => (Some(mark), Some(Cow::Owned(self.reply(subject, mark).await?.into_bytes()))),
+            ReplyTo::Batch(reply) => (None, Some(Cow::Borrowed(reply))),
         };
-        let reply = reply.as_ref().map(|reply| reply.as_bytes());
+        let reply = reply.as_deref();
         let message = Publish { subject: &wire, reply, headers: &[&self.block], payload: &record.parts.payload };
         mark.into_iter().for_each(|mark| self.proof.send(mark, subject));
         let sent = self.exchange.writer.publish(&message).await;

@@ -171,6 +171,11 @@ pub struct StateStore {
 }
 
 impl StateStore {
+    /// The state stream's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Who vouches for what the stream has acknowledged: `server`, the one that answers now, or its replicas together.
     pub fn keeper(&self, server: String) -> String {
         keeper(&self.stream, || server)

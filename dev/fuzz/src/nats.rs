@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use rhio_nats::raw::connection::Denied;
 use rhio_nats::raw::headers;
 use rhio_nats::raw::info::ServerInfo;
+use rhio_nats::raw::js::batch::{self, BatchReply};
 use rhio_nats::raw::js::{PubAck, PubReply, Pulled, Single, Trace};
 use rhio_nats::raw::parse::{MAX_MESSAGE, Message, ParseError, Parser, ServerOp};
 
@@ -54,6 +55,7 @@ fn look_into(message: &Message) {
     if let PubReply::Stored { stream, seq, .. } = PubReply::read(message) {
         assert_eq!(PubAck::read(message).map(|ack| (ack.stream, ack.seq)), Ok((stream, seq)));
     }
+    let _ = (batch::place(message.subject()), BatchReply::read(message));
     Trace::default().add(message.payload());
     if let Pulled::Delivered(delivery) = Pulled::read(message, b"_INBOX.x", b"S", b"c") {
         assert!(message.reply().is_some_and(|reply| reply.starts_with(b"$JS.ACK.")));

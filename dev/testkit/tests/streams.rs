@@ -36,6 +36,7 @@ async fn two_servers() -> (NatsServer, NatsServer, Check) {
         destination: (destination, "S".into()),
         filter: "s.>".into(),
         author: AUTHOR.into(),
+        added_headers: Vec::new(),
     };
     (a, b, check)
 }

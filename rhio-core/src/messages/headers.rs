@@ -9,6 +9,8 @@ mod sendable;
 mod transform;
 
 pub use sendable::{Unsendable, check};
+#[cfg(feature = "unstable")]
+pub use transform::Condition;
 pub use transform::{Stamp, Stamped, TtlPolicy, read_source, restore};
 
 /// Names the author: 64 hex digits. A message that carries it came through rhio and is never published again.

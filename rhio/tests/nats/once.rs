@@ -120,7 +120,7 @@ async fn foreign_write(mode: Mode, index: Option<usize>) {
         None => pair.publish(None).await,
     }
     pair.consume_all().await;
-    pair.b.rhio.wait_for_event("exclusive_stream_shared", SOON).await;
+    pair.b.rhio.wait_for_event("stream-not-exclusive", SOON).await;
     eventually!(SOON, "the error code", {
         let entry = pair.b.rhio.get("/api/v1/subscriptions").await.json()[0].clone();
         if entry["last_error_code"] == "stream-not-exclusive" { Ok(()) } else { Err(entry.to_string()) }

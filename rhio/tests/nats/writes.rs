@@ -109,7 +109,7 @@ impl Pair {
 
     /// Writes to the destination as another client.
     pub async fn write_foreign(&mut self) {
-        self.b.rhio.allow_events(["exclusive_stream_shared", "stream-not-exclusive"]);
+        self.b.rhio.allow_events(["stream-not-exclusive"]);
         common::publish(&self.b, "s.foreign", &[], "foreign").await;
         self.foreign_writes += 1;
     }
@@ -169,7 +169,7 @@ impl Pair {
 
     /// Stops both nodes, and asserts that rhio has not mistaken its own writes for another client's.
     pub async fn stop(self) {
-        let is_reported = self.b.rhio.logs().iter().any(|line| line.code() == "exclusive_stream_shared");
+        let is_reported = self.b.rhio.logs().iter().any(|line| line.code() == "stream-not-exclusive");
         assert!(!is_reported || self.foreign_writes > 0, "a foreign write was reported, but there was none");
         common::finish(self.a, self.b).await;
     }

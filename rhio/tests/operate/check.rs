@@ -187,8 +187,7 @@ async fn streams_that_are_not_as_they_should_be() {
     cluster.publish("s.>", "OTHER");
     for (subject, stream) in [("s.>", "MISSING"), ("t.>", "OTHER"), ("part.*", "PART"), ("c.>", "COUNT")] {
         cluster.rhio.rewrite_config(|config| {
-            let (subject, stream) = (subject.into(), stream.into());
-            config.subscribe.push(testkit::Subscribe { subject, stream, public_key: author.public_key() });
+            config.subscribe.push(testkit::Subscribe::new(subject, stream, author.public_key()));
         });
     }
     let before = streams(&cluster).await;

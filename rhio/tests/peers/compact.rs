@@ -72,7 +72,7 @@ async fn a_tampered_compact_batch_is_rejected_and_nothing_of_it_is_written() {
     let (node, public_key) = (author.as_node(), author.public_key());
     b.rhio.rewrite_config(|config| {
         config.nodes.push(node);
-        config.subscribe.push(Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
+        config.subscribe.push(Subscribe::new("s.>", "S", public_key));
     });
     b.rhio.allow_event("peer_data_rejected");
     b.rhio.allow_event("peer-violation");

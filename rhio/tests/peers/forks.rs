@@ -98,7 +98,7 @@ async fn reader() -> (Cluster, Peer) {
     let (node, public_key) = (author.as_node(), author.public_key());
     reader.rhio.rewrite_config(|config| {
         config.nodes.push(node);
-        config.subscribe.push(Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
+        config.subscribe.push(Subscribe::new("s.>", "S", public_key));
     });
     reader.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
     reader.rhio.allow_event("peer_connect_failed");

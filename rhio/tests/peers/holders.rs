@@ -38,7 +38,7 @@ impl Scene {
         let (node, public_key) = (holder.as_node(), author.verifying_key().to_hex());
         reader.rhio.rewrite_config(|config| {
             config.nodes.push(node);
-            config.subscribe.push(Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
+            config.subscribe.push(Subscribe::new("s.>", "S", public_key));
         });
         reader.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
         let mut log = Log::of(&author);

@@ -50,7 +50,7 @@ async fn subscriber_of(latest: Version) -> (Cluster, Peer, Connection) {
     let (node, public_key) = (author.as_node(), author.public_key());
     b.rhio.rewrite_config(|config| {
         config.nodes.push(node);
-        config.subscribe.push(Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
+        config.subscribe.push(Subscribe::new("s.>", "S", public_key));
     });
     b.start().await;
     let connection = author.accept().await;

@@ -36,7 +36,7 @@ async fn scene() -> Scene {
     let (node, public_key) = (bad.as_node(), bad.public_key());
     b.rhio.rewrite_config(|config| {
         config.nodes.push(node);
-        config.subscribe.push(testkit::Subscribe { subject: "s.>".into(), stream: "S".into(), public_key });
+        config.subscribe.push(testkit::Subscribe::new("s.>", "S", public_key));
     });
     // Whatever is said about the bad author; the good one's entry must be quiet.
     b.rhio.allow_event(LogEvent::subscription().field("stream", "S"));

@@ -102,6 +102,11 @@ impl Exchange {
         self.writer.allow_eviction().await
     }
 
+    /// The prefix of this connection's reply subjects.
+    pub fn inbox(&self) -> &str {
+        &self.inbox
+    }
+
     /// The subject that an answer with this mark comes to.
     pub fn answer_subject(&self, mark: u64) -> String {
         format!("{}.{mark}", self.inbox)

@@ -12,6 +12,7 @@ use thiserror::Error;
 use super::headers;
 use super::parse::Message;
 
+pub mod batch;
 mod single;
 #[cfg(test)]
 mod tests;

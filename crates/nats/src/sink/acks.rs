@@ -90,6 +90,11 @@ impl Acks {
         self.has_namesake
     }
 
+    /// Whether any other stream is known to capture the records too.
+    pub fn has_neighbour(&self) -> bool {
+        self.has_neighbour
+    }
+
     /// Whether every record has its outcome.
     pub fn is_idle(&self) -> bool {
         self.awaited.is_empty() && self.ready.is_empty()

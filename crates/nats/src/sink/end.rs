@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use super::super::fault::ServerFault;
 use super::super::leader;
 use super::super::raw::exchange::AskError;
-use super::super::raw::js::PubReply;
 use super::super::raw::parse::Message;
 use super::super::state::is_missing;
 use super::acks::Outcome;
@@ -46,8 +45,8 @@ impl Sink {
     }
 
     /// Asks where the stream ends, by a probe. That takes the way of the records, so everything that was sent before has been
-    /// taken or dropped when the answer comes. What is answered about other messages meanwhile is lost, so nothing may be
-    /// awaited but this. `None` when nobody leads the stream.
+    /// taken or dropped when the answer comes. Replies that arrive meanwhile only reach the [tally](Self::tally).
+    /// `None` when nobody leads the stream.
     ///
     /// # Errors
     /// When the connection is gone, or the stream refuses for another reason.
@@ -55,7 +54,7 @@ impl Sink {
         let (reply, subject) = ((mark, self.reply(subject, mark).await?), self.wire(subject));
         let (id, has_namesake) = (self.acks.own().clone(), self.acks.has_namesake());
         let target = Target { client: &self.client, stream: &self.stream, id: &id, has_namesake };
-        let mut others = |mark, reply: &Message| _ = self.acks.take(mark, &PubReply::read(reply));
+        let mut others = |mark, reply: &Message| _ = self.burst.take(&mut self.acks, mark, reply);
         let exchange = &mut self.exchange;
         let mut probe = Probe { exchange, subject: &subject, reply, timeout: ANSWER, others: Some(&mut others) };
         let flushed = Box::pin(probe.flush(&target)).await?;
@@ -155,16 +154,16 @@ impl Sink {
         Err(SinkError::NotCaptured { stream, subject, subjects: subjects.join(", ") })
     }
 
-    /// How much may be sent at once: a stream that refuses messages when it is full may refuse one and take the next, so
+    /// How much of `most` may be sent at once: a stream that refuses messages when it is full may refuse one and take the next, so
     /// near its limits they are sent one by one.
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn room(&self) -> Result<BurstLimit, SinkError> {
+    pub async fn room(&self, most: BurstLimit) -> Result<BurstLimit, SinkError> {
         let config = &self.stream.cached_info().config;
         let limited = config.max_messages > 0 || config.max_bytes > 0;
         if config.discard != DiscardPolicy::New || !limited && !config.discard_new_per_subject {
-            return Ok(BurstLimit::default());
+            return Ok(most);
         }
         if config.discard_new_per_subject {
             return Ok(BurstLimit { records: 1, bytes: 0 });
@@ -175,7 +174,6 @@ impl Sink {
             Ok(limit) if limit > 0 => usize::try_from(limit.saturating_sub(used) / 4).unwrap_or(usize::MAX),
             _ => usize::MAX,
         };
-        let most = BurstLimit::default();
         Ok(BurstLimit {
             records: most.records.min(left(config.max_messages, state.messages)),
             bytes: most.bytes.min(left(config.max_bytes, state.bytes)),

@@ -31,6 +31,16 @@ impl Sink {
         self.wait_for_vacancy(what, true).await
     }
 
+    /// Claims a name that no other connection ever has, so that a successor can [outlive](Self::outlive) this one.
+    ///
+    /// # Errors
+    /// When the connection is gone.
+    pub async fn claim_unique(&mut self) -> Result<String, SinkError> {
+        let name = self.exchange.inbox().to_owned();
+        self.exchange.occupy(&claim::write_subject(self.client.inbox_prefix(), &name)).await?;
+        Ok(name)
+    }
+
     /// Waits until nothing more comes from a connection that has claimed this. Returns whether there was one. What a
     /// process sent before it was killed may wait in a socket for as long as the server stands still. The server reads
     /// a connection to its end before it drops its subscriptions, so when the claim is vacant, everything has been read.

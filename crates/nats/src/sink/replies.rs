@@ -8,9 +8,9 @@ use rhio_core::id::LocalSeq;
 use serde::Deserialize;
 
 use super::acks::Outcome;
+use super::tally::fault;
 use super::{Sink, SinkError};
 use crate::client::Client;
-use crate::fault::ServerFault;
 use crate::raw::connection::Incoming;
 use crate::raw::exchange::{AskError, Exchange};
 use crate::raw::js::{AnswerError, Api, PubReply};
@@ -47,30 +47,42 @@ impl Sink {
     /// When the connection is gone, or the server forbids writing.
     pub async fn told(&mut self) -> Result<(u64, Result<LocalSeq, SinkError>), SinkError> {
         loop {
-            if let Some(first) = self.prove().await {
-                let (mark, local) = first?;
-                return Ok((mark, Ok(local)));
-            }
-            if let Some((mark, outcome)) = self.acks.next() {
-                self.end_reply(mark);
-                let answer = self.read_outcome(outcome);
-                if !matches!(&answer, Ok(local) if self.proof.store(mark, *local)) {
-                    return Ok((mark, answer));
-                }
-                continue;
+            if let Some(outcome) = self.ready_outcome().await? {
+                return Ok(outcome);
             }
             self.stop_at_overlap()?;
-            if let Some(incoming) = self.exchange.reader.next_ready() {
-                self.take(incoming)?;
-                continue;
+            self.receive().await?;
+        }
+    }
+
+    /// The next outcome among the replies that have arrived. Cancel-safe.
+    pub(super) async fn ready_outcome(&mut self) -> Result<Option<(u64, Result<LocalSeq, SinkError>)>, SinkError> {
+        loop {
+            if let Some(first) = self.prove().await {
+                let (mark, local) = first?;
+                return Ok(Some((mark, Ok(local))));
             }
-            tokio::select! {
-                biased;
-                incoming = self.exchange.reader.next() => self.take(incoming?)?,
-                () = self.guard.verified() => {}
-                Some(()) = OptionFuture::from(self.acks.deadline().map(tokio::time::sleep_until)) => self.acks.release(),
+            let Some((mark, outcome)) = self.acks.next() else { return Ok(None) };
+            self.end_reply(mark);
+            let answer = self.read_outcome(outcome);
+            if !matches!(&answer, Ok(local) if self.proof.store(mark, *local)) {
+                return Ok(Some((mark, answer)));
             }
         }
+    }
+
+    /// Waits for one event that may decide an outcome. Cancel-safe.
+    pub(super) async fn receive(&mut self) -> Result<(), SinkError> {
+        if let Some(incoming) = self.exchange.reader.next_ready() {
+            return self.take(incoming);
+        }
+        tokio::select! {
+            biased;
+            incoming = self.exchange.reader.next() => self.take(incoming?)?,
+            () = self.guard.verified() => {}
+            Some(()) = OptionFuture::from(self.acks.deadline().map(tokio::time::sleep_until)) => self.acks.release(),
+        }
+        Ok(())
     }
 
     /// Takes what the connection has received.
@@ -79,9 +91,7 @@ impl Sink {
             Incoming::Message(message) => {
                 // What is no answer asks whether this connection is still there.
                 let Some(mark) = Exchange::answered(&message) else { return Ok(()) };
-                let reply = PubReply::read(&message);
-                if self.acks.take(mark, &reply)
-                    && let PubReply::Stored { stream, domain, seq } = reply
+                if let Some(PubReply::Stored { stream, domain, seq }) = self.burst.take(&mut self.acks, mark, &message)
                 {
                     self.note_foreign_ack(&stream, &domain, seq);
                 }
@@ -104,13 +114,10 @@ impl Sink {
     }
 
     pub(super) fn refused(&self, refusal: AnswerError) -> SinkError {
-        let (fault, reason) = match refusal {
-            AnswerError::Nobody => (ServerFault::Missing, "no responders (no stream captures the subject)".to_owned()),
-            AnswerError::Server { err_code, description, .. } => {
-                (ServerFault::answered(err_code.into(), &description), description)
-            }
-            AnswerError::Unreadable => (ServerFault::Other, refusal.to_string()),
+        let reason = match refusal {
+            AnswerError::Nobody => "no responders (no stream captures the subject)".to_owned(),
+            _ => refusal.to_string(),
         };
-        SinkError::Refused { stream: self.name.clone(), fault, reason }
+        SinkError::Refused { stream: self.name.clone(), fault: fault(&refusal), reason }
     }
 }

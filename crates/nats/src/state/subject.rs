@@ -13,6 +13,8 @@
 //! | `sent.<stream>.<log>.<peer>.<subjects>` | JSON: the payloads of a published queue that a subscription was sent |
 //! | `skipped.<key>` | JSON: the last position at which a subscription has skipped a message while a replica served it |
 //! | `rejected.<key>` | JSON: the last writes of a subscription among which its destination queue rejected one |
+//! | `intents.<key>` | JSON: the uncommitted writes to an exclusive destination stream |
+//! | `reserve` | padding that is purged when storage is full, so that a source queue can drain |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `pins.<key>` | JSON: the prefixes that an on-demand subscription replicates |
@@ -94,6 +96,10 @@ pub enum StateSubject {
     Skipped(String),
     /// Where a destination queue last rejected a write.
     Rejected(String),
+    /// The uncommitted writes to an exclusive destination stream.
+    Intents(String),
+    /// Padding that is purged when storage is full.
+    Reserve,
     /// Where the source's clock went back in an applied log.
     Peaks(String),
     /// That a destination stream has messages of an author which the original rhio delivered.
@@ -174,6 +180,8 @@ impl StateSubject {
             Self::Sent { stream, log, peer, subjects } => format!("{prefix}.sent.{stream}.{log}.{peer}.{subjects}"),
             Self::Skipped(key) => format!("{prefix}.skipped.{key}"),
             Self::Rejected(key) => format!("{prefix}.rejected.{key}"),
+            Self::Intents(key) => format!("{prefix}.intents.{key}"),
+            Self::Reserve => format!("{prefix}.reserve"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
             Self::Original(key) => format!("{prefix}.original.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
@@ -227,6 +235,8 @@ impl StateSubject {
             },
             ["skipped", key] => Self::Skipped(key.to_owned()),
             ["rejected", key] => Self::Rejected(key.to_owned()),
+            ["intents", key] => Self::Intents(key.to_owned()),
+            ["reserve"] => Self::Reserve,
             ["peaks", key] => Self::Peaks(key.to_owned()),
             ["original", key] => Self::Original(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),

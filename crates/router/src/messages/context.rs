@@ -11,6 +11,7 @@ use rhio_nats::lease::Lease;
 use rhio_nats::source::SharedReaders;
 use rhio_nats::state::{StateError, StateStore};
 
+use super::intent_log::IntentLogs;
 use super::registry::Registry;
 use crate::replication;
 use crate::runtime::barrier::Barrier;
@@ -38,6 +39,7 @@ pub struct Context {
     pub readers: SharedReaders,
     /// Access to destination streams, by name: shared, except while a subscription writes copied history.
     pub writers: Barrier<String>,
+    pub intent_logs: IntentLogs,
     pub blob_requests: Arc<dyn BlobQueue>,
     pub metrics: Arc<Metrics>,
     pub traces: Traces,

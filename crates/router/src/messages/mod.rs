@@ -5,6 +5,7 @@
 
 pub mod context;
 pub mod forwarder;
+pub mod intent_log;
 pub mod journal;
 pub mod publication;
 pub mod publisher;

@@ -96,6 +96,11 @@ pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject 
     StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.incarnation())))
 }
 
+/// The [intents](rhio_core::messages::subscriber::intent) of an exclusive destination stream.
+pub(crate) fn intents(stream: &str, id: u64) -> StateSubject {
+    StateSubject::Intents(key(&format!("{stream} {id}")))
+}
+
 /// How far a publication's queue has been [drained](rhio_core::messages::queue::drained::Drained).
 pub(crate) fn drained(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Drained(key(&format!("{stream} {id} {filter}")))

@@ -6,10 +6,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::write_strategy::WriteOptions;
 use rhio_core::peers::access::Readers;
 use rhio_core::settings::router::{Missing, Start, SubscribeSubject};
 use rhio_core::subject::Filter;
@@ -41,6 +43,7 @@ pub struct Subscription {
     pub stream: String,
     pub author: PublicKey,
     pub start: Start,
+    pub writes: WriteOptions,
     pub status: EntryStatus,
     pub control: Control,
     /// The last resync that ended: its id, and how many messages it restored.
@@ -77,6 +80,7 @@ impl Subscription {
             stream,
             author,
             start: entry.start,
+            writes: entry.writes,
             control: Control::new(status.clone()),
             status,
             resynced: watch::Sender::default(),
@@ -93,6 +97,7 @@ impl Subscription {
     /// Whether it can go on as this entry of the same author.
     pub fn is(&self, entry: &SubscribeSubject, scope: &Scope) -> bool {
         (&self.scope, &self.stream, &self.subjects, self.start) == (scope, &entry.stream, &entry.subjects, entry.start)
+            && self.writes == entry.writes
     }
 
     /// Applies the settings that change without a restart of the worker.
@@ -138,6 +143,11 @@ impl Subscription {
     /// The subscribed part of one of the author's filters, in local subjects.
     pub fn to_local(&self, filter: &Filter) -> Option<Filter> {
         self.subjects.filter_to_local(&filter.intersection(&self.filter)?)
+    }
+
+    /// The local subjects of a log's messages.
+    pub fn local_filter_of(&self, log: &LogDescriptor) -> Filter {
+        log.filter().and_then(|filter| self.to_local(filter)).unwrap_or_else(|| self.local_filter.clone())
     }
 
     /// These watermarks and those for what its primaries write, in local subjects.

@@ -181,6 +181,7 @@ impl Router {
             budgets: Default::default(),
             readers: Default::default(),
             writers: Default::default(),
+            intent_logs: Default::default(),
             blob_requests: Arc::clone(&objects.blob_requests) as Arc<dyn BlobQueue>,
             metrics,
             traces,

@@ -159,6 +159,9 @@ causes! {
     StreamChanged: "stream-changed" =>
         "The destination stream was recreated, restored or reconfigured, or has another writer.",
         "no action needed if the change was intended; rhio resumes automatically";
+    StreamNotExclusive: "stream-not-exclusive" =>
+        "Another client has written to a destination stream that is subscribed with `exclusive: true`.",
+        "stop the other writer, or replace 'exclusive' with 'deduplicate'";
     StreamAltered: "stream-altered" =>
         "A message in the source stream differs from the one that was signed.",
         "restore the source stream, or delete that message (nats stream rmm) so that subscribers skip it";

@@ -5,7 +5,7 @@
 //! of rhio's. `Nats-Msg-Id:` becomes `X-Rhio-Msg-Id:`. `Nats-TTL` and `Nats-Rollup: sub` are kept where the destination
 //! should apply them. Everything else is copied byte for byte.
 //!
-//! A conditional write adds [`EXPECTED`] after rhio's headers, and the server stores it with the message. It is
+//! A conditional write adds one of [`CONDITIONS`] after rhio's headers, and the server stores it with the message. It is
 //! unambiguous, because a source header of that name is escaped.
 //!
 //! Lines are split as the server splits them: it searches for a name and colon after any `CR LF`, even past the empty
@@ -45,6 +45,25 @@ const INFORMATIONAL: [&str; 10] = [
 
 /// Makes a write conditional on the sequence of the subject's last message.
 const EXPECTED: &str = "Nats-Expected-Last-Subject-Sequence";
+
+/// Makes a write conditional on the stream's last sequence.
+const EXPECTED_IN_STREAM: &str = "Nats-Expected-Last-Sequence";
+
+/// Makes a write conditional on the id being new within the stream's duplicate window.
+const ID: &str = "Nats-Msg-Id";
+
+const CONDITIONS: [&str; 3] = [EXPECTED, EXPECTED_IN_STREAM, ID];
+
+/// What must hold for the server to store a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition<'a> {
+    /// Its subject's last message has this sequence; 0 requires an empty subject.
+    LastOfSubject(LocalSeq),
+    /// The stream's last sequence is this one.
+    LastOfStream(LocalSeq),
+    /// It was not stored under this subject within the duplicate window.
+    Unique(&'a [u8]),
+}
 
 /// The header with which a message removes earlier ones.
 const ROLLUP: &str = "Nats-Rollup";
@@ -133,6 +152,41 @@ impl Stamp {
         lifetimes: TtlPolicy,
         last: Option<LocalSeq>,
     ) {
+        self.rewrite(out, block, index, position, lifetimes, last.map(Condition::LastOfSubject));
+    }
+
+    fn put_condition(&self, out: &mut Vec<u8>, condition: Condition<'_>, position: Position) {
+        let name = match condition {
+            Condition::LastOfSubject(_) => EXPECTED,
+            Condition::LastOfStream(_) => EXPECTED_IN_STREAM,
+            Condition::Unique(_) => ID,
+        };
+        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(b": ");
+        match condition {
+            Condition::LastOfSubject(last) | Condition::LastOfStream(last) => put_decimal(out, last.0),
+            // Two subscriptions may map one source message to different subjects of a stream.
+            Condition::Unique(subject) => {
+                let mut id = blake3::Hasher::new();
+                id.update(self.incarnation.as_bytes());
+                id.update(&position.seq.0.to_be_bytes());
+                id.update(&position.time.to_be_bytes());
+                id.update(subject);
+                out.extend_from_slice(&id.finalize().to_hex().as_bytes()[..32]);
+            }
+        }
+        out.extend_from_slice(CRLF);
+    }
+
+    fn rewrite(
+        &self,
+        out: &mut Vec<u8>,
+        block: &[u8],
+        index: usize,
+        position: Position,
+        lifetimes: TtlPolicy,
+        condition: Option<Condition<'_>>,
+    ) {
         let shape = Shape::of(block);
         let (first, rest) = if shape == Shape::None { (VERSION, &b""[..]) } else { split_line(block) };
         out.extend_from_slice(first);
@@ -156,11 +210,8 @@ impl Stamp {
             }
             out.extend_from_slice(CRLF);
         }
-        if let Some(last) = last {
-            out.extend_from_slice(EXPECTED.as_bytes());
-            out.extend_from_slice(b": ");
-            put_decimal(out, last.0);
-            out.extend_from_slice(CRLF);
+        if let Some(condition) = condition {
+            self.put_condition(out, condition, position);
         }
         if shape != Shape::Lines {
             out.extend_from_slice(CRLF);
@@ -202,6 +253,19 @@ impl Stamp {
 
 #[cfg(feature = "unstable")]
 impl Stamp {
+    /// Like [`put`](Self::put), with any condition.
+    pub fn put_if(
+        &self,
+        out: &mut Vec<u8>,
+        block: &[u8],
+        index: usize,
+        position: Position,
+        lifetimes: TtlPolicy,
+        condition: Option<Condition<'_>>,
+    ) {
+        self.rewrite(out, block, index, position, lifetimes, condition);
+    }
+
     /// Keeps `Nats-Rollup: sub` on the records at `indexes`, so that the destination applies it. Their subjects must
     /// have no wildcard: the server would purge every match.
     #[must_use]
@@ -266,7 +330,7 @@ pub fn restore(block: &[u8]) -> Option<(Vec<u8>, Stamped<'_>)> {
         (*line, rest) = (Line::read(raw), remainder);
     }
     let (next, remainder) = split_line(rest);
-    if Line::read(next).name == EXPECTED.as_bytes() {
+    if CONDITIONS.map(str::as_bytes).contains(&Line::read(next).name) {
         rest = remainder;
     }
     let names = added.map(|line| line.name);
@@ -596,6 +660,15 @@ mod tests {
             prop_assert_eq!(origin.author, author.as_bytes());
             prop_assert_eq!((origin.operation, origin.index), (&b"abababababababab"[..], 3));
             prop_assert_eq!((origin.life, origin.position), (INCARNATION.as_bytes(), POSITION));
+        }
+
+        #[test]
+        fn any_block_round_trips_with_a_condition(block in blocks()) {
+            for condition in [Condition::LastOfStream(LocalSeq(7)), Condition::Unique(b"s.x")] {
+                let mut stored = Vec::new();
+                stamp().rewrite(&mut stored, &block, 3, POSITION, TtlPolicy::None, Some(condition));
+                prop_assert_eq!(&restore(&stored).unwrap().0, &block);
+            }
         }
 
         #[test]

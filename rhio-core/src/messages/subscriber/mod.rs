@@ -6,6 +6,8 @@ pub mod backfill;
 pub mod burst;
 mod found;
 #[cfg(feature = "unstable")]
+pub mod intent;
+#[cfg(feature = "unstable")]
 pub mod original;
 mod outgoing;
 #[cfg(feature = "unstable")]

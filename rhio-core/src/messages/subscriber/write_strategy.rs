@@ -28,6 +28,25 @@ pub struct StreamCapabilities {
     pub may_reject: bool,
 }
 
+/// What a subscription asks of its writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct WriteOptions {
+    /// Nothing else writes to the stream: see [`intent`](super::intent).
+    pub exclusive: bool,
+    /// Each message gets a `Nats-Msg-Id`.
+    pub deduplicate: bool,
+    /// Only one message is in flight, unless the server enforces the order.
+    pub strict_order: bool,
+}
+
+impl WriteOptions {
+    /// Whether each write carries a condition that keeps it from being stored twice. Such a message is never deleted
+    /// and rewritten.
+    pub fn is_idempotent(self) -> bool {
+        self.exclusive || self.deduplicate
+    }
+}
+
 /// How the writer learns that a batch is stored, whole and in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteStrategy {
@@ -58,6 +77,15 @@ impl StreamCapabilities {
             WriteStrategy::AckEach
         } else {
             WriteStrategy::AckLast
+        }
+    }
+
+    /// The same for a subscription's options, and a stream that may allow fast ingest. Both need bursts.
+    pub fn strategy_with(self, options: WriteOptions, allows_batches: bool, contention: Contention) -> WriteStrategy {
+        if allows_batches || options != WriteOptions::default() {
+            WriteStrategy::Bursts
+        } else {
+            self.strategy(contention)
         }
     }
 

@@ -158,7 +158,12 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
                 domain: world.config.nats.domain.as_deref(),
             };
             let capabilities = sink.capabilities();
-            let about = format!("{about} (writes: {}; {capabilities})", capabilities.strategy(Contention::default()));
+            if entry.writes.is_idempotent() && !capabilities.acks {
+                let detail = format!("{about}: 'exclusive' and 'deduplicate' need acknowledgements");
+                return CheckResult::fail(detail, "turn off no_ack on the stream");
+            }
+            let strategy = capabilities.strategy_with(entry.writes, sink.allows_batches(), Contention::default());
+            let about = format!("{about} (writes: {strategy}; {capabilities})");
             sink_remarks(&about, entry, &stream, swallowed).and(destination.guarantees())
         }
         Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),

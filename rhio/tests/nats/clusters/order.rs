@@ -62,6 +62,6 @@ async fn batched_and_exclusive_streams_survive_step_downs_and_a_leader_kill() {
         eventually!(SETTLED, format!("{stream} to catch up"), b.try_len(stream).await >= Some(published));
         a.check(stream, subject, &b, stream).await.until_clean(SETTLED).await.assert_clean();
     }
-    assert!(!b.rhio.has_event("exclusive_stream_shared"));
+    assert!(!b.rhio.has_event("stream-not-exclusive"));
     finish(a, b).await;
 }

@@ -16,7 +16,7 @@ use rhio_nats::sink::{Look, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, Stored};
 use tracing::{info, warn};
 
-use super::error::ApplyError;
+use super::error::{ApplyError, SETTLE_DELAY};
 use super::identity::Destination;
 use super::retry::RetryState;
 use crate::messages::context::Context;
@@ -25,8 +25,6 @@ use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 use crate::runtime::clock::now_millis;
 
-/// How long the servers of a cluster may take to forward messages that they have received.
-const SETTLE_DELAY: Duration = Duration::from_millis(150);
 /// How many of a subscription's latest previous filters are searched for checkpoints.
 const MAX_EARLIER: usize = 16;
 /// The longest range of other writers' messages that recovery scans for a removed one.
@@ -52,6 +50,8 @@ pub struct Recovery<'a> {
     pub destination: Destination,
     /// What earlier sessions have learned.
     pub retry: &'a RetryState,
+    /// Intents record exactly which uncommitted messages were stored.
+    pub has_intents: bool,
 }
 
 impl Recovery<'_> {
@@ -159,8 +159,13 @@ impl LocalStream for Recovery<'_> {
 
     async fn drops_soon(&self, after: LocalSeq) -> Result<bool, ApplyError> {
         let capabilities = self.sink.capabilities();
-        if capabilities.is_queue && capabilities.may_reject {
-            // A rejected job looks like a consumed one. Only the acknowledgements tell them apart, and a crash forgets those.
+        if self.has_intents {
+            return Ok(false);
+        }
+        let writes = self.subscription.writes;
+        let is_ordered = self.sink.allows_batches() || writes.strict_order;
+        if capabilities.is_queue && !is_ordered && (capabilities.may_reject || capabilities.may_drop) {
+            // A rejected or dropped job looks like a consumed one. Only the acknowledgements tell them apart, and a crash forgets those.
             return Ok(false);
         }
         // A dropped or denied message was never stored.

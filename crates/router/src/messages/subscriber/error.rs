@@ -25,6 +25,8 @@ pub(super) const MAX_REPLICA_LAG: Duration = Duration::from_secs(15);
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the destination may be without a leader. An election takes up to 9 s, and the first may fail.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the servers of a cluster may take to forward messages that they have received.
+pub(super) const SETTLE_DELAY: Duration = Duration::from_millis(150);
 
 /// Why applying stopped.
 #[derive(Debug, Error)]

@@ -7,6 +7,7 @@ pub mod access;
 pub mod checkpoint;
 pub mod dedup;
 pub mod error;
+mod exclusive;
 pub mod identity;
 pub mod manifests;
 pub mod original;

@@ -21,6 +21,7 @@ use tracing::warn;
 
 use super::access;
 use super::error::ApplyError;
+use super::exclusive::Exclusive;
 use super::identity::Destination;
 use super::manifests::{Manifests, next_batch};
 use super::original::{self, Delivered};
@@ -86,13 +87,15 @@ pub async fn run(
         return Ok(0);
     }
     session::claim(cx, &mut sink, &replica.subject).await?;
+    let exclusive =
+        Box::pin(Exclusive::open(cx, subscription, &log.descriptor, target.destination.id, &mut sink)).await?;
     sink.settle(&subscription.local_filter).await?;
     let (index, retained) = survey(&sink, &subscription.local_filter).await?;
     let budget = Backfill::new(retained, now_nanos());
     let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
     let floor = |through| Floor { filter: subscription.filter.clone(), through };
     let floors = target.start.into_iter().chain(expired).map(floor).collect();
-    let writer = StreamWriter::new(cx, subscription, log, sink, retry, LocalSeq(0));
+    let writer = StreamWriter::new(cx, subscription, log, sink, exclusive, retry, LocalSeq(0)).rewriting();
     let original = original::Target {
         cx,
         subscription,

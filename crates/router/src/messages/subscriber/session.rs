@@ -371,7 +371,8 @@ impl Session<'_> {
             _ if *has_rejected_job => SessionEnd::Rejected,
             end => end,
         };
-        let is_trusted = sink.capabilities().trusts_acks_after(end);
+        // Intents are exact, whereas a watermark could pass a message that a foreign write has displaced.
+        let is_trusted = !self.subscription.writes.exclusive && sink.capabilities().trusts_acks_after(end);
         if let Some(last) = acknowledged.filter(|_| is_trusted) {
             retry.keep_acknowledged(self.log, sink, &self.applier, last);
         }
@@ -446,7 +447,8 @@ impl Session<'_> {
             .await?;
         }
         stored.extend(write.records.iter().map(|record| record.position.seq));
-        self.applier.place_among(&mut write, |record| keys.decide(record));
+        self.applier.place_among(&mut write, |record| keys.decide(record) || self.local.is_stored(record));
+        write.records.retain(|record| !self.local.is_stored(record));
         self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;
         self.subscription.status.verified(present);
         let (seq, oldest) = (write.operation.seq(), write.operation.first().time);

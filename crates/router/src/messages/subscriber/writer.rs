@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
@@ -9,7 +10,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers::Stamp;
 use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::burst;
-use rhio_core::messages::subscriber::write_strategy::{Contention, WriteStrategy};
+use rhio_core::messages::subscriber::write_strategy::{Contention, WriteOptions, WriteStrategy};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
 use rhio_nats::sink::Sink;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::error::{ACK_TIMEOUT, ApplyError};
+use super::exclusive::Exclusive;
 use super::retry::RetryState;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
@@ -74,6 +76,11 @@ pub struct StreamWriter<'a> {
     /// What this session learns for the next.
     pub retry: &'a mut RetryState,
     subscription: &'a Subscription,
+    options: WriteOptions,
+    /// `None` unless the subscription is exclusive.
+    pub exclusive: Option<Arc<Exclusive>>,
+    /// A record of this session is stored, and the next ones cannot be duplicates.
+    has_stored: bool,
     /// The life of the author's stream.
     life: String,
     /// The author's stream drops what was applied here, so what is left out would be nowhere.
@@ -119,10 +126,10 @@ impl<'a> StreamWriter<'a> {
         subscription: &'a Subscription,
         log: &LogState,
         sink: Sink,
+        exclusive: Option<Arc<Exclusive>>,
         retry: &'a mut RetryState,
         local: LocalSeq,
     ) -> Self {
-        let local_filter = log.descriptor.filter().and_then(|filter| subscription.to_local(filter));
         Self {
             retry,
             has_written_keys: false,
@@ -132,11 +139,14 @@ impl<'a> StreamWriter<'a> {
             passed: Vec::new(),
             sink,
             subscription,
+            options: subscription.writes,
+            exclusive,
+            has_stored: false,
             life: log.descriptor.incarnation(),
             is_consumed: log.consumed,
             here: cx.me,
             writers: writers(cx, subscription),
-            local_filter: local_filter.unwrap_or_else(|| subscription.local_filter.clone()),
+            local_filter: subscription.local_filter_of(&log.descriptor),
             intake: None,
             in_flight: VecDeque::new(),
             next_mark: 0,
@@ -154,12 +164,25 @@ impl<'a> StreamWriter<'a> {
         Self { removal: Removal::new(cx, self.subscription, log, &self.sink), ..self }
     }
 
+    /// For messages that were stored before and have been removed. Their ids or intents would make them duplicates.
+    pub fn rewriting(self) -> Self {
+        Self { options: WriteOptions { exclusive: false, deduplicate: false, ..self.options }, ..self }
+    }
+
+    /// Whether an earlier session's intent shows that a record is stored.
+    pub fn is_stored(&self, record: &Outgoing) -> bool {
+        self.exclusive
+            .as_ref()
+            .is_some_and(|exclusive| exclusive.stored.contains(record.position, &record.parts.subject))
+    }
+
     fn strategy(&self) -> WriteStrategy {
         let has_short_queue = self.intake.is_some_and(|intake| intake != Intake::Wide);
-        self.sink.capabilities().strategy(Contention {
+        let contention = Contention {
             has_other_writers: self.retry.has_other_writers || self.writers > 1 || self.has_written_keys,
             is_throttled: has_short_queue || self.retry.throttle.is_active(self.retry.now()),
-        })
+        };
+        self.sink.capabilities().strategy_with(self.subscription.writes, self.sink.allows_batches(), contention)
     }
 
     /// How many more messages the throttle allows in flight.
@@ -327,8 +350,7 @@ impl<'a> StreamWriter<'a> {
     async fn write_in_bursts(&mut self, write: &Write) -> Result<(), ApplyError> {
         self.drain().await?;
         let first = self.next_mark;
-        self.send_in_bursts(write, &write.records).await?;
-        let last = (!write.records.is_empty()).then_some(self.last_local);
+        let last = self.send_in_bursts(write, &write.records).await?;
         self.previous = Some(self.last_local);
         self.note_stored(first, last, None);
         Ok(())
@@ -346,7 +368,8 @@ impl<'a> StreamWriter<'a> {
     fn max_burst(&mut self) -> usize {
         let room = usize::try_from(self.capacity(0)).unwrap_or(usize::MAX);
         let share = if let Some(Intake::Narrow(most)) = self.intake { most / 2 } else { usize::MAX };
-        room.min(share / self.writers as usize).clamp(1, burst::MAX_RECORDS)
+        let fair = usize::try_from(MAX_IN_FLIGHT / self.writers).unwrap_or(usize::MAX).max(burst::MAX_RECORDS);
+        room.min(share / self.writers as usize).clamp(1, fair)
     }
 
     /// Notes that all records of an operation are stored, those with marks from `first` on, and the last one as `last`.
@@ -355,33 +378,52 @@ impl<'a> StreamWriter<'a> {
         self.in_flight.push_back(InFlight { first, count, left: 0, for_all: false, last, through, since });
     }
 
-    /// Writes some records of an operation in bursts. Those before them are there, or were left out.
-    async fn send_in_bursts(&mut self, write: &Write, records: &[Outgoing]) -> Result<(), ApplyError> {
+    /// Writes some records of an operation in bursts. Those before them are there, or were left out. Returns the
+    /// last sequence that is known to hold one of them.
+    async fn send_in_bursts(&mut self, write: &Write, records: &[Outgoing]) -> Result<Option<LocalSeq>, ApplyError> {
         let (subscription, first) = (self.subscription, self.next_mark);
         // Everything before the first record that is to be written is there.
         let before = records.first().map_or(usize::MAX, |record| record.index);
         let there = write.operation.records().iter().take(before).next_back();
         self.written = there.map(|entry| entry.position).or(self.written);
-        let most = self.max_burst();
+        if records.is_empty() {
+            return Ok(None);
+        }
+        let (options, exclusive) = (self.options, self.exclusive.clone());
+        let _turn = match exclusive.as_ref().filter(|_| !options.exclusive) {
+            Some(exclusive) => Some(Box::pin(exclusive.untracked_turn(&mut self.sink)).await?),
+            None => None,
+        };
+        let is_unchecked = !options.is_idempotent() && !self.sink.allows_batches();
+        let most = match is_unchecked {
+            true if options.strict_order => 1,
+            true => self.max_burst().min(burst::MAX_RECORDS),
+            false => self.max_burst().min(records.len()),
+        };
         let stamp = self.stamp(write);
         self.waiting = most as u64;
         let is_queue = self.sink.capabilities().is_queue;
         let mut bursts =
             Bursts::new(&mut self.sink, subscription, (stamp, &self.life), &self.local_filter, self.last_local);
-        bursts.has_other_writers = self.retry.has_other_writers;
-        bursts.has_stored = first > 0;
+        bursts.has_other_writers = self.retry.has_other_writers || self.writers > 1;
+        bursts.has_stored = self.has_stored;
         (bursts.most, bursts.next_mark, bursts.written) = (most, first, self.written);
-        let outcome = burst::write(&mut bursts, records, self.last_local).await;
+        let outcome = match &exclusive {
+            Some(exclusive) if options.exclusive => Box::pin(bursts.write_exclusive(records, exclusive)).await,
+            _ if is_unchecked => burst::write(&mut bursts, records, self.last_local).await.map(Some),
+            _ => Box::pin(bursts.write_ordered(records, options.deduplicate)).await,
+        };
         self.has_rejected_job = is_queue && outcome.as_ref().is_err_and(ApplyError::is_rejected_write);
-        if self.has_rejected_job {
+        if self.has_rejected_job && is_unchecked {
             Box::pin(bursts.drain()).await;
         }
-        (self.next_mark, self.written) = (bursts.next_mark, bursts.written);
+        (self.next_mark, self.written, self.has_stored) = (bursts.next_mark, bursts.written, bursts.has_stored);
         self.retry.has_other_writers = bursts.has_other_writers;
-        let acknowledged = bursts.last;
-        self.last_local = outcome.inspect_err(|_| self.last_local = acknowledged)?;
+        self.last_local = bursts.last;
+        let last = outcome?;
+        self.last_local = self.last_local.max(last.unwrap_or_default());
         self.waiting = 0;
-        Ok(())
+        Ok(last)
     }
 
     /// The stamp of the operation that is being written.

@@ -76,6 +76,9 @@ impl Session<'_> {
             self.subscription.journal.committed(&self.subject, delta);
         }
         self.local.retry.committed(self.log, after.through);
+        if let Some(exclusive) = &self.local.exclusive {
+            exclusive.committed(after.through.seq);
+        }
         self.held.advance(end_of(&after));
         let gone = after.gone - before.gone;
         let messages = (after.total.items - before.total.items).saturating_sub(gone);

@@ -12,7 +12,8 @@ use rhio_core::messages::subscriber::resume::ResumePoint;
 use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, LogState};
-use rhio_nats::sink::{Renamed, Sink};
+use rhio_nats::fault::ServerFault;
+use rhio_nats::sink::{Renamed, Sink, SinkError};
 use rhio_nats::state::LogSubject;
 use rhio_net::stream::StreamError;
 use tokio::time::Instant;
@@ -25,6 +26,7 @@ use super::{LogList, Session, Tracker, end_of, is_short, poll_failures};
 use crate::messages::context::Context;
 use crate::messages::subscriber::checkpoint::{self, Recovery};
 use crate::messages::subscriber::error::{ApplyError, Recheck, STALL_TIMEOUT};
+use crate::messages::subscriber::exclusive::Exclusive;
 use crate::messages::subscriber::identity::Destination;
 use crate::messages::subscriber::retry::RetryState;
 use crate::messages::subscriber::writer::{StreamWriter, writers};
@@ -65,6 +67,12 @@ pub async fn connect(
         Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author).await?;
     if sink.created() != destination.created {
         return Err(ApplyError::Changed);
+    }
+    if subscription.writes.is_idempotent() && !sink.capabilities().acks {
+        let reason = "'exclusive' and 'deduplicate' need acknowledgements, and the stream has no_ack".to_owned();
+        return Err(
+            SinkError::Refused { stream: subscription.stream.clone(), fault: ServerFault::Other, reason }.into()
+        );
     }
     let overlap = retry.check_blocked(&subscription.stream, &sink)?;
     Box::pin(sink.guard(log.source(), overlap)).await?;
@@ -146,10 +154,22 @@ pub async fn run(
         // The worker has stopped, or lost its provider.
         () = async { while list.changed().await.is_ok() {} } => return Err(StreamError::Closed(CloseCode::Done).into()),
     };
+    let opening = Box::pin(Exclusive::open(cx, subscription, descriptor, destination.id, &mut sink));
+    let exclusive = halt.run_until_cancelled(opening).await.ok_or(ApplyError::Recalled)??;
+    let has_intents = exclusive.as_ref().is_some_and(|exclusive| !exclusive.stored.is_empty());
 
     let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).unwrap_or(&assignment.log).clone();
-    let recovery =
-        Recovery { cx, subscription, id, earlier, descriptor, sink: &sink, destination: *destination, retry };
+    let recovery = Recovery {
+        cx,
+        subscription,
+        id,
+        earlier,
+        descriptor,
+        sink: &sink,
+        destination: *destination,
+        retry,
+        has_intents,
+    };
     if let Some(end) = checkpoint::completed(&recovery, &state).await? {
         return Ok(end);
     }
@@ -174,7 +194,11 @@ pub async fn run(
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");
-    let found = if !sink.capabilities().deletes || retry.is_denied() { found.without_deletes() } else { found };
+    if let Some(exclusive) = &exclusive {
+        exclusive.committed(cursor.through.seq);
+    }
+    let may_reorder = sink.capabilities().deletes && !retry.is_denied() && !subscription.writes.is_idempotent();
+    let found = if may_reorder { found } else { found.without_deletes() };
     let mut applier =
         Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, cursor, found)
             .with_history(absence.history_through)
@@ -203,7 +227,8 @@ pub async fn run(
     let mut session = Session {
         subscription,
         cx,
-        local: StreamWriter::new(cx, subscription, &state, sink, retry, cursor.local).applying_removals(cx, &state),
+        local: StreamWriter::new(cx, subscription, &state, sink, exclusive, retry, cursor.local)
+            .applying_removals(cx, &state),
         subject,
         log,
         applier: applier.with_pieces(pieces),

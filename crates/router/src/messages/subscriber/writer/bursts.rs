@@ -6,14 +6,17 @@ use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::Stamp;
 use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::burst::{self, BurstLimit, StreamEnd, Target, WriteOutcome};
+use rhio_core::messages::subscriber::burst::{self, BurstLimit, OutOfOrder, StreamEnd, Target, WriteOutcome};
 use rhio_core::subject::Filter;
 use rhio_nats::fault::ServerFault;
-use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::sink::{Sink, SinkError, Verdict};
 use tokio::time::{Instant, timeout};
 
 use crate::messages::subscriber::error::{ApplyError, ELECTION_TIMEOUT};
 use crate::messages::subscription::Subscription;
+
+mod exclusive;
+mod ordered;
 
 /// How long nothing may be answered before the stream is asked what became of a burst.
 const PROBE_AFTER: Duration = Duration::from_millis(300);
@@ -102,6 +105,19 @@ impl<'a> Bursts<'a> {
         }
     }
 
+    fn begin(&mut self, burst: &[Outgoing]) {
+        let positions = burst.iter().map(|record| record.position).collect();
+        let subject = burst.first().map(|record| record.parts.subject.to_vec()).unwrap_or_default();
+        let (first, before) = (self.next_mark, self.last);
+        self.burst = Burst { first, before, subject, positions, ..Burst::default() };
+    }
+
+    /// Whether the replies allow that exactly the first `count` records of the burst are stored.
+    fn may_be_prefix(&self, count: usize) -> bool {
+        let parts = self.sink.tally().verdicts().split_at_checked(count);
+        parts.is_some_and(|(prefix, rest)| !prefix.contains(&Verdict::Rejected) && !rest.contains(&Verdict::Acked))
+    }
+
     fn mark(&mut self) -> u64 {
         self.next_mark += 1;
         self.next_mark - 1
@@ -135,16 +151,14 @@ impl Target for Bursts<'_> {
     type Error = ApplyError;
 
     async fn room(&mut self) -> Result<BurstLimit, ApplyError> {
-        let room = self.sink.room().await?;
+        let room = self.sink.room(BurstLimit::default()).await?;
         let most = if self.sink.is_proven() && self.has_stored { self.most } else { 1 };
         Ok(BurstLimit { records: room.records.min(most), ..room })
     }
 
     async fn send(&mut self, burst: &[Outgoing]) -> Result<(), ApplyError> {
-        let positions = burst.iter().map(|record| record.position).collect();
-        let subject = burst.first().map(|record| record.parts.subject.to_vec()).unwrap_or_default();
-        let (first, before) = (self.next_mark, self.last);
-        self.burst = Burst { first, before, subject, positions, ..Burst::default() };
+        self.begin(burst);
+        self.sink.begin_burst(self.next_mark, burst.len());
         for record in burst {
             let mark = self.mark();
             self.sink.publish(&self.stamp, record, Some(mark)).await?;
@@ -208,6 +222,9 @@ impl Target for Bursts<'_> {
         let given = usize::try_from(end.0.saturating_sub(after.0)).unwrap_or(usize::MAX);
         if self.sink.capabilities().is_queue && given <= records.len() && !self.has_other_writers {
             // They may be consumed already, but their numbers are given, and nobody else writes.
+            if !self.may_be_prefix(self.burst.positions.len() - records.len() + given) {
+                return Err(OutOfOrder.into());
+            }
             self.has_stored |= given > 0;
             let numbers = (after.0 + 1..).map(LocalSeq);
             return Ok(records.iter().take(given).map(|record| record.position).zip(numbers).collect());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::messages::headers::{Stamp, is_max_age_marker};
 use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, Write};
-use rhio_core::messages::subscriber::burst::MAX_BYTES;
+use rhio_core::messages::subscriber::burst::{MAX_BYTES, MAX_RECORDS};
 use rhio_nats::fault::ServerFault;
 use rhio_nats::reader::ReadError;
 use rhio_nats::sink::{SinkError, can_be_asked_for};
@@ -142,8 +142,7 @@ impl StreamWriter<'_> {
             if part.iter().any(|record| keys.decide(record)) {
                 last = last.max(self.write_newest(write, part, keys).await?);
             } else {
-                self.send_in_bursts(write, part).await?;
-                last = Some(self.last_local);
+                last = last.max(self.send_in_bursts(write, part).await?);
             }
         }
         Ok(last)
@@ -163,12 +162,17 @@ impl StreamWriter<'_> {
         records: &[Outgoing],
         keys: KeyPolicy,
     ) -> Result<Option<LocalSeq>, ApplyError> {
+        let exclusive = self.exclusive.clone();
+        let _turn = match &exclusive {
+            Some(exclusive) => Some(Box::pin(exclusive.untracked_turn(&mut self.sink)).await?),
+            None => None,
+        };
         let stamp = self.stamp(write);
         let mut there: HashMap<&[u8], (LocalSeq, LastValue)> = HashMap::new();
         let mut rest: Vec<&Outgoing> = records.iter().collect();
         let (mut last, mut passed, mut moved) = (None::<LocalSeq>, 0_usize, Instant::now());
         while !rest.is_empty() {
-            let next = together(&rest, if self.sink.is_proven() { self.max_burst() } else { 1 });
+            let next = together(&rest, if self.sink.is_proven() { self.max_burst().min(MAX_RECORDS) } else { 1 });
             if keys.contested {
                 wait_for_clock(&next).await;
             }

@@ -43,7 +43,7 @@ impl StreamWriter<'_> {
         is_passed: impl Fn(Position) -> bool,
         is_blocked: &mut bool,
     ) -> Option<String> {
-        let is_conditional = keys.decide(record) || is_metadata(&record.parts.subject);
+        let is_conditional = self.options.is_idempotent() || keys.decide(record) || is_metadata(&record.parts.subject);
         if !self.sink.has_room_for_headers(stamp, record, is_conditional) {
             let reason =
                 "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";

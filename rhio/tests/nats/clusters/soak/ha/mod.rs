@@ -61,7 +61,7 @@ fn occupy_cpus() -> Arc<()> {
 fn check_logs(sites: &[Site; 2]) {
     for replica in sites.iter().flat_map(|site| &site.replicas) {
         // The queue has no other writer, so this warning means that rhio did not recognise its own write.
-        let shared = replica.logs().into_iter().filter(|line| line.code() == "exclusive_stream_shared");
+        let shared = replica.logs().into_iter().filter(|line| line.code() == "stream-not-exclusive");
         let unexpected: Vec<_> = shared.chain(replica.loud_lines()).map(|line| line.raw).collect();
         assert!(unexpected.is_empty(), "rhio {} logged:\n{}", replica.name(), unexpected.join("\n"));
     }

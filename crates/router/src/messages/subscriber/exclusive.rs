@@ -1,0 +1,183 @@
+//! A session's access to an exclusive stream: takes the turn to write, and resolves the intent of a failed write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::id::{LocalSeq, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::intent::{Evidence, Intent, Origin, Resolution, Stored};
+use rhio_core::subject::Filter;
+use rhio_nats::sink::{Sink, SinkError};
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::error::{ApplyError, SETTLE_DELAY};
+use crate::messages::context::Context;
+use crate::messages::intent_log::{IntentLog, Turn};
+use crate::messages::subscription::Subscription;
+use crate::status::EntryStatus;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// How long a session waits for the stream's other writers.
+const TURN_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this long without a write, the stream is checked for foreign writes first.
+const MAX_END_AGE: Duration = Duration::from_secs(1);
+/// How many messages past an intent's end are inspected.
+const MAX_SURPLUS: u64 = 1024;
+
+/// One session's handle.
+pub struct Exclusive {
+    log: Arc<IntentLog>,
+    origin: Origin,
+    filter: Filter,
+    /// The claim of the session's connection.
+    claim: String,
+    status: EntryStatus,
+    /// What earlier sessions have stored and not committed.
+    pub stored: Stored,
+}
+
+impl Exclusive {
+    /// Recovers the stream's uncommitted writes. `None` unless the subscription is exclusive.
+    pub async fn open(
+        cx: &Context,
+        subscription: &Subscription,
+        log: &LogDescriptor,
+        destination: u64,
+        sink: &mut Sink,
+    ) -> Result<Option<Arc<Self>>, ApplyError> {
+        if !subscription.writes.exclusive {
+            return Ok(None);
+        }
+        let (filter, (source, local)) = (subscription.local_filter_of(log), subscription.subjects.prefixes());
+        let mapping = (source.to_owned(), local.to_owned());
+        let mut this = Self {
+            log: cx.intent_logs.get(&cx.state, &subscription.stream, destination),
+            origin: Origin { incarnation: log.incarnation(), mapping, filter: filter.to_string() },
+            filter,
+            claim: sink.claim_unique().await?,
+            status: subscription.status.clone(),
+            stored: Stored::default(),
+        };
+        this.recover(&mut *this.lock().await?, sink).await?;
+        this.stored = this.log.intents.lock().stored(&this.origin);
+        Ok(Some(Arc::new(this)))
+    }
+
+    async fn lock(&self) -> Result<MutexGuard<'_, Turn>, ApplyError> {
+        timeout(TURN_TIMEOUT, self.log.turn.lock()).await.map_err(|_| ApplyError::Unacknowledged)
+    }
+
+    /// Waits for the turn to write, and returns it with the stream's last sequence.
+    pub async fn turn(&self, sink: &mut Sink) -> Result<(MutexGuard<'_, Turn>, LocalSeq), ApplyError> {
+        let mut turn = self.lock().await?;
+        let end = match turn.end {
+            Some((end, seen)) if seen.elapsed() < MAX_END_AGE || sink.last().await? == end => end,
+            _ => Box::pin(self.recover(&mut turn, sink)).await?,
+        };
+        turn.end = None;
+        Ok((turn, end))
+    }
+
+    /// The turn for writes that need no intent, because they are compared with the stream before each attempt.
+    pub async fn untracked_turn(&self, sink: &mut Sink) -> Result<MutexGuard<'_, Turn>, ApplyError> {
+        let (mut turn, _) = self.turn(sink).await?;
+        self.log.store_outcome(&mut turn).await?;
+        Ok(turn)
+    }
+
+    /// Durably assigns the sequences after `base` to these messages.
+    pub async fn begin(&self, turn: &mut Turn, base: LocalSeq, positions: &[Position]) -> Result<(), ApplyError> {
+        turn.end = None;
+        self.log.intents.lock().begin(&self.origin, &self.claim, base, positions);
+        if let Err(error) = self.log.store(turn).await {
+            self.log.intents.lock().resolve(base, &[]);
+            return Err(error.into());
+        }
+        failpoint::hit("intent-stored");
+        Ok(())
+    }
+
+    /// Closes an intent whose messages are all acknowledged. The next intent stores that.
+    pub fn complete(&self, turn: &mut Turn, end: LocalSeq) {
+        self.log.intents.lock().resolve(end, &[]);
+        turn.end = Some((end, Instant::now()));
+    }
+
+    /// Closes the open intent, if any, from the replies in `evidence` and the stream's contents. Nothing may be in flight.
+    pub async fn resolve(
+        &self,
+        turn: &mut Turn,
+        sink: &Sink,
+        end: LocalSeq,
+        mut evidence: Vec<Evidence>,
+    ) -> Result<Resolution, ApplyError> {
+        if let Some(intent) = self.open_intent() {
+            inspect(sink, &intent, end, &mut evidence).await?;
+        }
+        let resolution = self.log.intents.lock().resolve(end, &evidence);
+        let has_grown = turn.end.replace((end, Instant::now())).is_some_and(|(known, _)| end > known);
+        if resolution.has_foreign_writes || has_grown {
+            let message = "another client has written to the exclusive destination stream";
+            self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
+        }
+        Ok(resolution)
+    }
+
+    /// Stores the outcome of a write that will not be retried at once.
+    pub async fn abandon(&self, turn: &mut Turn) -> Result<(), ApplyError> {
+        Ok(self.log.store_outcome(turn).await?)
+    }
+
+    /// Forgets the messages that a checkpoint covers.
+    pub fn committed(&self, through: SourceSeq) {
+        self.log.intents.lock().committed(&self.origin, through);
+    }
+
+    fn open_intent(&self) -> Option<Intent> {
+        self.log.intents.lock().open().cloned()
+    }
+
+    /// Finds where the stream ends, and what became of an interrupted write.
+    async fn recover(&self, turn: &mut Turn, sink: &mut Sink) -> Result<LocalSeq, ApplyError> {
+        self.log.load(turn).await?;
+        let mut end = sink.last().await?;
+        if let Some(intent) = self.open_intent().filter(|intent| end < intent.end()) {
+            if intent.claim != self.claim {
+                sink.outlive(&intent.claim).await?;
+            }
+            let mut previous = None;
+            while previous != Some(end) && end < intent.end() {
+                sleep(SETTLE_DELAY).await;
+                sink.settle(&self.filter).await?;
+                previous = Some(std::mem::replace(&mut end, sink.last().await?));
+            }
+        }
+        self.resolve(turn, sink, end, Vec::new()).await?;
+        Ok(end)
+    }
+}
+
+/// Adds the evidence of the messages that the stream still holds.
+async fn inspect(sink: &Sink, intent: &Intent, end: LocalSeq, evidence: &mut Vec<Evidence>) -> Result<(), SinkError> {
+    let (Ok(all), Ok(filter)) = (Filter::parse(">"), Filter::parse(&intent.origin.filter)) else { return Ok(()) };
+    let seqs: Vec<_> = intent.seqs().collect();
+    let acked = evidence.iter().take_while(|evidence| **evidence == Evidence::Intended).count();
+    let last = end.min(LocalSeq(intent.end().0 + MAX_SURPLUS));
+    let mut walk = sink.walk(&all, LocalSeq(intent.base.0 + acked as u64 + 1), last);
+    while let Some(message) = Box::pin(walk.next()).await? {
+        let Ok(index) = usize::try_from(message.seq.saturating_sub(intent.base.0 + 1)) else { break };
+        let source = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);
+        let is_intended = filter.matches(&message.subject)
+            && source.is_some_and(|(incarnation, position)| {
+                incarnation == intent.origin.incarnation.as_bytes() && seqs.get(index) == Some(&position.seq)
+            });
+        evidence.resize(evidence.len().max(index + 1), Evidence::Unknown);
+        if let Some(slot) = evidence.get_mut(index) {
+            *slot = if is_intended { Evidence::Intended } else { Evidence::Foreign };
+        }
+    }
+    Ok(())
+}
