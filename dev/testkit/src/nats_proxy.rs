@@ -43,9 +43,28 @@ pub struct NatsProxy {
     _tasks: JoinSet<()>,
 }
 
+/// Which message a fault hits.
+#[derive(Debug)]
+enum Selector {
+    Payload(Bytes),
+    SubjectContaining(&'static str),
+}
+
+impl Selector {
+    fn matches(&self, frame: &Frame) -> bool {
+        match self {
+            Self::Payload(payload) => payload[..] == frame.payload[..],
+            Self::SubjectContaining(part) => {
+                let subject = frame.bytes.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
+                !frame.payload.is_empty() && String::from_utf8_lossy(subject).contains(part)
+            }
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Shared {
-    publish_fault: Mutex<Option<(Bytes, PublishFault)>>,
+    publish_fault: Mutex<Option<(Selector, PublishFault)>>,
     ack_fault: Mutex<Option<(String, u64, AckFault)>>,
     release: Notify,
     connections: AtomicUsize,
@@ -68,7 +87,12 @@ impl NatsProxy {
 
     /// Arms a fault for the next published message with this payload.
     pub fn on_publish(&self, payload: Bytes, fault: PublishFault) {
-        *self.shared.publish_fault.lock() = Some((payload, fault));
+        *self.shared.publish_fault.lock() = Some((Selector::Payload(payload), fault));
+    }
+
+    /// Arms a fault for the next published message whose subject contains `part`.
+    pub fn on_subject(&self, part: &'static str, fault: PublishFault) {
+        *self.shared.publish_fault.lock() = Some((Selector::SubjectContaining(part), fault));
     }
 
     /// Arms a fault for the stream's next acknowledgement of `sequence` or later, which may be that of a whole batch.
@@ -93,8 +117,8 @@ impl NatsProxy {
 }
 
 impl Shared {
-    fn take_publish_fault(&self, payload: &[u8]) -> Option<PublishFault> {
-        self.publish_fault.lock().take_if(|(wanted, _)| wanted[..] == *payload).map(|(_, fault)| fault)
+    fn take_publish_fault(&self, frame: &Frame) -> Option<PublishFault> {
+        self.publish_fault.lock().take_if(|(wanted, _)| wanted.matches(frame)).map(|(_, fault)| fault)
     }
 
     fn take_ack_fault(&self, payload: &[u8]) -> Option<AckFault> {
@@ -137,7 +161,7 @@ async fn forward_requests(client: OwnedReadHalf, mut server: OwnedWriteHalf, sha
     let mut client = BufReader::new(client);
     loop {
         let frame = Frame::read(&mut client).await?;
-        match shared.take_publish_fault(&frame.payload) {
+        match shared.take_publish_fault(&frame) {
             Some(PublishFault::Drop) => continue,
             Some(PublishFault::Blackhole) => break,
             Some(PublishFault::Hold) => shared.release.notified().await,

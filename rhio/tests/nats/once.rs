@@ -5,7 +5,7 @@ use common::{SOON, by_key, expect_departures, stream, wait_for_commits};
 use serde_json::json;
 use testkit::{Cluster, PublishFault, eventually, link};
 
-use crate::writes::{BATCH, DEDUPLICATE, EXCLUSIVE, MIDDLE, Mode, Pair, cases};
+use crate::writes::{BATCH, DEDUPLICATE, DEFAULT, EXCLUSIVE, MIDDLE, Mode, Pair, cases};
 
 cases! {
     exclusive_interest_stream_survives_crashes: crashes(EXCLUSIVE, "interest", Outage::Quiet);
@@ -14,6 +14,8 @@ cases! {
     an_unconsumed_foreign_write_hides_nothing: crashes(EXCLUSIVE, "workqueue", Outage::UnconsumedWrite);
     deduplicated_queue_survives_crashes: crashes(DEDUPLICATE, "workqueue", Outage::ConsumedWrite);
     deduplicated_interest_stream_survives_crashes: crashes(DEDUPLICATE, "interest", Outage::ConsumedWrite);
+    a_lost_checkpoint_repeats_no_job: lost_state_write(DEFAULT, ".ops.");
+    a_lost_intent_repeats_no_job: lost_state_write(EXCLUSIVE, ".intents.");
     a_foreign_write_while_idle_is_reported: foreign_write(EXCLUSIVE, None);
     a_foreign_write_mid_batch_is_reported: foreign_write(EXCLUSIVE, Some(MIDDLE));
     exclusive_stream_is_resynced_after_a_purge: resync(EXCLUSIVE);
@@ -188,4 +190,17 @@ async fn forwarding(mode: Mode) {
     }
     c.rhio.finish().await;
     pair.stop().await;
+}
+
+/// The state stream drops a write, as it does during an election. The worker consumes before the write times out.
+async fn lost_state_write(mode: Mode, subject: &'static str) {
+    let mut pair = Pair::new(mode, json!({"retention": "workqueue"})).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    pair.proxy.on_subject(subject, PublishFault::Drop);
+    pair.publish(None).await;
+    pair.until_fault().await;
+    pair.consume_all().await;
+    wait_for_commits(&pair.b, pair.published() as u32).await;
+    pair.finish().await;
 }

@@ -167,6 +167,8 @@ impl ApplyError {
         match self {
             Self::Sink(Refused { .. } | TooLarge { .. } | TooLong(_) | Denied(_) | Overlap(_)) => SessionEnd::Rejected,
             _ if self.is_checkpoint_refused() => SessionEnd::Rejected,
+            // In a cluster, the state stream holds elections of its own.
+            Self::State(_) => SessionEnd::Interrupted { has_uncommitted },
             _ if self.is_local() => SessionEnd::DestinationLost,
             _ => SessionEnd::Interrupted { has_uncommitted },
         }
