@@ -920,6 +920,18 @@ spec:
                 description: Subjects and their destinations.
                 items:
                   properties:
+                    deduplicate:
+                      description: >-
+                        Adds `Nats-Msg-Id`, which prevents duplicates within the stream's duplicate
+                        window. Not with `exclusive`.
+                      nullable: true
+                      type: boolean
+                    exclusive:
+                      description: |-
+                        Declares that only this service writes to the stream, which enforces order and prevents duplicates. All
+                        subscriptions into the stream must agree.
+                      nullable: true
+                      type: boolean
                     localSubject:
                       description: "`subject` with another literal prefix, such as `hamburg.s.>` for `s.>`."
                       nullable: true
@@ -936,6 +948,12 @@ spec:
                       description: The destination stream.
                       minLength: 1
                       type: string
+                    strictOrder:
+                      description: >-
+                        Keeps one message in flight, unless `exclusive` or the stream's `allow_batched`
+                        already enforces order.
+                      nullable: true
+                      type: boolean
                     subject:
                       description: Subject filter.
                       minLength: 1
