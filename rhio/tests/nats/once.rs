@@ -5,7 +5,7 @@ use common::{SOON, by_key, expect_departures, stream, wait_for_commits};
 use serde_json::json;
 use testkit::{Cluster, PublishFault, eventually, link};
 
-use crate::writes::{BATCH, DEDUPLICATE, DEFAULT, EXCLUSIVE, MIDDLE, Mode, Pair, cases};
+use crate::writes::{BATCH, DEDUPLICATE, DEFAULT, EXCLUSIVE, EXCLUSIVE_AND_STRICT, MIDDLE, Mode, Pair, cases};
 
 cases! {
     exclusive_interest_stream_survives_crashes: crashes(EXCLUSIVE, "interest", Outage::Quiet);
@@ -16,6 +16,8 @@ cases! {
     deduplicated_interest_stream_survives_crashes: crashes(DEDUPLICATE, "interest", Outage::ConsumedWrite);
     a_lost_checkpoint_repeats_no_job: lost_state_write(DEFAULT, ".ops.");
     a_lost_intent_repeats_no_job: lost_state_write(EXCLUSIVE, ".intents.");
+    a_foreign_write_reorders_no_key: ordered_foreign_write(EXCLUSIVE, json!({"max_msgs_per_subject": 64}));
+    a_foreign_write_keeps_strict_order: ordered_foreign_write(EXCLUSIVE_AND_STRICT, json!({}));
     a_foreign_write_while_idle_is_reported: foreign_write(EXCLUSIVE, None);
     a_foreign_write_mid_batch_is_reported: foreign_write(EXCLUSIVE, Some(MIDDLE));
     exclusive_stream_is_resynced_after_a_purge: resync(EXCLUSIVE);
@@ -202,5 +204,50 @@ async fn lost_state_write(mode: Mode, subject: &'static str) {
     pair.until_fault().await;
     pair.consume_all().await;
     wait_for_commits(&pair.b, pair.published() as u32).await;
+    pair.finish().await;
+}
+
+/// A foreign write displaces a message in the middle of a batch that has only one subject.
+async fn ordered_foreign_write(mode: Mode, settings: serde_json::Value) {
+    let mut pair = Pair::new(mode, settings).await;
+    pair.publisher = pair.a.publisher(&["s.a"]).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    pair.publish(Some((MIDDLE, PublishFault::Hold))).await;
+    pair.until_fault().await;
+    pair.write_foreign().await;
+    pair.proxy.release();
+    pair.finish().await;
+}
+
+#[tokio::test]
+async fn a_regular_foreign_writer_hides_no_job_after_a_crash() {
+    let mut pair = Pair::new(EXCLUSIVE, json!({"retention": "workqueue"})).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    for _ in 0..2 {
+        pair.write_foreign().await;
+        pair.replicate(None).await;
+    }
+    pair.publish(Some((0, PublishFault::Blackhole))).await;
+    pair.until_fault().await;
+    pair.b.rhio.kill();
+    pair.write_foreign().await;
+    pair.consume().await;
+    pair.b.start().await;
+    pair.finish().await;
+}
+
+#[tokio::test]
+async fn writes_from_while_exclusive_was_off_are_not_foreign() {
+    let mut pair = Pair::new(EXCLUSIVE, json!({})).await;
+    pair.start().await;
+    for is_exclusive in [false, true] {
+        pair.publish(None).await;
+        pair.until_stored().await;
+        pair.b.rhio.terminate().await;
+        pair.b.rhio.config.subscribe[0].exclusive = is_exclusive;
+        pair.b.start().await;
+    }
     pair.finish().await;
 }

@@ -33,6 +33,7 @@ pub struct Mode {
 
 pub const DEFAULT: Mode = Mode { options: std::convert::identity, is_batched: false };
 pub const EXCLUSIVE: Mode = Mode { options: Subscribe::exclusive, ..DEFAULT };
+pub const EXCLUSIVE_AND_STRICT: Mode = Mode { options: |entry| entry.exclusive().strict_order(), ..DEFAULT };
 pub const DEDUPLICATE: Mode = Mode { options: Subscribe::deduplicate, ..DEFAULT };
 pub const STRICT_ORDER: Mode = Mode { options: Subscribe::strict_order, ..DEFAULT };
 

@@ -5,6 +5,7 @@ use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use super::{Sink, SinkError};
+use crate::leader;
 use crate::raw::js::GetRequest;
 use crate::reader::Scanned;
 use crate::reader::single::glance;
@@ -37,6 +38,15 @@ impl Sink {
             let found = glance(&client, &name, GetRequest { seq: seq.0, filter: None }).await.ok().flatten();
             found.is_some_and(|found| headers::get(&found.headers, headers::PUBLIC_KEY) != Some(author.as_bytes()))
         }
+    }
+
+    /// Whether the stream's `Created` time has changed since it was opened.
+    ///
+    /// # Errors
+    /// When NATS does not reply.
+    pub async fn is_replaced(&self) -> Result<bool, SinkError> {
+        let info = Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))?;
+        Ok(info.created != self.stream.cached_info().created)
     }
 
     /// The sequence and timestamp of the oldest message when the stream was opened.

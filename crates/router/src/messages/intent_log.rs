@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_core::id::LocalSeq;
@@ -11,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::records;
+
+/// Two foreign writes within this time show a regular writer, and the stream then counts as shared for as long.
+const SHARED_FOR: Duration = Duration::from_secs(600);
 
 /// The intent logs by stream name. They outlive sessions, because they may know more than the stored record.
 #[derive(Default)]
@@ -40,6 +44,7 @@ impl IntentLogs {
 struct Record {
     /// A random id of the writer.
     process: u64,
+    is_shared: bool,
     intents: Intents,
 }
 
@@ -63,17 +68,35 @@ pub struct Turn {
     note: Option<Note>,
     /// The stored record has an open intent.
     is_stored_open: bool,
+    /// No record is stored.
+    is_cleared: bool,
+    last_foreign_write: Option<Instant>,
+    shared_at: Option<Instant>,
+}
+
+impl Turn {
+    /// Whether another client writes regularly, so that sequences do not count rhio's messages.
+    pub fn is_shared(&self) -> bool {
+        self.shared_at.is_some_and(|at| at.elapsed() < SHARED_FOR)
+    }
+
+    pub fn note_foreign_write(&mut self) {
+        if self.last_foreign_write.replace(Instant::now()).is_some_and(|at| at.elapsed() < SHARED_FOR) {
+            self.shared_at = self.last_foreign_write;
+        }
+    }
 }
 
 impl IntentLog {
     /// Reads the stored record, and adopts it if another process wrote it.
     pub async fn load(&self, turn: &mut Turn) -> Result<(), StateError> {
         let (note, stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
-        turn.note = Some(note);
+        (turn.note, turn.is_cleared) = (Some(note), false);
         turn.is_stored_open = stored.as_ref().is_some_and(|stored| stored.intents.open().is_some());
         if let Some(stored) = stored.filter(|stored| stored.process != self.process) {
             *self.intents.lock() = stored.intents;
             turn.end = None;
+            turn.shared_at = stored.is_shared.then(Instant::now);
         }
         Ok(())
     }
@@ -82,9 +105,23 @@ impl IntentLog {
     pub async fn store(&self, turn: &mut Turn) -> Result<(), StateError> {
         let end = turn.end.take();
         let mut note = turn.note.take().ok_or_else(|| StateError::Refused { stream: self.state.name().to_owned() })?;
-        let record = Record { process: self.process, intents: self.intents.lock().clone() };
+        let record =
+            Record { process: self.process, is_shared: turn.is_shared(), intents: self.intents.lock().clone() };
         self.state.update_record(&mut note, &record).await?;
-        *turn = Turn { end, note: Some(note), is_stored_open: record.intents.open().is_some() };
+        (turn.end, turn.note, turn.is_stored_open) = (end, Some(note), record.intents.open().is_some());
+        Ok(())
+    }
+
+    /// Deletes the record of a stream that is not exclusive any more. Later writes would look like foreign ones.
+    pub async fn clear(&self, turn: &mut Turn) -> Result<(), StateError> {
+        if !turn.is_cleared {
+            *turn = Turn::default();
+            if let (mut note, Some(_)) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await? {
+                self.state.drop_note(&mut note).await?;
+            }
+            *self.intents.lock() = Intents::default();
+            turn.is_cleared = true;
+        }
         Ok(())
     }
 

@@ -48,31 +48,29 @@ impl Exclusive {
         destination: u64,
         sink: &mut Sink,
     ) -> Result<Option<Arc<Self>>, ApplyError> {
+        let intent_log = cx.intent_logs.get(&cx.state, &subscription.stream, destination);
         if !subscription.writes.exclusive {
+            intent_log.clear(&mut *lock(&intent_log).await?).await?;
             return Ok(None);
         }
         let (filter, (source, local)) = (subscription.local_filter_of(log), subscription.subjects.prefixes());
         let mapping = (source.to_owned(), local.to_owned());
         let mut this = Self {
-            log: cx.intent_logs.get(&cx.state, &subscription.stream, destination),
+            log: intent_log,
             origin: Origin { incarnation: log.incarnation(), mapping, filter: filter.to_string() },
             filter,
             claim: sink.claim_unique().await?,
             status: subscription.status.clone(),
             stored: Stored::default(),
         };
-        this.recover(&mut *this.lock().await?, sink).await?;
+        this.recover(&mut *lock(&this.log).await?, sink).await?;
         this.stored = this.log.intents.lock().stored(&this.origin);
         Ok(Some(Arc::new(this)))
     }
 
-    async fn lock(&self) -> Result<MutexGuard<'_, Turn>, ApplyError> {
-        timeout(TURN_TIMEOUT, self.log.turn.lock()).await.map_err(|_| ApplyError::Unacknowledged)
-    }
-
     /// Waits for the turn to write, and returns it with the stream's last sequence.
     pub async fn turn(&self, sink: &mut Sink) -> Result<(MutexGuard<'_, Turn>, LocalSeq), ApplyError> {
-        let mut turn = self.lock().await?;
+        let mut turn = lock(&self.log).await?;
         let end = match turn.end {
             Some((end, seen)) if seen.elapsed() < MAX_END_AGE || sink.last().await? == end => end,
             _ => Box::pin(self.recover(&mut turn, sink)).await?,
@@ -114,16 +112,25 @@ impl Exclusive {
         end: LocalSeq,
         mut evidence: Vec<Evidence>,
     ) -> Result<Resolution, ApplyError> {
+        if sink.is_replaced().await? {
+            return Err(ApplyError::Changed);
+        }
         if let Some(intent) = self.open_intent() {
             inspect(sink, &intent, end, &mut evidence).await?;
         }
-        let resolution = self.log.intents.lock().resolve(end, &evidence);
+        let mut intents = self.log.intents.lock();
         let has_grown = turn.end.replace((end, Instant::now())).is_some_and(|(known, _)| end > known);
-        if resolution.has_foreign_writes || has_grown {
+        if has_grown || intents.clone().resolve(end, &evidence).has_foreign_writes {
             let message = "another client has written to the exclusive destination stream";
             self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
+            turn.note_foreign_write();
         }
-        Ok(resolution)
+        if turn.is_shared() {
+            // Any consumed message may have been foreign. A duplicate is better than a loss.
+            let known = evidence.iter().take_while(|evidence| **evidence != Evidence::Unknown).count();
+            evidence.splice(known..evidence.len().min(known + 1), [Evidence::Foreign]);
+        }
+        Ok(intents.resolve(end, &evidence))
     }
 
     /// Stores the outcome of a write that will not be retried at once.
@@ -158,6 +165,10 @@ impl Exclusive {
         self.resolve(turn, sink, end, Vec::new()).await?;
         Ok(end)
     }
+}
+
+async fn lock(log: &IntentLog) -> Result<MutexGuard<'_, Turn>, ApplyError> {
+    timeout(TURN_TIMEOUT, log.turn.lock()).await.map_err(|_| ApplyError::Unacknowledged)
 }
 
 /// Adds the evidence of the messages that the stream still holds.

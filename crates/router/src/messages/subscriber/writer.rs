@@ -410,7 +410,7 @@ impl<'a> StreamWriter<'a> {
         (bursts.most, bursts.next_mark, bursts.written) = (most, first, self.written);
         let outcome = match &exclusive {
             Some(exclusive) if options.exclusive => Box::pin(bursts.write_exclusive(records, exclusive)).await,
-            _ if is_unchecked => burst::write(&mut bursts, records, self.last_local).await.map(Some),
+            _ if is_unchecked => bursts.write_unchecked(records).await.map(Some),
             _ => Box::pin(bursts.write_ordered(records, options.deduplicate)).await,
         };
         self.has_rejected_job = is_queue && outcome.as_ref().is_err_and(ApplyError::is_rejected_write);

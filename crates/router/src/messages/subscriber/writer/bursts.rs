@@ -1,5 +1,6 @@
 //! Writes records to a local stream that may drop one and take the next: the [`Target`] of [`rhio_core::messages::subscriber::burst`].
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
@@ -65,6 +66,13 @@ struct Burst {
     dropped: bool,
 }
 
+/// The longest prefix in which no subject repeats. If one of these is resent, it replaces no newer value.
+fn distinct_subjects(records: &[Outgoing]) -> &[Outgoing] {
+    let mut subjects = HashSet::new();
+    let len = records.iter().take_while(|record| subjects.insert(&*record.parts.subject)).count();
+    records.get(..len).unwrap_or_default()
+}
+
 impl<'a> Bursts<'a> {
     /// Nothing is under way yet, and `last` is a number that the stream has given.
     pub fn new(
@@ -91,6 +99,20 @@ impl<'a> Bursts<'a> {
             burst,
             stored,
         }
+    }
+
+    /// Writes records in bursts that the server does not check, and returns the last one's sequence.
+    pub async fn write_unchecked(&mut self, mut records: &[Outgoing]) -> Result<LocalSeq, ApplyError> {
+        let capabilities = self.sink.capabilities();
+        // A KV bucket cannot be reordered afterwards, but needs order only per key.
+        let is_keyed = capabilities.may_drop && !capabilities.deletes && self.sink.info().replaces;
+        let mut last = self.last;
+        while !records.is_empty() {
+            let part = if is_keyed { distinct_subjects(records) } else { records };
+            last = burst::write(self, part, last).await?;
+            records = records.get(part.len()..).unwrap_or_default();
+        }
+        Ok(last)
     }
 
     /// Takes the acknowledgements that a rejection has overtaken. In a queue, nothing else shows those records once they are

@@ -31,8 +31,9 @@ impl Bursts<'_> {
             }
             self.last = base;
             let positions: Vec<_> = rest.iter().map(|record| record.position).collect();
+            let is_strict = self.subscription.writes.strict_order || turn.is_shared();
             exclusive.begin(&mut turn, base, &positions).await?;
-            let Some((end, evidence)) = self.send_intended(&rest).await? else {
+            let Some((end, evidence)) = self.send_intended(&rest, is_strict).await? else {
                 exclusive.complete(&mut turn, self.last);
                 return Ok(Some(self.last));
             };
@@ -49,11 +50,15 @@ impl Bursts<'_> {
     }
 
     /// Sends an intent's records. If a burst fails, returns the stream's last sequence and what the replies show.
-    async fn send_intended(&mut self, records: &[Outgoing]) -> Result<Option<(LocalSeq, Vec<Evidence>)>, ApplyError> {
+    async fn send_intended(
+        &mut self,
+        records: &[Outgoing],
+        is_strict: bool,
+    ) -> Result<Option<(LocalSeq, Vec<Evidence>)>, ApplyError> {
         let mut acked = 0;
         while let Some(rest @ [_, ..]) = records.get(acked..) {
             // After a foreign write, the server rejects the first record. Outside a batch, it would store the second.
-            let limit = if acked == 0 && !self.sink.allows_batches() { SINGLE } else { ORDERED };
+            let limit = if (acked == 0 || is_strict) && !self.sink.allows_batches() { SINGLE } else { ORDERED };
             let (burst, base) = (self.next_burst(rest, limit).await?, self.last);
             let condition = |index, _| Some(Condition::LastOfStream(LocalSeq(base.0 + index)));
             if let Some(end) = self.attempt(burst, condition).await? {

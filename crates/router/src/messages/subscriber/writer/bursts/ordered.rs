@@ -6,7 +6,7 @@ use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{BurstLimit, Target};
 use tokio::time::{Instant, timeout};
 
-use super::{Bursts, PROBE_AFTER};
+use super::{Bursts, PROBE_AFTER, distinct_subjects};
 use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError};
 
 /// The limit of a burst whose order the server enforces.
@@ -58,7 +58,9 @@ impl Bursts<'_> {
             bytes += record.parts.subject.len() + record.parts.headers.len() + record.parts.payload.len();
             bytes <= limit.bytes && self.sink.fits_burst(&self.stamp, record, largest)
         });
-        Ok(records.get(..fitting.count().max(1)).unwrap_or_default())
+        let burst = records.get(..fitting.count().max(1)).unwrap_or_default();
+        let may_overtake = burst.len() > 1 && !self.sink.allows_batches();
+        Ok(if may_overtake && self.sink.info().replaces { distinct_subjects(burst) } else { burst })
     }
 
     /// Sends a burst. Unless all of it is acknowledged, returns the stream's last sequence once nothing is in flight.
