@@ -8,7 +8,7 @@ const INTRODUCTION: &str = "\
 
 Every log line of rhio at `INFO` or above has a stable `code`; the message may change between releases. Lines that report a
 problem of a publication, a subscription or a dependency carry one of the [error codes](error-codes.md) instead of a code from
-this table. Braces stand for values. See [logs](../operations/log-messages.md) for the format and for filtering.
+this table. Braces stand for values. See [logs](../operations/monitoring.md#logs) for the format and for filtering.
 
 | Code | Level | Message |
 | --- | --- | --- |
