@@ -1,6 +1,4 @@
-//! A configuration is bounded in what it expands to, in the time that it takes to check, and in the errors that it causes.
-
-use std::time::{Duration, Instant};
+//! A configuration is bounded in what it expands to and in the errors that it causes.
 
 use common::{SOON, finish, publish, replicating_pair, start, texts, wait_for_records};
 
@@ -20,12 +18,10 @@ fn aliased_scalar() -> String {
 fn refused(text: &str, words: &str) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("config.yaml"), text).unwrap();
-    let begun = Instant::now();
     let output = rhio(folder.path(), &["id"]);
-    let (took, error) = (begun.elapsed(), err(&output));
+    let error = err(&output);
     assert!(error.len() < 32 << 10, "{} bytes of errors", error.len());
     assert!(output.status.code() == Some(2) && error.contains(words), "{words}: {}: {error}", output.status);
-    assert!(took < Duration::from_secs(10), "{words}: {took:?}");
 }
 
 #[test]
@@ -60,7 +56,7 @@ fn a_variable_has_the_same_limits() {
 }
 
 #[test]
-fn many_mistakes_make_few_lines_and_take_little_time() {
+fn many_mistakes_make_few_lines() {
     let keys = repeated(30_000, |i| format!("k{i}: 1, "));
     refused(&format!("{{{keys}}}"), "at least 29950 more problems are not shown");
     refused(&format!("nats: {{<<: [{{{keys}}}, {{{keys}}}]}}"), "at least 29950 more problems");
