@@ -5,3 +5,4 @@ pub mod format;
 pub mod messages;
 pub mod missing;
 pub mod objects;
+pub mod replay;

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use async_nats::HeaderMap;
 use async_nats::jetstream::message::StreamMessage;
 use async_nats::jetstream::stream::{Config as StreamConfig, InfoWithSubjects, RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
@@ -19,6 +20,8 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{Kind, LogDescriptor};
 use rhio_core::log::operation::{Operation, OperationError};
 use rhio_core::log::record::Position;
+use rhio_core::messages::headers;
+use rhio_core::receipts::replay::CommitSummary;
 use thiserror::Error;
 use tracing::warn;
 
@@ -53,6 +56,9 @@ pub mod subject;
 
 pub use notes::Note;
 pub use record::{RecordGuard, SharedRecord};
+
+/// The header of a commit that has its [`CommitSummary`] as JSON. Earlier versions ignore it.
+const SUMMARY_HEADER: &str = "X-Rhio-Stored";
 
 /// What went wrong with the state stream.
 #[derive(Debug, Error)]
@@ -262,8 +268,22 @@ impl StateStore {
     /// # Errors
     /// [`StateError::Refused`] when another message is the last; any other error leaves open whether it was stored.
     pub async fn append(&self, subject: &LogSubject, commit: &Commit, expected: u64) -> Result<u64, StateError> {
+        self.append_with(subject, commit, None, expected).await
+    }
+
+    async fn append_with(
+        &self,
+        subject: &LogSubject,
+        commit: &Commit,
+        summary: Option<&CommitSummary>,
+        expected: u64,
+    ) -> Result<u64, StateError> {
+        let mut headers = HeaderMap::new();
+        if let Some(summary) = summary {
+            headers.insert(SUMMARY_HEADER, serde_json::to_string(summary).map_err(|error| self.failed(error))?);
+        }
         let on_sent = || failpoint::hit("commit-sent");
-        self.compare_and_set(&subject.0, expected, commit.encode(), on_sent).await
+        self.compare_and_set(&subject.0, expected, headers, commit.encode(), on_sent).await
     }
 
     async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
@@ -530,11 +550,21 @@ impl StateReader {
     /// # Errors
     /// When NATS does not answer, or a message is damaged.
     pub async fn next(&mut self) -> Result<Option<Stored>, StateError> {
+        Ok(self.next_with_summary().await?.map(|(stored, _)| stored))
+    }
+
+    /// The same with its summary, if it has a readable one.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_with_summary(&mut self) -> Result<Option<(Stored, Option<CommitSummary>)>, StateError> {
         match self.messages.next(&self.state).await? {
             Some(message) => {
                 // What came may share memory with what came along with it, and this may be kept for long.
                 let payload = Bytes::copy_from_slice(&message.payload);
-                Ok(Some(self.state.stored((message.seq, message.time), payload)?))
+                let summary =
+                    headers::get(&message.headers, SUMMARY_HEADER).and_then(|json| serde_json::from_slice(json).ok());
+                Ok(Some((self.state.stored((message.seq, message.time), payload)?, summary)))
             }
             None => Ok(None),
         }

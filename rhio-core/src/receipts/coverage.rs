@@ -3,8 +3,11 @@
 //! A session reports what it commits as [`Delta`]s, and the stream's [`Extent`] reveals removals. Whatever these leave open
 //! is settled by an [`Audit`], which compares the log with the stream.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
+use super::replay::Replay;
 use crate::log::operation::{Head, Operation};
 use crate::ranges::Ranges;
 
@@ -189,6 +192,19 @@ impl Coverage {
         self.head = head;
     }
 
+    /// The operations up to `head` that no delta has reported.
+    pub fn unreported(&self, head: Option<Head>) -> Range<u64> {
+        next(self.head)..next(mark(head))
+    }
+
+    /// Moves to a checkpoint, with what the commits of the [unreported](Self::unreported) operations have stored.
+    pub fn replayed(&mut self, head: Option<Head>, replay: &Replay) {
+        self.move_to(head);
+        self.local = self.local.max(replay.local);
+        self.stored = self.stored.union(&replay.stored);
+        self.stored.keep_highest(MAX_RANGES);
+    }
+
     /// Adds what a session has committed. `now` is the destination afterwards.
     pub fn apply(&mut self, delta: &Delta, now: &Extent) {
         self.move_to(delta.after);
@@ -252,7 +268,8 @@ impl Coverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{OpHash, OpSeq};
+    use crate::id::{LocalSeq, OpHash, OpSeq, SourceSeq};
+    use crate::receipts::replay::CommitSummary;
 
     fn head(seq: u64) -> Option<Head> {
         Some(Head { seq: OpSeq(seq), hash: OpHash::from_bytes([seq as u8; 32]) })
@@ -313,6 +330,21 @@ mod tests {
         assert!(!coverage.observe(now));
         coverage.apply(&Delta { head: head(0), local: 3, stored: (1..4).into(), ..Delta::default() }, &now);
         assert!(coverage.observe(now));
+    }
+
+    #[test]
+    fn replayed_messages_count_unless_the_queue_was_rolled_back() {
+        let consumed = |last: u64| Extent { is_work_queue: true, ..extent(last + 1, last, 0) };
+        let mut replay = Replay::new(0);
+        replay.add(SourceSeq(14), LocalSeq(14), Some(CommitSummary { created: 0, stored: (11..15).into() }));
+        for (last, covered) in [(14, 14), (12, 0)] {
+            let mut coverage = synced(consumed(10));
+            assert_eq!(coverage.unreported(head(6)), 5..7);
+            coverage.replayed(head(6), &replay);
+            coverage.observe(consumed(last));
+            coverage.audited(Ranges::default(), true);
+            assert_eq!(coverage.stored().count(), covered);
+        }
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! With `exclusive` or `deduplicate`, no message repeats, even if workers have consumed every trace of it.
 
+use async_nats::jetstream::consumer::pull;
 use common::admin::{backup, restore};
-use common::{SOON, by_key, expect_departures, stream, wait_for_commits};
+use common::{SOON, by_key, delete_stream, expect_departures, stream, update_stream, wait_for_commits};
 use serde_json::json;
-use testkit::{Cluster, PublishFault, eventually, link};
+use testkit::{Cluster, PublishFault, Subscribe, eventually, link};
 
 use crate::writes::{BATCH, DEDUPLICATE, DEFAULT, EXCLUSIVE, EXCLUSIVE_AND_STRICT, MIDDLE, Mode, Pair, cases};
 
@@ -22,6 +23,8 @@ cases! {
     a_foreign_write_mid_batch_is_reported: foreign_write(EXCLUSIVE, Some(MIDDLE));
     exclusive_stream_is_resynced_after_a_purge: resync(EXCLUSIVE);
     deduplicated_stream_is_resynced_after_a_purge: resync(DEDUPLICATE);
+    exclusive_queue_is_recreated_under_load: recreation(EXCLUSIVE, "workqueue");
+    exclusive_stream_is_recreated_under_load: recreation(EXCLUSIVE, "limits");
     exclusive_stream_is_forwarded: forwarding(EXCLUSIVE);
     deduplicated_stream_is_forwarded: forwarding(DEDUPLICATE);
 }
@@ -37,6 +40,7 @@ mod batched {
         deduplicated_queue_survives_crashes: crashes(DEDUPLICATE.batched(), "workqueue", Outage::ConsumedWrite);
         a_foreign_write_while_idle_is_reported: foreign_write(EXCLUSIVE.batched(), None);
         a_foreign_write_mid_batch_is_reported: foreign_write(EXCLUSIVE.batched(), Some(MIDDLE));
+        exclusive_queue_is_recreated_under_load: recreation(EXCLUSIVE.batched(), "workqueue");
     }
 }
 
@@ -57,10 +61,14 @@ async fn crashes(mode: Mode, retention: &str, outage: Outage) {
 
 async fn crashes_with_two_publications(mode: Mode) {
     let mut pair = Pair::new(mode, json!({"retention": "workqueue"})).await;
+    split_publication(&mut pair);
+    crash_at_each_point(pair, Outage::Quiet).await;
+}
+
+fn split_publication(pair: &mut Pair) {
     pair.a.rhio.config.publish.clear();
     pair.a.publish("s.a", "S");
     pair.a.publish("s.b", "S");
-    crash_at_each_point(pair, Outage::Quiet).await;
 }
 
 async fn crash_at_each_point(mut pair: Pair, outage: Outage) {
@@ -128,6 +136,10 @@ async fn foreign_write(mode: Mode, index: Option<usize>) {
     eventually!(SOON, "the error code", {
         let entry = pair.b.rhio.get("/api/v1/subscriptions").await.json()[0].clone();
         if entry["last_error_code"] == "stream-not-exclusive" { Ok(()) } else { Err(entry.to_string()) }
+    });
+    eventually!(SOON, "the status to report a problem", {
+        let shown = String::from_utf8(pair.b.rhio.cli(&["status"]).await.stdout).unwrap();
+        if shown.starts_with("Degraded, ready: 1 problem") { Ok(()) } else { Err(shown) }
     });
     if !mode.is_batched {
         // Only fast ingest keeps the interrupted batch in order.
@@ -204,6 +216,7 @@ async fn lost_state_write(mode: Mode, subject: &'static str) {
     pair.until_fault().await;
     pair.consume_all().await;
     wait_for_commits(&pair.b, pair.published() as u32).await;
+    assert_receipt(&pair).await;
     pair.finish().await;
 }
 
@@ -250,4 +263,78 @@ async fn writes_from_while_exclusive_was_off_are_not_foreign() {
         pair.b.start().await;
     }
     pair.finish().await;
+}
+
+/// Two sessions write, so that one can refill the new stream while the other still expects the old one.
+async fn recreation(mode: Mode, retention: &str) {
+    let settings = json!({"retention": retention});
+    let mut pair = Pair::new(mode, settings.clone()).await;
+    split_publication(&mut pair);
+    pair.b.rhio.allow_event("stream-missing");
+    pair.start().await;
+    let load = pair.publisher.run(100);
+    wait_for_commits(&pair.b, BATCH as u32).await;
+    delete_stream(&pair.b, "S").await;
+    pair.b.create_stream_with("S", &["s.>"], settings).await;
+    if mode.is_batched {
+        update_stream(&pair.b, "S", json!({"allow_batched": true})).await;
+    }
+    let (destination, sent) = (stream(&pair.b, "S").await, load.sent());
+    let worker = pull::Config { durable_name: Some("worker".into()), ..Default::default() };
+    destination.create_consumer(worker).await.unwrap();
+    eventually!(SOON, "the refill", destination.get_info().await.unwrap().state.last_sequence > sent);
+    pair.publisher = load.stop().await;
+    pair.finish().await;
+}
+
+/// Asserts that the subscriber signs for every published message.
+async fn assert_receipt(pair: &Pair) {
+    let (node, timeout) = (pair.b.rhio.public_key(), format!("{}s", SOON.as_secs()));
+    pair.a.rhio.cli_ok(&["wait", "S", "--node", &node, "--timeout", &timeout]).await;
+}
+
+/// The subscriber crashes before it can sign for a checkpoint, and restarts after the worker has emptied the queue.
+async fn crash_after_a_commit(pair: &mut Pair) {
+    pair.a.start().await;
+    pair.publish(None).await;
+    pair.b.rhio.set_env("RHIO_FAILPOINTS", "commit-stored:1");
+    pair.b.rhio.spawn().unwrap();
+    pair.b.rhio.wait_exit(SOON).await.expect("rhio reaches the fail point");
+    pair.b.rhio.remove_env("RHIO_FAILPOINTS");
+    pair.consume().await;
+    pair.b.start().await;
+}
+
+#[tokio::test]
+async fn receipts_cover_consumed_jobs_after_a_crash_a_reload_and_a_nats_restart() {
+    let mut pair = Pair::new(EXCLUSIVE, json!({"retention": "workqueue"})).await;
+    crash_after_a_commit(&mut pair).await;
+    assert_receipt(&pair).await;
+
+    pair.publish(None).await;
+    pair.consume_all().await;
+    pair.b.rhio.rewrite_config(|config| config.subscribe[0].strict_order = true);
+    pair.b.rhio.reload();
+    assert_receipt(&pair).await;
+
+    pair.publish(None).await;
+    pair.consume_all().await;
+    pair.b.nats.restart().await;
+    assert_receipt(&pair).await;
+    pair.finish().await;
+}
+
+#[tokio::test]
+async fn receipts_cover_no_skipped_job_after_a_crash() {
+    let mut pair = Pair::new(EXCLUSIVE, json!({"retention": "workqueue"})).await;
+    pair.b.rhio.config.subscribe[0] = Subscribe::new("s.a", "S", pair.a.rhio.public_key()).exclusive();
+    crash_after_a_commit(&mut pair).await;
+    let (node, missing) = (pair.b.rhio.public_key(), format!("has not signed for {} messages", BATCH / 2));
+    eventually!(SOON, "a receipt for one of the two subjects", {
+        let output = pair.a.rhio.cli(&["wait", "S", "--node", &node, "--timeout", "2s"]).await;
+        assert!(!output.status.success(), "the receipt covers skipped messages");
+        let error = String::from_utf8(output.stderr).unwrap();
+        if error.contains(&missing) { Ok(()) } else { Err(error) }
+    });
+    pair.stop().await;
 }

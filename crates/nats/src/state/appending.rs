@@ -3,6 +3,7 @@
 use rhio_core::log::append::{PendingCommit, to_copy, to_own};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::receipts::replay::CommitSummary;
 
 use super::{LogSubject, StateError, StateStore, describes};
 
@@ -18,7 +19,7 @@ impl StateStore {
         commit: &Commit,
         expected: u64,
     ) -> Result<u64, StateError> {
-        let stored = to_own(&StateCommit { state: self, log, subject, commit }, expected).await?;
+        let stored = to_own(&StateCommit { state: self, log, subject, commit, summary: None }, expected).await?;
         stored.ok_or_else(|| StateError::Refused { stream: self.name.clone() })
     }
 
@@ -31,9 +32,10 @@ impl StateStore {
         log: &LogDescriptor,
         subject: &LogSubject,
         commit: &Commit,
+        summary: Option<&CommitSummary>,
         expected: u64,
     ) -> Result<u64, StateError> {
-        to_copy(&StateCommit { state: self, log, subject, commit }, expected).await
+        to_copy(&StateCommit { state: self, log, subject, commit, summary }, expected).await
     }
 }
 
@@ -43,13 +45,14 @@ struct StateCommit<'a> {
     log: &'a LogDescriptor,
     subject: &'a LogSubject,
     commit: &'a Commit,
+    summary: Option<&'a CommitSummary>,
 }
 
 impl PendingCommit for StateCommit<'_> {
     type Error = StateError;
 
     async fn append(&self, expected: u64) -> Result<u64, StateError> {
-        self.state.append(self.subject, self.commit, expected).await
+        self.state.append_with(self.subject, self.commit, self.summary, expected).await
     }
 
     async fn is_described(&self) -> Result<bool, StateError> {

@@ -27,14 +27,14 @@ impl StateStore {
         &self,
         subject: &str,
         expected: u64,
+        mut headers: HeaderMap,
         payload: Bytes,
         on_sent: impl Fn(),
     ) -> Result<u64, StateError> {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
+        headers.insert("Nats-Expected-Last-Subject-Sequence", expected.to_string());
         loop {
-            let mut headers = HeaderMap::new();
-            headers.insert("Nats-Expected-Last-Subject-Sequence", expected.to_string());
-            let sent = self.context.publish_with_headers(subject.to_owned(), headers, payload.clone()).await;
+            let sent = self.context.publish_with_headers(subject.to_owned(), headers.clone(), payload.clone()).await;
             let ack = sent.map_err(|error| self.failed(error))?;
             on_sent();
             let error: async_nats::Error = match ack.await {

@@ -28,7 +28,7 @@ impl StateStore {
     pub(crate) async fn write_lease(&self, record: &Record, expected: u64) -> Result<LeaseWrite, StateError> {
         let json = serde_json::to_vec(record).map_err(|error| self.failed(error))?;
         let subject = StateSubject::Lease.of(self.node);
-        match self.compare_and_set(&subject, expected, json.into(), || {}).await {
+        match self.compare_and_set(&subject, expected, async_nats::HeaderMap::new(), json.into(), || {}).await {
             Ok(seq) => Ok(LeaseWrite::Stored(seq)),
             Err(StateError::Refused { .. }) => Ok(LeaseWrite::Conflict),
             Err(StateError::Nats { source, .. }) if matches!(ServerFault::of(&source), ServerFault::Full(_)) => {

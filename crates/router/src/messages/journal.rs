@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::replication::audit_queue::AuditQueue;
 
-/// Most separate deltas of one log. An audit makes up for those that are dropped.
+/// Most separate deltas of one log. An audit or a replay makes up for those that are dropped.
 const MAX_DELTAS: usize = 8;
 
 /// The reports since they were last taken.

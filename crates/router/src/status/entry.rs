@@ -9,7 +9,7 @@ use rhio_core::throttle::Throttle;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
 
-use super::conditions::REPEAT;
+use super::conditions::{REPEAT, Recent};
 use super::diagnostic::{Diagnostic, ErrorCode, ErrorCounts};
 use super::losses::{Absence, Losses, Unlogged, reasons};
 use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
@@ -54,6 +54,9 @@ struct Inner {
     is_repaired: bool,
     /// Why obsolete messages stay in the destination stream.
     cleanup_failure: Option<Diagnostic>,
+    /// The last report of another client's write to an exclusive destination.
+    foreign_write: Option<Diagnostic>,
+    foreign_writes: Recent,
     /// When the entry was created.
     made: Instant,
     /// Throttles errors about single items.
@@ -91,6 +94,7 @@ impl Inner {
         let mut conditions = self.losses.conditions(now);
         conditions.retain(|condition| !self.is_repaired || condition.cause() != ErrorCode::MessagesLost);
         conditions.extend(self.cleanup_failure.clone());
+        conditions.extend(self.foreign_writes.count(now).and_then(|_| self.foreign_write.clone()));
         let is_altered = |last: &&LastError| {
             last.diagnostic.cause() == ErrorCode::StreamAltered
                 && last.at.elapsed().is_ok_and(|ago| ago < ALTERED_WINDOW)
@@ -127,6 +131,10 @@ impl Inner {
         let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
         self.note_error(diagnostic);
         let now = Instant::now();
+        if diagnostic.cause() == ErrorCode::StreamNotExclusive {
+            self.foreign_write = Some(diagnostic.clone());
+            self.foreign_writes.add(1, now);
+        }
         // A repeated error is logged only as the first of a window.
         (new || self.error_log.is_expired(now)) && self.error_log.allow(now)
     }
@@ -168,6 +176,8 @@ impl EntryStatus {
             losses: Losses::default(),
             is_repaired: false,
             cleanup_failure: None,
+            foreign_write: None,
+            foreign_writes: Recent::default(),
             made,
             error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, REPEAT),
             change_log: Throttle::with_burst(MAX_CHANGES, REPEAT),

@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::Result;
 use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
-use rhio_core::receipts::coverage::{Coverage, Delta};
+use rhio_core::receipts::coverage::{Coverage, Delta, Extent};
 use rhio_core::receipts::format::Scope;
+use rhio_core::receipts::replay::Replay;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{StateError, StateStore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
@@ -27,7 +28,7 @@ use crate::runtime::poll_timer::IdleBackoff;
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the destination is polled while no session does it.
 const POLL_INTERVAL: Duration = Duration::from_secs(4);
-/// How often a coverage is stored at most. An audit restores what a crash loses, except in a work queue.
+/// How often a coverage is stored at most. An audit or a replay restores what a crash loses.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an audit, as a multiple of its duration.
 const AUDIT_PAUSE: u32 = 10;
@@ -66,6 +67,27 @@ struct Log {
 impl Log {
     fn subject(replica: &LogReplica) -> StateSubject {
         StateSubject::Coverage(blake3::hash(replica.subject.as_str().as_bytes()).to_hex()[..32].to_owned())
+    }
+
+    /// Moves the coverage to a checkpoint. For a work queue, replays the commits whose deltas were lost.
+    async fn move_to(&mut self, head: Option<Head>, state: &StateStore, now: Extent) -> Result<()> {
+        let unreported = self.coverage.unreported(head);
+        if !now.is_work_queue || unreported.is_empty() {
+            self.coverage.move_to(head);
+            return Ok(());
+        }
+        let (subject, mut replay) = (&self.replica.subject, Replay::new(now.created));
+        if let Some(first) = Box::pin(state.find(subject, OpSeq(unreported.start))).await? {
+            let mut commits = Box::pin(state.read(subject, first.seq)).await?;
+            // Reads to the end, because a rewind may follow the checkpoint.
+            while let Some((stored, summary)) = Box::pin(commits.next_with_summary()).await? {
+                if let Some(last) = stored.operations(state)?.pop().filter(|last| last.seq().0 < unreported.end) {
+                    replay.add(last.through().seq, stored.commit.local, summary);
+                }
+            }
+        }
+        self.coverage.replayed(head, &replay);
+        Ok(())
     }
 }
 
@@ -170,16 +192,19 @@ impl Task<'_> {
         Ok(has_changed)
     }
 
-    /// Applies the deltas, and takes out what the destination has lost. An audit makes up for deltas that an error drops.
+    /// Applies the deltas, and takes out what the destination has lost. An error may drop the deltas.
     async fn check(&mut self, ends: Vec<Option<Head>>, mut deltas: HashMap<String, Vec<Delta>>) -> Result<()> {
         let (cx, subscription) = (self.cx, self.subscription);
         let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::parse(">")?).await?;
         self.polled = Some(Instant::now());
         for (log, end) in self.logs.iter_mut().zip(ends) {
             let deltas = deltas.remove(log.replica.subject.as_str()).unwrap_or_default();
-            deltas.iter().for_each(|delta| log.coverage.apply(delta, &stream.extent()));
             log.head = deltas.last().map_or(end, |delta| delta.head);
-            log.coverage.move_to(log.head);
+            for delta in &deltas {
+                log.move_to(delta.after, &cx.state, stream.extent()).await?;
+                log.coverage.apply(delta, &stream.extent());
+            }
+            log.move_to(log.head, &cx.state, stream.extent()).await?;
             if log.coverage.observe(stream.extent()) {
                 trim(log, &stream, subscription).await.inspect_err(|_| log.coverage.request_audit())?;
             }

@@ -6,6 +6,7 @@ use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Applier, PartialOperations, PendingLosses};
 use rhio_core::messages::subscriber::write_strategy::{OversizePolicy, Throttle};
+use rhio_core::ranges::Ranges;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
 use tokio::time::Instant;
@@ -44,6 +45,8 @@ pub struct Acknowledged {
     pub through: Position,
     /// The messages up to there that were lost at the source.
     pub losses: PendingLosses,
+    /// The source sequences up to there that were stored, for receipts.
+    pub stored: Ranges,
 }
 
 /// The state that outlives the sessions of one of the author's publications. The running session owns it.
@@ -163,11 +166,12 @@ impl RetryState {
         sink: &Sink,
         applier: &Applier,
         (through, local): (Position, LocalSeq),
+        stored: Ranges,
     ) {
         let is_further = self.acknowledged(log, sink).is_none_or(|kept| kept.through.seq < through.seq);
         if is_further && applier.durable().through.seq < through.seq {
             let losses = applier.pending_losses(through);
-            self.acknowledged = Some(Acknowledged { log, keeper: keeper(sink), local, through, losses });
+            self.acknowledged = Some(Acknowledged { log, keeper: keeper(sink), local, through, losses, stored });
         }
     }
 

@@ -94,6 +94,8 @@ struct Session<'a> {
     /// The position of the last accepted record.
     accepted: Position,
     state_seq: u64,
+    /// `state_seq` at the last pruning.
+    last_prune_seq: u64,
     /// Batches that are not committed yet.
     timed: VecDeque<PendingBatch>,
     /// What the provider lacks. No further batch is accepted then.
@@ -357,7 +359,7 @@ impl Session<'_> {
     fn failed(&mut self, error: &ApplyError) {
         self.settle_written();
         let (in_flight, acknowledged) = (self.local.waiting(), self.local.written());
-        let StreamWriter { retry, sink, has_rejected_job, .. } = &mut self.local;
+        let StreamWriter { retry, sink, has_rejected_job, passed, .. } = &mut self.local;
         retry.failed(error, sink, in_flight);
         if let ApplyError::Overwritten(local) = error {
             retry.overwritten = Some((self.log, *local));
@@ -374,14 +376,19 @@ impl Session<'_> {
         // Intents are exact, whereas a watermark could pass a message that a foreign write has displaced.
         let is_trusted = !self.subscription.writes.exclusive && sink.capabilities().trusts_acks_after(end);
         if let Some(last) = acknowledged.filter(|_| is_trusted) {
-            retry.keep_acknowledged(self.log, sink, &self.applier, last);
+            let stored = self.tracker.acknowledged(last.0.seq, passed);
+            retry.keep_acknowledged(self.log, sink, &self.applier, last, stored);
         }
         self.writer.reset(CloseCode::Unavailable);
     }
 
     /// Checks the destination, and prunes the log replica when that is due.
     fn upkeep(&mut self, prune: bool) -> Upkeep {
-        let (state, subject, last) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
+        let (state, subject, mut last) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
+        if prune && self.local.sink.capabilities().is_queue {
+            // Keeps commits for one more interval: receipts need their summaries until the coverage is stored.
+            std::mem::swap(&mut last, &mut self.last_prune_seq);
+        }
         let (looking, Cursor { total, local, .. }) = (self.local.sink.look(), self.applier.durable());
         let journal = Arc::clone(&self.subscription.journal);
         let paused = self.pause.take().map(|(_, local)| (local, self.local.sink.is_overwritten(local)));
@@ -454,8 +461,9 @@ impl Session<'_> {
         let (seq, oldest) = (write.operation.seq(), write.operation.first().time);
         let traced = self.cx.traces.received(&write.operation, &self.subscription.stream, arrived, present);
         self.timed.push_back(PendingBatch { seq, arrived, oldest, traced });
+        self.tracker.begin(stored);
         self.local.write(&write, keys).await?;
-        self.tracker.stage(&write, stored, std::mem::take(&mut self.local.passed));
+        self.tracker.stage(&write, std::mem::take(&mut self.local.passed));
         self.settle_written();
         Ok(())
     }

@@ -259,7 +259,7 @@ impl<'a> Session<'a> {
             let subject = StoredCatalogs::new(self.cx, self.subscription).subject(log);
             let state = Arc::clone(&self.cx.state);
             self.writes.push(Box::pin(async move {
-                state.append_copy(&descriptor, &subject, &commit, expected).await.map(Durable::Operations)
+                state.append_copy(&descriptor, &subject, &commit, None, expected).await.map(Durable::Operations)
             }));
         }
         if let Some((mut note, payload)) = self.catalog.begin_checkpoint() {

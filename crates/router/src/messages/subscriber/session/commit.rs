@@ -64,7 +64,10 @@ impl Session<'_> {
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
         let (state, subject, expected) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
         let held = Arc::clone(&self.held);
-        Box::pin(async move { state.append_copy(&held.descriptor, &subject, &commit, expected).await })
+        let summary = self.local.sink.capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
+        Box::pin(
+            async move { state.append_copy(&held.descriptor, &subject, &commit, summary.as_ref(), expected).await },
+        )
     }
 
     /// The commit is stored. Returns what the provider is to be told.

@@ -187,7 +187,10 @@ pub async fn run(
     // The watermark of its own uncommitted writes does not make a subscription an old one.
     let is_new = cursor.head.is_none() && floors.len() == usize::from(losses.is_some());
     let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
-    let tracker = Tracker::new(sink.created(), &cursor, &floors, *start);
+    // Any other stream may have been purged since, and is audited instead.
+    let inherited = retry.acknowledged(log, &sink).filter(|_| sink.capabilities().is_queue);
+    let inherited = inherited.map(|kept| kept.stored.clone()).unwrap_or_default();
+    let tracker = Tracker::new(sink.created(), &cursor, &floors, *start, inherited);
     let skipped = start.map(|through| Floor { filter: subscription.filter.clone(), through });
     let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.floors()).collect();
     floors.splice(..0, unwanted.iter().cloned());
@@ -252,6 +255,7 @@ pub async fn run(
         pause: None,
         accepted: cursor.through,
         state_seq,
+        last_prune_seq: state_seq,
         timed: VecDeque::new(),
         committing: Instant::now(),
         lacking: None,

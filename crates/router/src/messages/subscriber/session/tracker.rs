@@ -9,6 +9,7 @@ use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::{Cursor, Write};
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{Delta, Spans, has_losses};
+use rhio_core::receipts::replay::CommitSummary;
 use rhio_core::wire::Floor;
 
 pub(super) struct Tracker {
@@ -17,6 +18,10 @@ pub(super) struct Tracker {
     /// The watermarks below which the destination may already have records, and the one of `start`.
     floors: Vec<Position>,
     start: Option<Position>,
+    /// What earlier sessions have stored in a queue and not committed. A watermark skips these records.
+    inherited: Ranges,
+    /// The records to be stored of the operation that is being written.
+    writing: Vec<SourceSeq>,
     spans: Spans,
     /// The last operation that was added.
     head: Option<Head>,
@@ -25,19 +30,35 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub fn new(created: u64, cursor: &Cursor, floors: &[Floor], start: Option<Position>) -> Self {
+    pub fn new(created: u64, cursor: &Cursor, floors: &[Floor], start: Option<Position>, inherited: Ranges) -> Self {
         let floors = floors.iter().map(|floor| floor.through).collect();
-        Self { created, floors, start, spans: Spans::default(), head: cursor.head, staged: VecDeque::new() }
+        Self {
+            created,
+            floors,
+            start,
+            inherited,
+            writing: Vec::new(),
+            spans: Spans::default(),
+            head: cursor.head,
+            staged: VecDeque::new(),
+        }
     }
 
-    /// Adds an operation. Once it is committed, the destination has the `stored` records except those that were `passed` over.
-    pub fn stage(&mut self, write: &Write, mut stored: Vec<SourceSeq>, mut passed: Vec<SourceSeq>) {
+    /// Starts an operation, of which the destination is to have these records.
+    pub fn begin(&mut self, records: Vec<SourceSeq>) {
+        self.writing = records;
+    }
+
+    /// Adds that operation. Once it is committed, the destination has its records except those that were `passed` over.
+    pub fn stage(&mut self, write: &Write, mut passed: Vec<SourceSeq>) {
+        let mut stored = std::mem::take(&mut self.writing);
         stored.sort_unstable();
         passed.sort_unstable();
         let (operation, mut needs_audit) = (&write.operation, write.late > 0);
         let mut stored = stored.iter().filter(|seq| passed.binary_search(seq).is_err()).peekable();
         let records = operation.records().iter().map(|record| {
-            let is_stored = stored.next_if_eq(&&record.position.seq).is_some();
+            let is_stored =
+                stored.next_if_eq(&&record.position.seq).is_some() || self.inherited.contains(record.position.seq.0);
             let is_below = |floor: &Position| precedes(record.position, *floor);
             needs_audit |= !is_stored && !self.start.iter().any(is_below) && self.floors.iter().any(is_below);
             (record.position.seq.0, is_stored)
@@ -47,6 +68,19 @@ impl Tracker {
         let head = Some(operation.head());
         let after = std::mem::replace(&mut self.head, head);
         self.staged.push_back(Delta { after, head, created: self.created, local: 0, stored: ranges, needs_audit });
+    }
+
+    /// What the oldest uncommitted `operations` store.
+    pub fn summary(&self, operations: usize) -> CommitSummary {
+        let stored = self.staged.iter().take(operations).flat_map(|delta| delta.stored.iter()).collect();
+        CommitSummary { created: self.created, stored }
+    }
+
+    /// The uncommitted records that are stored, given that every write up to `through` is acknowledged.
+    pub fn acknowledged(&self, through: SourceSeq, passed: &[SourceSeq]) -> Ranges {
+        let mut stored = self.summary(self.staged.len()).stored.union(&self.inherited);
+        self.writing.iter().filter(|seq| !passed.contains(seq)).for_each(|seq| stored.insert_one(seq.0));
+        stored.within(0..through.0.saturating_add(1))
     }
 
     /// What the commit that led to this cursor has stored.
