@@ -1,10 +1,9 @@
 //! A log that is being written: its durable end, and the ring of its most recent batches.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rhio_core::budget::Allotment;
 use rhio_core::id::{LogId, OpSeq};
@@ -14,7 +13,6 @@ use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
 use rhio_core::messages::queue::{Acknowledged, Committed};
 use rhio_core::wire::batch::TARGET_BATCH_LEN;
-use rhio_core::wire::encode_batch;
 use rhio_nats::source::SourceStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
@@ -38,26 +36,13 @@ pub struct Recent {
     pub records: Vec<SourceRecord>,
     bytes: usize,
     sealed: Instant,
-    whole: OnceLock<Bytes>,
 }
 
 impl Recent {
     fn new(sealed: SignedBatch) -> Self {
         let records: usize = sealed.records.iter().map(|r| RECORD_COST + r.record.as_bytes().len()).sum();
         let bytes = BATCH_COST + sealed.operation.raw().len() + records;
-        Self {
-            operation: Arc::new(sealed.operation),
-            records: sealed.records,
-            bytes,
-            sealed: Instant::now(),
-            whole: OnceLock::new(),
-        }
-    }
-
-    /// The frame with every record, encoded once for all subscribers that want it all.
-    pub fn whole_frame(&self) -> Bytes {
-        let slots = || self.records.iter().map(|r| Ok(&r.record));
-        self.whole.get_or_init(|| encode_batch(self.operation.raw(), slots())).clone()
+        Self { operation: Arc::new(sealed.operation), records: sealed.records, bytes, sealed: Instant::now() }
     }
 }
 

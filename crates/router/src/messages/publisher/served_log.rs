@@ -354,8 +354,7 @@ impl ServedLog for ServedMessages {
         live.note_sent(next);
         let recent = live.sendable(next, connected)?;
         let selected = self.selection.select(&recent.operation, &recent.records);
-        let all = selected.iter().all(|slot| matches!(slot, Selected::Record(_)));
-        let frame = if all { recent.whole_frame() } else { self.frame(&recent.operation, &selected, &recent.records) };
+        let frame = self.frame(&recent.operation, &selected, &recent.records);
         Some((
             Arc::clone(&recent.operation),
             EncodedBatch { frame, count: count(&selected, &recent.records), selected },
