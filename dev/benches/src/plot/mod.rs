@@ -64,8 +64,9 @@ mod tests {
         let (mut first, mut second) = (Report::default(), Report::default());
         assert!(draw(&[json(&first)]).is_empty());
         first.ratio("a < b", "rclone", 3.25, Target::AtLeast(3.0));
-        first.ratio("bytes", "NATS source", 0.99, Target::AtMost(0.6));
-        second.ratio("bytes", "NATS source", 0.55, Target::AtMost(0.6));
+        first.ratio("bytes", "NATS source", 0.77, Target::AtMost(0.6));
+        first.ratio("live", "NATS source", 0.99, Target::AtLeast(1.0));
+        second.ratio("live", "NATS source", 0.55, Target::AtLeast(1.0));
         let point = Point { delay: 25, loss: 0.1, rate: 100, payload: Payload::Random };
         first.links.add("large", point, Side::Source, 40.0);
         first.links.add("large", point, Side::Rhio, 50.0);
@@ -77,8 +78,8 @@ mod tests {
 
         let plots = draw(&[json(&first), json(&second)]);
         let [(_, ratios), (_, links), (_, regions), (_, sites)] = &plots[..] else { panic!("four plots") };
-        assert!(ratios.contains("a &lt; b") && ratios.contains("3.25 (at least 3)"), "{ratios}");
-        assert!(ratios.contains("0.55 (at most 0.6)") && !ratios.contains("0.99"), "the later run counts");
+        assert!(ratios.contains("a &lt; b") && ratios.contains(">3.25<") && !ratios.contains("bytes"), "{ratios}");
+        assert!(ratios.contains(">0.55<") && !ratios.contains("0.99"), "the later run counts");
         assert!(links.contains("100 Mbit/s, 25 ms, 0.1 %") && links.contains(">1.25<"), "{links}");
         assert!(regions.contains(">12.5<") && regions.contains(">3.5<"), "{regions}");
         assert_eq!(sites.matches("<circle").count(), 4, "{sites}");
