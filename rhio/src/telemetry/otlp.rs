@@ -1,7 +1,6 @@
 //! Sends spans to a collector: OTLP over HTTP, as protobuf.
 //!
-//! The messages are OpenTelemetry's own; sending them is ours. The SDK's exporter would also do what `OTEL_…` variables
-//! say, send from threads of its own, and neither count what it drops nor say once that a collector is away.
+//! `docs/decisions/0012-traces.md` explains why this does not use `opentelemetry-otlp`.
 
 use std::error::Error;
 use std::sync::Arc;
