@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use clap_complete::Shell;
 use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
 use rhio_config::Config;
@@ -13,7 +14,7 @@ use super::args::{
 };
 use super::client::Target;
 use super::invocation::Invocation;
-use super::{check, control, daemon, datasets, help, init, key, kubernetes, proof, receipts, status};
+use super::{check, control, daemon, datasets, generate, help, init, key, kubernetes, proof, receipts, status};
 use crate::node_key;
 use crate::server::request::Request;
 
@@ -160,6 +161,17 @@ pub enum Command {
         #[command(flatten)]
         target: TargetArgs,
     },
+    /// Print a shell completion script
+    Completions {
+        /// Target shell
+        shell: Shell,
+    },
+    /// Write a man page for each command
+    Man {
+        /// Output directory; created if missing
+        #[arg(value_parser = path())]
+        dir: PathBuf,
+    },
 }
 
 /// The subcommands of `rhio proof`.
@@ -198,7 +210,7 @@ pub enum PeersAction {
 }
 
 impl Command {
-    pub(super) fn run(self, cli: &Invocation) -> ExitCode {
+    pub(super) fn run(self, cli: &Invocation, definition: fn() -> clap::Command) -> ExitCode {
         let json = cli.json;
         let send =
             |(target, request): (Target, Request)| cli.with_node(target, |node| control::run(node, request, json));
@@ -214,8 +226,10 @@ impl Command {
             Self::Check { offline } => cli.with_config_or(check::print_invalid, |loaded| {
                 if offline { check::run_offline(loaded, json) } else { cli.block_on(check::run(loaded, json)) }
             }),
+            Self::Completions { shell } => generate::completions(definition(), shell, json),
+            Self::Man { dir } => generate::man_pages(definition(), &dir, json),
             Self::Relay => cli.with_config(|loaded| daemon::run_relay(loaded, cli.overrides.clone(), json)),
-            Self::Status(args) if args.has_url() => cli.block_on(status::run(Config::default(), args.options(json))),
+            Self::Status(args) if args.has_url() => cli.block_on(status::run(cli.optional_config(), args.options(json))),
             Self::Status(args) => {
                 cli.with_config(|loaded| cli.block_on(status::run(loaded.config, args.options(json))))
             }

@@ -10,6 +10,7 @@ mod commands;
 mod control;
 mod daemon;
 mod datasets;
+mod generate;
 mod help;
 mod init;
 mod invocation;
@@ -26,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, Parser};
+use clap::{Args, CommandFactory, Parser};
 use rhio_key::redact;
 
 use self::args::path;
@@ -52,7 +53,7 @@ impl Cli {
     pub fn run(self) -> ExitCode {
         let cli = Invocation { overrides: self.options.overrides(), json: self.options.json };
         match self.command {
-            Some(command) => command.run(&cli),
+            Some(command) => command.run(&cli, Self::command),
             None => cli.with_config(|loaded| daemon::run(loaded, cli.overrides.clone(), cli.json)),
         }
     }
@@ -142,7 +143,7 @@ impl Options {
 mod tests {
     use std::time::Duration;
 
-    use clap::CommandFactory;
+    use clap_complete::Shell;
 
     use super::status::StatusOptions;
     use super::*;
@@ -158,6 +159,25 @@ mod tests {
         let after = Cli::parse_from(["rhio", "id", "--private-key", "a"]);
         assert_eq!(before.options.overrides(), after.options.overrides());
         assert_eq!(before.options.private_key_path, Some("a".into()));
+    }
+
+    #[test]
+    fn completions_exist_for_the_packaged_shells() {
+        for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "rhio", &mut script);
+            assert!(String::from_utf8_lossy(&script).contains("confirm-deletes"), "{shell}");
+        }
+    }
+
+    #[test]
+    fn man_pages_cover_nested_commands() {
+        let dir = tempfile::tempdir().unwrap();
+        let man = |dir: &Path| Cli::parse_from(["rhio", "man", dir.to_str().unwrap()]).run();
+        assert_eq!(man(&dir.path().join("man1")), ExitCode::SUCCESS);
+        let page = dir.path().join("man1/rhio-proof-verify.1");
+        assert!(page.is_file());
+        assert_eq!(man(&page), ExitCode::FAILURE);
     }
 
     #[test]
