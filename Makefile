@@ -31,7 +31,17 @@ test-all: ## Runs test and test-extra
 
 .PHONY: test-release
 test-release: ## Runs only the tests that are too slow for CI
-	@scripts/test release compat relays kubernetes
+	@scripts/test release compat relays dist kubernetes
+
+.PHONY: test-dist
+test-dist: ## Tests the archive, the Debian package and `cargo install --git`; part of test-release
+	@scripts/test dist
+
+.PHONY: test-tutorial
+test-tutorial: ## Runs the commands of docs/tutorial.md and checks their output (BINARIES=folder skips the build)
+	@scripts/servers nats-server nats
+	@$(if $(BINARIES),,$(CARGO) build --bin rhio)
+	@scripts/tutorial "$(or $(BINARIES),$(or $(CARGO_TARGET_DIR),target)/debug)"
 
 .PHONY: test-relays
 test-relays: ## Tests nodes at iroh's relay and at released relays (needs root); part of test-release
@@ -79,6 +89,10 @@ chart: ## Checks the Helm chart with helm, Kubernetes' schemas, promtool, and rh
 	@[ -n "$$RHIO_BIN" ] || $(CARGO) build --bin rhio
 	@scripts/servers nats-server
 	@PATH="$(CURDIR)/scripts/shim:$$PATH" scripts/chart
+
+.PHONY: dist
+dist: ## Builds an archive, a Debian package and checksums in target/dist (BINARIES=folder skips the build)
+	@scripts/dist $(if $(BINARIES),"$(BINARIES)")
 
 .PHONY: image
 image: ## Builds the container image IMAGE=localhost/rhio TAG=<version>; without Docker or Podman, as an OCI archive

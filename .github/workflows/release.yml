@@ -1,5 +1,5 @@
-# A tag v1.2.3 becomes an image for amd64 and arm64, two Helm charts, Python wheels and a release on GitHub, all with version
-# 1.2.3.
+# A tag v1.2.3 becomes an image for amd64 and arm64, two Helm charts, Python wheels, archives, Debian packages and a
+# release on GitHub, all with version 1.2.3.
 #
 # Before tagging: the version in Cargo.toml, and a section with a date in CHANGELOG.md. Nothing is published unless
 # every test passed. Each job can write only what it makes.
@@ -238,8 +238,34 @@ jobs:
           if-no-files-found: error
           retention-days: 1
 
+  dist:
+    name: dist (${{ matrix.arch }})
+    needs: [version, test, test-release]
+    runs-on: ${{ matrix.runner }}
+    # The binaries need the glibc that they were built with, and Debian 12's is older than the runner's.
+    container: rust:1.95-bookworm
+    timeout-minutes: 90
+    permissions:
+      contents: read
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - run: make dist
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: dist-${{ matrix.arch }}
+          path: target/dist/rhio*
+          if-no-files-found: error
+          retention-days: 1
+
   release:
-    needs: [version, tags, chart, wheel]
+    needs: [version, tags, chart, wheel, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     permissions:
@@ -254,9 +280,12 @@ jobs:
           path: package
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          pattern: wheel-*
+          pattern: "{wheel,dist}-*"
           path: package
           merge-multiple: true
+      - name: Write one checksum file for all platforms
+        working-directory: package
+        run: sha256sum rhio* > SHA256SUMS
       - name: Publish the release
         env:
           GH_TOKEN: ${{ github.token }}
@@ -267,6 +296,7 @@ jobs:
           {
             .github/release-notes "$VERSION"
             printf '\n### Install\n\n'
+            echo "- Linux: a Debian package or an archive below, checked against \`SHA256SUMS\`"
             echo "- Image: \`$IMAGE\`"
             echo "- Chart: \`helm install rhio $CHART --version $VERSION\`"
             echo "- Operator: \`helm install rhio-operator $CHART-operator --version $VERSION\`"

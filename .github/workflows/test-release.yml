@@ -1,4 +1,4 @@
-# The tests that are too slow for every push: soaks, released versions, the public API, relays and real pods.
+# The tests that are too slow for every push: soaks, released versions, the public API, relays, packages and real pods.
 name: test-release
 
 on:

@@ -189,6 +189,12 @@ pub enum Command {
         /// Target shell
         shell: Shell,
     },
+    /// Write a man page for each command
+    Man {
+        /// Output directory; created if missing
+        #[arg(value_parser = path())]
+        dir: PathBuf,
+    },
 }
 
 impl Options {

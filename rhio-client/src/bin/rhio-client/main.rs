@@ -85,6 +85,12 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
             warn(&key);
             done(&key.public_key().to_string())
         }
+        Some(Command::Man { dir }) => {
+            std::fs::create_dir_all(&dir)
+                .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+                .map_err(|error| format!("cannot write man pages to {}: {error}", dir.display()))?;
+            Ok(ExitCode::SUCCESS)
+        }
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "rhio-client", &mut script);
