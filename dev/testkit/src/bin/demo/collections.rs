@@ -62,8 +62,10 @@ pub async fn show(screen: Screen, a: &Cluster, b: &mut Cluster) -> anyhow::Resul
     let merged = json!({"room": "garage", "owner": "facilities", "repairs": 3});
     tokio::try_join!(wait_for(a, &merged), wait_for(b, &merged))?;
     screen.good(format_args!("the partition has ended, and both sites have {merged}"));
-    let lossless = call(screen, a, &["collection", "get", "devices", "meter-7", "--lossless"]).await?;
+    let output = a.rhio.cli(&["collection", "get", "devices", "meter-7", "--lossless"]).await;
+    ensure!(output.status.success(), "cannot read the device: {}", String::from_utf8_lossy(&output.stderr));
+    let lossless = String::from_utf8_lossy(&output.stdout);
     ensure!(lossless.contains("attic") && lossless.contains("garage"), "a conflicting value is missing");
-    screen.good("both rooms are kept, each with its author");
+    screen.good("`rhio collection get devices meter-7 --lossless` still has both rooms, each with its author");
     Ok(())
 }

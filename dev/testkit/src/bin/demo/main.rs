@@ -24,6 +24,7 @@ use files::{Files, Landings};
 use screen::{Screen, millis, size};
 use traffic::{Arrivals, Meters};
 
+const NEXT_STEP: &str = "Next, link two sites yourself: docs/tutorial.md";
 const STREAM: &str = "energy";
 const FILTER: &str = "energy.>";
 /// Published before rhio ever ran.
@@ -93,6 +94,9 @@ async fn run(screen: Screen, once: bool) -> anyhow::Result<()> {
     }
     result?;
     ensure!(shown, "interrupted before everything was shown");
+    if !once {
+        screen.line(NEXT_STEP);
+    }
     Ok(())
 }
 
@@ -212,6 +216,7 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     datasets::show(screen, a, b, (IMPORT.0, &files::content(200, IMPORT.1))).await?;
     signatures::show(screen, a, b, &mut arrivals, ARRIVED_WITHIN).await?;
     collections::show(screen, a, b).await?;
+    summary(screen, count, bytes);
     *shown = true;
     if once {
         return Ok(());
@@ -236,6 +241,15 @@ async fn import(screen: Screen, a: &Cluster, files: &mut Files, landings: &mut L
     ensure!(landed.key == name && landed.hash == hash, "'{}' with hash {} arrived in B", landed.key, landed.hash);
     screen.landing(&landed, Some(landed.at.saturating_duration_since(asked)));
     Ok(())
+}
+
+fn summary(screen: Screen, files: usize, bytes: usize) {
+    screen.heading("Summary");
+    screen.good(format_args!("{} messages replicated from A to B, once and in order", EARLY + LIVE));
+    screen.good(format_args!("{files} files ({}) replicated, verified and signed for", size(bytes as u64)));
+    screen.good("a signed message verified, and a changed copy detected");
+    screen.good("a collection merged after a partition");
+    screen.line(NEXT_STEP);
 }
 
 /// What there is to try while it runs.
