@@ -45,6 +45,12 @@
 #api:
 #  token: 'secret'
   # Or token_file: "/etc/rhio/api-token"
+  # Require it for status, listings and NATS requests too. Probes and /metrics stay open.
+#  require_token: true
+  # Serve HTTPS on http_bind_port. Both files are re-read when they change.
+#  tls:
+#    cert: "/etc/rhio/tls.crt"
+#    key: "/etc/rhio/tls.key"
 
 # Run several processes with this key and configuration: one leads, and the others take over when it fails.
 #ha:

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
 
+use crate::certificate::Certificate;
 use crate::server::http;
 use crate::shutdown::Signals;
 use crate::status::checks::Subject;
@@ -66,6 +67,9 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
         0 => None,
         port => Some(http::bind(config.http_bind_address, port).await?),
     };
+    let tls_files = config.api_tls.as_ref().filter(|_| listener.is_some());
+    let certificate = tls_files.map(|files| Certificate::load("api.tls", files)).transpose()?;
+    let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;
     let port = Port::bind(config, &key).await?;
     let outboards = OutboardStore::open_bounded(&config.blobs_dir, config.blobs_max_size)
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;
@@ -77,7 +81,10 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Resul
     // HTTP answers while the node waits for NATS, and while the router restarts.
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     if let Some(listener) = listener {
-        tasks.spawn(http::run(listener, Arc::clone(&overview), stop.clone()));
+        tasks.spawn(http::run(listener, tls, Arc::clone(&overview), stop.clone()));
+    }
+    if let Some(certificate) = certificate {
+        tasks.spawn(http::reload_certificate(certificate, stop.clone()));
     }
     tasks.spawn(overview::record(Arc::clone(&overview), stop.clone()));
     tasks.close();

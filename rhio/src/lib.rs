@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod app;
+mod certificate;
 pub mod cli;
 pub mod config_file;
 mod error_chain;

@@ -26,9 +26,19 @@ fn routes_and_subjects_are_unique() {
 
 #[test]
 fn only_reads_are_public() {
-    for operation in Operation::all().filter(|operation| operation.access() == AccessRule::Public) {
+    for operation in Operation::all().filter(|operation| operation.access() != AccessRule::Protected) {
         assert!(operation.routes().iter().all(|route| route.method == Method::Get), "{operation:?}");
     }
+}
+
+#[test]
+fn only_probes_metrics_and_static_files_stay_open() {
+    let open = Operation::all().filter(|operation| !operation.access().needs_token(true));
+    let paths: Vec<_> = open.map(|operation| operation.route().map(|route| route.path)).collect();
+    assert_eq!(
+        paths,
+        ["/", "/favicon.ico", "/livez", "/readyz", "/health", "/metrics", "/api/v1/openapi.json"].map(Some)
+    );
 }
 
 /// A further one would break the service under existing NATS permissions.

@@ -269,6 +269,11 @@ pub struct Request {
 }
 
 impl Request {
+    /// The value of a header, whatever the case of its name.
+    pub fn header(&self, name: &str) -> Option<&[u8]> {
+        headers::get(self.message.headers(), name)
+    }
+
     /// What is asked.
     pub fn payload(&self) -> &Bytes {
         &self.payload

@@ -52,7 +52,7 @@ impl Client {
         self.node.with_timeout(timeout).into()
     }
 
-    /// The node's collections. Needs no token.
+    /// The node's collections.
     ///
     /// # Errors
     /// When the node is unreachable.

@@ -41,7 +41,7 @@ pub struct Vote {
 }
 
 impl Client {
-    /// The votes on a hash, or on the content of `NODE/BUCKET/KEY`. Needs no token.
+    /// The votes on a hash, or on the content of `NODE/BUCKET/KEY`.
     ///
     /// # Errors
     /// [`Error::NotFound`] for an unknown key, and [`Error::Conflict`] when the node has no `validation` section.

@@ -12,6 +12,7 @@ use reqwest::redirect::Policy;
 
 use super::error::Error;
 use super::transport::{Body, Sending, Transport};
+use super::trust::Trust;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -27,11 +28,19 @@ pub struct HttpTransport {
 
 impl HttpTransport {
     /// For `http://host:port`, `https://host:port` or `host:port`, followed by a path if a proxy serves the node below one.
-    /// `token` is the node's `api.token`; listing works without it.
+    /// `token` is the node's `api.token`; listing works without it, unless the node has `api.require_token`.
     ///
     /// # Errors
     /// When the address or the token is malformed, or TLS cannot be set up.
     pub fn new(url: &str, token: Option<&str>) -> Result<Self, Error> {
+        Self::with_trust(url, token, None)
+    }
+
+    /// Like [`new`](Self::new), for a node whose certificate the system's CAs have not issued.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn with_trust(url: &str, token: Option<&str>, trust: Option<&Trust>) -> Result<Self, Error> {
         let full = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
         let url = Url::parse(&full).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
         let mut url = url.ok_or_else(|| Error::Invalid("invalid API URL; expected http://host:port".to_owned()))?;
@@ -51,6 +60,8 @@ impl HttpTransport {
         if url.scheme() == "http" {
             // Without TLS the system's certificates need not exist.
             builder = builder.tls_certs_only([]);
+        } else if let Some(trust) = trust {
+            builder = builder.tls_backend_preconfigured(trust.client_config());
         }
         if is_loopback(&url) {
             builder = builder.no_proxy();

@@ -32,6 +32,7 @@ mod http_transport;
 mod read;
 pub(crate) mod retry;
 mod transport;
+mod trust;
 mod upload;
 
 pub use catalog::{Object, Page, Pages, Query, Verdict};
@@ -44,4 +45,5 @@ pub use folders::{Event, Summary};
 pub use http_transport::HttpTransport;
 pub use read::{Reader, Stat};
 pub use transport::{Body, Sending, Transport};
+pub use trust::Trust;
 pub use upload::Stored;

@@ -150,7 +150,7 @@ pub struct StatusArgs {
 }
 
 impl StatusArgs {
-    /// Whether the node is named by its address, so that the local configuration is irrelevant.
+    /// Whether the node is named by its address, so that the local configuration is optional.
     pub fn has_url(&self) -> bool {
         self.url.is_some()
     }

@@ -7,7 +7,6 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
-use rhio_config::Config;
 
 use super::args::{
     InviteArgs, PinArgs, StatusArgs, SubscriptionArgs, TargetArgs, WaitArgs, kubernetes_name, name, path,
@@ -26,6 +25,9 @@ pub enum Command {
         /// This node's name in its status and dashboard
         #[arg(long, value_parser = name)]
         name: Option<String>,
+        /// Also write an API token, and require it for all but probes and metrics
+        #[arg(long)]
+        secure: bool,
     },
     /// Generate a private key and print its public key
     Keygen {
@@ -216,7 +218,7 @@ impl Command {
             |(target, request): (Target, Request)| cli.with_node(target, |node| control::run(node, request, json));
         let dataset = |target: TargetArgs, command| cli.with_node(target, |node| datasets::run(node, command, json));
         match self {
-            Self::Init { name } => init::run(&cli.overrides, name, json),
+            Self::Init { name, secure } => init::run(&cli.overrides, name, secure, json),
             Self::Keygen { path: Some(path), .. } => key::generate_at(&path, json),
             Self::Keygen { kubernetes_secret: Some(name), kubernetes_secret_key, .. } => {
                 cli.block_on(kubernetes::keygen(name, kubernetes_secret_key, json))
@@ -229,7 +231,9 @@ impl Command {
             Self::Completions { shell } => generate::completions(definition(), shell, json),
             Self::Man { dir } => generate::man_pages(definition(), &dir, json),
             Self::Relay => cli.with_config(|loaded| daemon::run_relay(loaded, cli.overrides.clone(), json)),
-            Self::Status(args) if args.has_url() => cli.block_on(status::run(cli.optional_config(), args.options(json))),
+            Self::Status(args) if args.has_url() => {
+                cli.block_on(status::run(cli.optional_config(), args.options(json)))
+            }
             Self::Status(args) => {
                 cli.with_config(|loaded| cli.block_on(status::run(loaded.config, args.options(json))))
             }

@@ -20,7 +20,7 @@ Configuration:
   config.example.yaml explains every key.
 
 Examples:
-  rhio init --name berlin                   write a config.yaml and a private key
+  rhio init --secure --name berlin          write a config.yaml, a private key and an API token
   rhio keygen /etc/rhio/private-key.txt     generate a private key and print its public key
   rhio -k /etc/rhio/private-key.txt id      print the public key, for the peers' configuration
   rhio -c /etc/rhio/config.yaml check       check the configuration and its dependencies
@@ -54,6 +54,7 @@ Checks, by their name in --json:
   private_key            the file is a key that only its owner can read; a missing file passes;
                          or PRIVATE_KEY is a key
   udp_port, http_port    the port is free or used by this node
+  api                    what is exposed without the token, and the TLS certificate
   udp_buffers            the socket buffer limits
   nats, jetstream        connection, login, server version and account limits
   state_stream           it exists or can be created, and retains what is written
@@ -112,7 +113,7 @@ macro_rules! command_help {
 
 The command goes over NATS to the daemon with the configured key. If NATS does not deliver it and
 api.token is set, it goes to the local HTTP port. --url takes the token from api.token,
-RHIO_API__TOKEN or RHIO_API__TOKEN_FILE.
+RHIO_API__TOKEN or RHIO_API__TOKEN_FILE, and a private CA from SSL_CERT_FILE.
 
 Exit status:
   0 success; 1 the daemon is unreachable or the command failed; 2 invalid command line or

@@ -1,17 +1,22 @@
-//! `rhio init`: writes a first configuration file and a private key.
+//! `rhio init`: writes a first configuration file, a private key and, with `--secure`, an API token.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rhio_config::{Config, DEFAULT_BIND_PORT, Overrides};
 use rhio_core::settings::router::check_name;
+use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 
 use crate::cli::output::{print, print_error, print_json};
 use crate::node_key::{self, NodeKey, Source};
 use crate::terminal;
+
+/// The API token, beside the configuration.
+const TOKEN_FILE: &str = "api-token.txt";
 
 /// The part of the file that no option changes. Every key is commented out.
 const EXAMPLES: &str = r#"
@@ -52,10 +57,10 @@ enum Failure {
 }
 
 /// Writes the configuration and, unless there is one, a key. Prints the public key and the next steps.
-pub fn run(overrides: &Overrides, name: Option<String>, json: bool) -> ExitCode {
+pub fn run(overrides: &Overrides, name: Option<String>, secure: bool, json: bool) -> ExitCode {
     let file = overrides.config.clone().unwrap_or_else(|| rhio_config::FILE_NAME.into());
-    let identity = match create(&file, overrides, name.as_deref()) {
-        Ok(identity) => identity,
+    let (identity, token_file) = match create(&file, overrides, name.as_deref(), secure) {
+        Ok(created) => created,
         Err(failure) => {
             let (errors, status) = match failure {
                 Failure::Invalid(errors) => (errors, 2),
@@ -75,16 +80,23 @@ pub fn run(overrides: &Overrides, name: Option<String>, json: bool) -> ExitCode 
             "private_key_source": identity.source.kind(),
             "key_generated": identity.generated,
             "public_key": identity.public_key().to_string(),
+            "token_file": token_file,
         });
         print_json(&result);
     } else {
-        print(&summary(&file, &identity, overrides.config.is_some()));
+        print(&summary(&file, &identity, token_file.as_deref(), overrides.config.is_some()));
     }
     ExitCode::SUCCESS
 }
 
-/// Validates everything, then writes the key, then the file. After a failure or a crash in between, a second run keeps the key.
-fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<NodeKey, Failure> {
+/// Validates everything, then writes the key, the token and the file. After a failure or a crash in between, a second
+/// run keeps the secrets. Returns the key and the token's path.
+fn create(
+    file: &Path,
+    overrides: &Overrides,
+    name: Option<&str>,
+    secure: bool,
+) -> Result<(NodeKey, Option<PathBuf>), Failure> {
     let invalid = |error: String| Failure::Invalid(vec![error]);
     if let Some(Err(why)) = name.map(check_name) {
         return Err(invalid(format!("--name: the name {why}")));
@@ -94,7 +106,7 @@ fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<Node
     }
     let environment = rhio_config::environment();
     let key_file = rhio_config::default_key_file(file.parent().unwrap_or(Path::new("")), &environment);
-    let beside = text(name, &file.with_file_name(key_file), overrides);
+    let beside = text(name, &file.with_file_name(key_file), None, overrides);
     let loaded = rhio_config::load_text(&beside, Some(file.to_owned()), overrides, &environment, Path::new(""))
         .map_err(|error| Failure::Invalid(error.problems().iter().map(ToString::to_string).collect()))?;
     // rhio would generate a second identity if a relative path were resolved from another working directory.
@@ -102,13 +114,32 @@ fn create(file: &Path, overrides: &Overrides, name: Option<&str>) -> Result<Node
     if key == absolute(file)? {
         return Err(invalid("the private key and the configuration need different paths".into()));
     }
+    let token_file = secure.then(|| absolute(&file.with_file_name(TOKEN_FILE))).transpose()?;
+    if token_file.as_ref().is_some_and(|path| *path == key || file.ends_with(TOKEN_FILE)) {
+        return Err(invalid(format!("--secure writes {TOKEN_FILE}; the key and the configuration need other paths")));
+    }
     let config = Config { private_key_path: key.clone(), ..loaded.config };
     let identity = node_key::load_or_generate(&config).map_err(|error| Failure::File(error.to_string()))?;
-    write_new(file, &text(name, &key, overrides)).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists if file.exists() => exists(file),
-        _ => Failure::File(format!("cannot write {}: {error}", file.display())),
+    if let Some(path) = &token_file {
+        ensure_token(path).map_err(|error| Failure::File(format!("cannot write {}: {error}", path.display())))?;
+    }
+    write_new(file, &text(name, &key, token_file.as_deref(), overrides), 0o666).map_err(|error| {
+        match error.kind() {
+            io::ErrorKind::AlreadyExists if file.exists() => exists(file),
+            _ => Failure::File(format!("cannot write {}: {error}", file.display())),
+        }
     })?;
-    Ok(identity)
+    Ok((identity, token_file))
+}
+
+/// Writes a random token, unless the file holds one.
+fn ensure_token(path: &Path) -> io::Result<()> {
+    if path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0) {
+        return Ok(());
+    }
+    let mut token = [0_u8; 32];
+    SystemRandom::new().fill(&mut token).map_err(|_| io::Error::other("the system provides no random numbers"))?;
+    write_new(path, &format!("{}\n", hex::encode(token)), 0o600)
 }
 
 fn exists(file: &Path) -> Failure {
@@ -124,9 +155,9 @@ fn absolute(path: &Path) -> Result<PathBuf, Failure> {
     if absolute.to_str().is_some() { Ok(absolute) } else { Err(failed("it is not valid UTF-8".into())) }
 }
 
-fn write_new(file: &Path, text: &str) -> io::Result<()> {
+fn write_new(file: &Path, text: &str, mode: u32) -> io::Result<()> {
     fs::create_dir_all(file.parent().unwrap_or(Path::new("")))?;
-    let mut out = OpenOptions::new().write(true).create_new(true).open(file)?;
+    let mut out = OpenOptions::new().write(true).create_new(true).mode(mode).open(file)?;
     out.write_all(text.as_bytes()).and_then(|()| out.sync_all()).inspect_err(|_| {
         // A partial file would make the next run refuse.
         let _ = fs::remove_file(file);
@@ -134,7 +165,7 @@ fn write_new(file: &Path, text: &str) -> io::Result<()> {
 }
 
 /// The file's content. A JSON value is valid YAML.
-fn text(name: Option<&str>, key: &Path, overrides: &Overrides) -> String {
+fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &Overrides) -> String {
     let setting = |comment: &str, key: &str, value: serde_json::Value, example: serde_json::Value| match value.is_null()
     {
         true => format!("\n# {comment}\n#{key}: {example}\n"),
@@ -165,12 +196,24 @@ fn text(name: Option<&str>, key: &Path, overrides: &Overrides) -> String {
             json!(rhio_config::DEFAULT_BLOBS_DIR),
         ),
         setting("ERROR, WARN, INFO, DEBUG or TRACE.", "log_level", json!(log_level), json!("INFO")),
+        token_file.map(api_section).unwrap_or_default(),
         EXAMPLES.to_owned(),
     ]
     .concat()
 }
 
-fn summary(file: &Path, identity: &NodeKey, needs_option: bool) -> String {
+fn api_section(token_file: &Path) -> String {
+    format!(
+        "\n# HTTP and NATS requests need this token, except for probes and metrics. Add a certificate for HTTPS.\n\
+         api:\n  \
+         token_file: {}\n  \
+         require_token: true\n  \
+         #tls: {{ cert: \"/etc/rhio/tls.crt\", key: \"/etc/rhio/tls.key\" }}\n",
+        json!(token_file.to_string_lossy())
+    )
+}
+
+fn summary(file: &Path, identity: &NodeKey, token_file: Option<&Path>, needs_option: bool) -> String {
     let shown = |path: &Path| terminal::line(&path.to_string_lossy());
     let (file, public_key) = (shown(file), identity.public_key());
     let key = match &identity.source {
@@ -178,11 +221,13 @@ fn summary(file: &Path, identity: &NodeKey, needs_option: bool) -> String {
         Source::File(path) => format!("Kept the existing private key {}; back it up", shown(path)),
         variable @ Source::Variable => format!("Kept the private key in {variable}; set it whenever rhio runs"),
     };
+    let token = token_file.map(|path| format!("API token: in {}; the API and the dashboard require it\n", shown(path)));
+    let token = token.unwrap_or_default();
     let rhio = if needs_option { format!("rhio -c '{}'", file.replace('\'', r"'\''")) } else { "rhio".to_owned() };
     format!(
         "Wrote {file}\n\
          {key}\n\
-         Public key: {public_key}\n\n\
+         Public key: {public_key}\n{token}\n\
          Next steps:\n  \
          1. Edit {file}: set the NATS endpoint, and what to publish and subscribe to.\n  \
          2. Test it with `{rhio} check`, then start the node with `{rhio}`.\n  \

@@ -1,9 +1,10 @@
 //! What every subcommand needs before it runs: the configuration, a client and a runtime.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rhio_config::{ConfigError, Loaded, Overrides};
+use rhio_config::{Config, ConfigError, Loaded, Overrides};
 
 use super::client::{NodeClient, Target};
 use super::output::{failed, print_error};
@@ -36,6 +37,15 @@ impl Invocation {
                 ExitCode::from(INVALID_CONFIGURATION)
             }
         }
+    }
+
+    /// The configuration for a command that needs at most its `api` section. An invalid file is ignored.
+    pub fn optional_config(&self) -> Config {
+        let environment = rhio_config::environment();
+        rhio_config::load(&self.overrides, &environment)
+            .or_else(|_| rhio_config::load_text("{}", None, &self.overrides, &environment, Path::new("")))
+            .map(|loaded| loaded.config)
+            .unwrap_or_default()
     }
 
     /// Runs `command` with a client of the configured node.

@@ -3,7 +3,6 @@
 //! [`run`] is the server, and [`transport()`] configures a node to use relays.
 
 mod acceptor;
-mod certificate;
 mod clients;
 mod connection;
 mod handshake;
@@ -25,16 +24,15 @@ use axum::routing::get;
 use rhio_net::observer::Observer;
 use rhio_net::relay_login::signed_url;
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
+use crate::certificate::Certificate;
 use crate::config_file::FileWatcher;
 use crate::server::http;
 use crate::shutdown::{ControlEvent, Signals};
 use acceptor::{Acceptor, Throttle};
-use certificate::Certificate;
 use metrics::Metrics;
 use rhio_config::{Config, Loaded, Overrides};
 use state::RelayState;
@@ -95,17 +93,13 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
     let address = listener.local_addr()?;
     let mut tls = None;
     if let Some(files) = &relay.tls {
-        let certificate = Arc::new(Certificate::load(files)?);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let settings = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let settings = settings.with_no_client_auth().with_cert_resolver(Arc::<Certificate>::clone(&certificate));
-        tls = Some(TlsAcceptor::from(Arc::new(settings)));
+        let certificate = Certificate::load("relay.tls", files)?;
+        tls = Some(certificate.acceptor()?);
         if relay.address_port != 0 {
             let observer = observe(config.bind_address, relay.address_port, &certificate)?;
             tasks.spawn(observer.run(stop.clone()));
         }
-        let stop = stop.clone();
-        tasks.spawn(async move { certificate.watch(stop).await });
+        tasks.spawn(reload_certificate(certificate, stop.clone()));
     }
     info!(
         code = "relay_listening",
@@ -134,9 +128,27 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
             address = %listener.local_addr()?,
             "serving HTTP: /livez, /readyz, /metrics"
         );
-        tasks.spawn(http::serve(listener, router(metrics), stop.clone()));
+        tasks.spawn(http::serve(listener, None, router(metrics), stop.clone()));
     }
     Ok(state)
+}
+
+/// Applies renewed certificates until stopped.
+async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationToken) {
+    while let Some(outcome) = stop.run_until_cancelled(certificate.reload_on_change()).await {
+        match outcome {
+            Ok(()) => info!(
+                code = "relay_certificate_reloaded",
+                certificate = %certificate.files().cert.display(),
+                "reloaded the TLS certificate"
+            ),
+            Err(error) => warn!(
+                code = "relay_certificate_reload_failed",
+                error = format!("{error:#}"),
+                "failed to reload the TLS certificate; keeping the previous one until the files change again"
+            ),
+        }
+    }
 }
 
 /// Listens on `address`, or on IPv6 and IPv4 where the system has both.

@@ -1,4 +1,4 @@
-//! Checks the bearer token of an HTTP request.
+//! Checks the bearer token of a request.
 
 use axum::http::{HeaderMap, header};
 use rhio_config::Secret;
@@ -20,8 +20,13 @@ pub enum Access {
 impl Access {
     /// Compares a request's token with the configured one.
     pub fn check(expected: Option<&Secret>, headers: &HeaderMap) -> Self {
+        Self::check_header(expected, headers.get(header::AUTHORIZATION).map(header::HeaderValue::as_bytes))
+    }
+
+    /// The same, for the value of an `Authorization` header.
+    pub fn check_header(expected: Option<&Secret>, value: Option<&[u8]>) -> Self {
         let Some(expected) = expected else { return Self::Disabled };
-        let credentials = headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().split_at_checked(7));
+        let credentials = value.and_then(|value| value.trim_ascii_start().split_at_checked(7));
         let Some((_, token)) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Bearer ")) else {
             return Self::Missing;
         };

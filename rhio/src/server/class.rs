@@ -49,7 +49,7 @@ mod tests {
     /// A standby forwards the other classes only with a valid token.
     #[test]
     fn public_routes_are_in_the_read_class() {
-        let public = Operation::all().filter(|operation| operation.access() == AccessRule::Public);
+        let public = Operation::all().filter(|operation| operation.access() != AccessRule::Protected);
         for route in public.flat_map(Operation::routes) {
             let method = route.method.as_str().parse().unwrap();
             let uri = route.template().replace(['{', '}'], "").parse().unwrap();

@@ -25,6 +25,15 @@ pub struct Request {
 }
 
 impl Request {
+    /// Its path and body over HTTP.
+    pub fn path_and_body(&self) -> (String, Bytes) {
+        let route = self.verb.spec().route;
+        match self.verb.takes_name() {
+            true => (route.path_with("name", &String::from_utf8_lossy(&self.payload)), Bytes::new()),
+            false => (route.path.to_owned(), self.payload.clone()),
+        }
+    }
+
     /// A command that takes a name.
     pub fn named(verb: Verb, name: &str) -> Self {
         Self { verb, payload: Bytes::from(name.to_owned()) }

@@ -66,6 +66,7 @@ pub struct Overview {
 struct Configured {
     name: Option<String>,
     api_token: Option<Secret>,
+    require_token: bool,
     health_format: HealthFormat,
     /// The subscriptions that have a `local_subject`.
     mapped: Vec<SubscribeSubject>,
@@ -122,6 +123,7 @@ impl Overview {
         let configured = Configured {
             name: config.name.clone(),
             api_token: config.api_token.clone(),
+            require_token: config.api_require_token,
             health_format: config.health_format,
             mapped,
             redundancy: Redundancy::new(config),
@@ -141,6 +143,11 @@ impl Overview {
     /// The bearer token of the HTTP routes for commands; without one they are disabled.
     pub fn api_token(&self) -> Option<Secret> {
         self.configured().api_token.clone()
+    }
+
+    /// Whether status, listings and NATS requests need the token too.
+    pub fn requires_token(&self) -> bool {
+        self.configured().require_token
     }
 
     /// The format of `/health` for a request that names none.

@@ -101,6 +101,7 @@ async fn all_is_well_and_nothing_is_left_behind() {
             "udp_port",
             "udp_buffers",
             "http_port",
+            "api",
             "nats",
             "jetstream",
             "state_stream",
@@ -115,11 +116,12 @@ async fn all_is_well_and_nothing_is_left_behind() {
     );
     expect(&found, "private_key", "ok", &[&b.rhio.public_key()]);
     expect(&found, "udp_port", "ok", &["is free"]);
+    expect(&found, "api", "ok", &["object keys", "add peers", "api.require_token"]);
     expect(&found, "state_stream", "ok", &["will be created"]);
     expect(&found, "node", "ok", &[&a.rhio.endpoint(), "accepts this node"]);
     let text = String::from_utf8(check(&b, &[]).await.stdout).expect("UTF-8");
     assert_eq!(text.lines().count(), found.len() + 2, "a line each, and the number:\n{text}");
-    assert!(text.contains("\nok   stream 'S' ") && text.ends_with("15 checks, none failed\n"), "{text}");
+    assert!(text.contains("\nok   stream 'S' ") && text.ends_with("16 checks, none failed\n"), "{text}");
     assert!(!text.contains('\x1b'), "no colours without a terminal");
 
     assert_eq!(streams(&b).await, before, "no stream and no consumer");

@@ -39,6 +39,22 @@ fn it_writes_a_valid_file_and_a_private_key_and_overwrites_neither() {
 }
 
 #[test]
+fn secure_writes_a_private_token_and_never_prints_or_replaces_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, token_file) = (folder.path().join("config.yaml"), folder.path().join("api-token.txt"));
+    let made = rhio(folder.path(), &["init", "--secure"]);
+    let token = fs::read_to_string(&token_file).unwrap();
+    assert_eq!(token_file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(token.trim().len() == 64 && !(out(&made) + &err(&made)).contains(token.trim()));
+
+    fs::remove_file(&file).unwrap();
+    assert!(rhio(folder.path(), &["init", "--secure"]).status.success());
+    let config = load(&fs::read_to_string(&file).unwrap());
+    assert!(config.api_require_token);
+    assert_eq!(config.api_token.unwrap().expose(), token.trim());
+}
+
+#[test]
 fn options_are_written_into_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let options = ["-p", "1", "--http-bind-port", "0", "-k", "keys/it's \"#1\"", "-b", "cache", "-l", "=TRACE"];

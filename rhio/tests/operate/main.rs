@@ -26,5 +26,6 @@ mod relay;
 mod relay_logins;
 mod reload;
 mod secrets;
+mod secure;
 mod status;
 mod tracing;

@@ -235,6 +235,14 @@ impl NodeStatus {
     }
 }
 
+/// Reply of `rhio.status` to a request that lacks a required token. Standbys detect a running instance by it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NodeIdentity {
+    /// The node's public key, 64 hex digits.
+    pub public_key: String,
+}
+
 /// Recent time series of one publication or subscription.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Series {

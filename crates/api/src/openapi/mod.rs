@@ -35,7 +35,7 @@ pub fn document() -> Value {
         "info": {
             "title": "rhio",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Status, commands, objects and collections of a rhio node. Commands, downloads, uploads and entities require a bearer token. Unknown values are null."
+            "description": "Status, commands, objects and collections of a rhio node. Commands, downloads, uploads and entities require a bearer token; with api.require_token, so do status and listings. Unknown values are null."
         },
         "paths": paths,
         "components": { "schemas": generator.take_definitions(true), "securitySchemes": { "bearer": bearer } },
@@ -78,8 +78,13 @@ fn add(item: &mut Map<String, Value>, method: Method, operation: Operation, mut 
         item.insert("parameters".to_owned(), parameters);
     }
     let mut object = OperationObject { summary: operation.summary(), security: None, description };
-    if operation.access() == AccessRule::Protected {
-        object.security = Some(json!([{ "bearer": [] }]));
+    object.security = match operation.access() {
+        AccessRule::Open => None,
+        // The empty requirement makes the token optional.
+        AccessRule::Metadata => Some(json!([{}, { "bearer": [] }])),
+        AccessRule::Protected => Some(json!([{ "bearer": [] }])),
+    };
+    if object.security.is_some() {
         object.description = object.description.failures(&[UNAUTHORIZED]);
     }
     item.insert(method.as_str().to_lowercase(), json!(object));

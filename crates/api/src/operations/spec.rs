@@ -7,13 +7,27 @@ use super::subject::Subject;
 
 /// Who may call an operation.
 ///
-/// Over NATS rhio checks no credentials: the server's subject permissions decide under either rule.
+/// Without `api.require_token`, rhio checks no credentials over NATS, and the server's subject permissions decide. With
+/// it, every subject needs the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessRule {
-    /// It reads only status and metadata. HTTP requires no token.
-    Public,
+    /// A probe, the metrics or a static file. It never needs the token.
+    Open,
+    /// It reads only status and metadata, and needs the token with `api.require_token`.
+    Metadata,
     /// It changes something or discloses content. HTTP requires the bearer token, and refuses it if none is configured.
     Protected,
+}
+
+impl AccessRule {
+    /// Whether an HTTP request needs the token, given the value of `api.require_token`.
+    pub fn needs_token(self, require_token: bool) -> bool {
+        match self {
+            Self::Open => false,
+            Self::Metadata => require_token,
+            Self::Protected => true,
+        }
+    }
 }
 
 /// Generates the schema of a JSON body.

@@ -3,7 +3,7 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::route::{Method, Route};
-use super::spec::AccessRule::{Protected, Public};
+use super::spec::AccessRule::{Metadata, Open, Protected};
 use super::spec::{CollectionSpec, CommandSpec, HttpSpec, Input, NatsSpec};
 use super::subject::{Scope, Subject};
 use crate::model::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer};
@@ -43,41 +43,41 @@ macro_rules! operations {
 operations! {
     /// An operation that only HTTP serves.
     HttpOp -> HttpSpec {
-        Dashboard: "The dashboard" => public(get("/")),
-        Icon: "The dashboard's icon" => public(get("/favicon.ico")),
-        Liveness: "Liveness probe" => public(get("/livez")),
-        Readiness: "Readiness probe" => public(get("/readyz")),
-        Health: "Node health" => public(get("/health")),
-        Metrics: "Metrics for Prometheus" => public(get("/metrics")),
-        OpenApi: "This OpenAPI document" => public(get("/api/v1/openapi.json")),
+        Dashboard: "The dashboard" => open(get("/")),
+        Icon: "The dashboard's icon" => open(get("/favicon.ico")),
+        Liveness: "Liveness probe" => open(get("/livez")),
+        Readiness: "Readiness probe" => open(get("/readyz")),
+        Health: "Node health" => open(get("/health")),
+        Metrics: "Metrics for Prometheus" => open(get("/metrics")),
+        OpenApi: "This OpenAPI document" => open(get("/api/v1/openapi.json")),
 
-        Status: "Full node status" => public(get("/api/v1/status")),
-        Peers: "List peers" => public(get("/api/v1/peers")),
-        PeerCount: "Count peers" => public(get("/api/v1/peers/count")),
-        Publications: "List publications" => public(get("/api/v1/publications")),
-        Subscriptions: "List subscriptions" => public(get("/api/v1/subscriptions")),
-        Forks: "List log forks" => public(get("/api/v1/forks")),
-        Operations: "List stored operations" => public(get("/api/v1/operations")),
-        OperationCount: "Count stored operations" => public(get("/api/v1/operations/count")),
-        Blobs: "List known objects" => public(get("/api/v1/blobs")),
-        Obstacles: "List objects that fail to replicate" => public(get("/api/v1/obstacles")),
-        Transfers: "List object transfers in progress" => public(get("/api/v1/transfers")),
-        History: "Time series for the last five minutes" => public(get("/api/v1/history")),
-        Collections: "List collections" => public(get("/api/v1/collections")),
+        Status: "Full node status" => metadata(get("/api/v1/status")),
+        Peers: "List peers" => metadata(get("/api/v1/peers")),
+        PeerCount: "Count peers" => metadata(get("/api/v1/peers/count")),
+        Publications: "List publications" => metadata(get("/api/v1/publications")),
+        Subscriptions: "List subscriptions" => metadata(get("/api/v1/subscriptions")),
+        Forks: "List log forks" => metadata(get("/api/v1/forks")),
+        Operations: "List stored operations" => metadata(get("/api/v1/operations")),
+        OperationCount: "Count stored operations" => metadata(get("/api/v1/operations/count")),
+        Blobs: "List known objects" => metadata(get("/api/v1/blobs")),
+        Obstacles: "List objects that fail to replicate" => metadata(get("/api/v1/obstacles")),
+        Transfers: "List object transfers in progress" => metadata(get("/api/v1/transfers")),
+        History: "Time series for the last five minutes" => metadata(get("/api/v1/history")),
+        Collections: "List collections" => metadata(get("/api/v1/collections")),
 
-        Catalog: "List own and subscribed catalogs" => public(get("/api/v1/catalog")),
+        Catalog: "List own and subscribed catalogs" => metadata(get("/api/v1/catalog")),
         DownloadByHash: "Download an object or a byte range" => protected(get("/api/v1/content/{hash}")),
         DownloadByPath: "Download an object or a byte range" =>
             protected(get("/api/v1/content/{node}/{bucket}/{*key}")),
         UploadByQuery: "Upload an object into a published bucket" => protected(put("/api/v1/objects")),
         UploadByPath: "Upload an object into a published bucket" => protected(put("/api/v1/objects/{bucket}/{*key}")),
 
-        Receipts: "List receipts" => public(get("/api/v1/receipts")),
-        Wait: "Wait for receipts" => public(get("/api/v1/receipts/wait")),
+        Receipts: "List receipts" => metadata(get("/api/v1/receipts")),
+        Wait: "Wait for receipts" => metadata(get("/api/v1/receipts/wait")),
         // A message's digest confirms a guess of its payload.
         Proof: "Export a proof for a message or object" => protected(get("/api/v1/proof")),
 
-        Votes: "Get the validation votes on some content" => public(get("/api/v1/votes/{hash}")),
+        Votes: "Get the validation votes on some content" => metadata(get("/api/v1/votes/{hash}")),
         Vote: "Cast or change this node's vote" => protected(put("/api/v1/votes/{hash}")),
     }
 }
@@ -86,9 +86,9 @@ operations! {
     /// An operation that only NATS serves, or serves with another request or reply than its HTTP counterpart.
     NatsOp -> NatsSpec {
         Import: "Import a local file" => NatsSpec { subject: required(shared("import")), access: Protected },
-        Status: "Full node status" => NatsSpec { subject: required(per_node("status")), access: Public },
+        Status: "Full node status" => NatsSpec { subject: required(per_node("status")), access: Metadata },
         Vote: "Cast or change this node's vote" => NatsSpec { subject: per_node("vote"), access: Protected },
-        Votes: "Get the validation votes on some content" => NatsSpec { subject: per_node("votes"), access: Public },
+        Votes: "Get the validation votes on some content" => NatsSpec { subject: per_node("votes"), access: Metadata },
     }
 }
 
@@ -246,8 +246,12 @@ const fn delete(path: &'static str) -> Route {
     Route { method: Method::Delete, path }
 }
 
-const fn public(route: Route) -> HttpSpec {
-    HttpSpec { route, access: Public }
+const fn open(route: Route) -> HttpSpec {
+    HttpSpec { route, access: Open }
+}
+
+const fn metadata(route: Route) -> HttpSpec {
+    HttpSpec { route, access: Metadata }
 }
 
 const fn protected(route: Route) -> HttpSpec {

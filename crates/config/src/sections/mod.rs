@@ -3,6 +3,7 @@
 //! A decoder reads all of its keys even after an error, then calls `Table::done`, which reports any others. The hint for an
 //! unknown key lists the known ones in the order in which they were read.
 
+mod api;
 mod checks;
 pub mod collections;
 mod context;
@@ -18,13 +19,14 @@ pub mod relay;
 pub mod root;
 mod s3;
 mod subscribe;
+pub mod tls;
 pub mod tracing;
 
 use crate::key_info::KeyInfo;
 
 /// The keys under each heading of the reference page, which lists legacy keys separately.
 pub const CHAPTERS: &[(&str, &[&[KeyInfo]])] = &[
-    ("Node", &[root::KEYS, tracing::KEYS]),
+    ("Node", &[root::KEYS, api::KEYS, tracing::KEYS]),
     ("Peers and network", &[nodes::KEYS, network::KEYS, forwarding::KEYS]),
     ("NATS", &[nats::KEYS]),
     ("S3", &[s3::KEYS, root::BLOBS_KEYS, import::KEYS]),

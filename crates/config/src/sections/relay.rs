@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::tls::{self, TlsFiles};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::Table;
 use crate::types::{Integer, Type};
@@ -38,7 +39,7 @@ keys! {
 #[expect(missing_docs, reason = "the keys describe the fields")]
 pub struct Relay {
     pub bind_port: u16,
-    pub tls: Option<RelayTls>,
+    pub tls: Option<TlsFiles>,
     pub urls: Vec<String>,
     pub require_bound_login: bool,
     /// Unused without a certificate.
@@ -48,20 +49,11 @@ pub struct Relay {
     pub max_rate: Option<u64>,
 }
 
-/// Where a relay's certificate is. Both files are read again when they change.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RelayTls {
-    /// PEM file with the certificate and those between it and its authority.
-    pub cert: PathBuf,
-    /// PEM file with its private key.
-    pub key: PathBuf,
-}
-
 pub fn decode(root: &Table) -> Relay {
     let table = SECTION.section_or_empty(root);
     let bind_port = BIND_PORT.value(&table);
     let address_port = ADDRESS_PORT.value(&table);
-    let tls = TLS.section(&table).and_then(tls);
+    let tls = TLS.section(&table).and_then(|table| tls::decode(table, &TLS_CERT, &TLS_KEY));
     // An invalid URL counts, so that it causes only one error.
     let urls = URLS.items(&table);
     let can_bind_logins = tls.is_some() || !urls.is_empty();
@@ -76,13 +68,6 @@ pub fn decode(root: &Table) -> Relay {
     };
     table.done();
     relay
-}
-
-fn tls(table: Table) -> Option<RelayTls> {
-    let cert = TLS_CERT.get(&table);
-    let key = TLS_KEY.get(&table);
-    table.done();
-    Some(RelayTls { cert: cert?, key: key? })
 }
 
 fn require_bound_login(table: &Table, can_bind_logins: bool) -> bool {

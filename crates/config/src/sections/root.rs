@@ -13,14 +13,15 @@ use super::collections::{self, Collection, Validation};
 use super::context::Context;
 use super::network::{self, Network};
 use super::relay::{self, Relay};
+use super::tls::TlsFiles;
 use super::tracing::{self, Tracing};
-use super::{forwarding, import, nats, nodes, obsolete, publish, s3, subscribe};
+use super::{api, forwarding, import, nats, nodes, obsolete, publish, s3, subscribe};
 use crate::key::{Key, key, keys, raw};
 use crate::logging::{LogFilter, LogFilterError, LogFormat};
 use crate::original::{DEFAULT_PRIVATE_KEY_PATH, KeyVariable};
 use crate::reader::{Notes, Table};
 use crate::types::{Choice, Custom, Integer, Text};
-use crate::{secrets, values};
+use crate::values;
 
 /// Network id, unless set.
 pub const DEFAULT_NETWORK_ID: &str = "rhio-default-network-1";
@@ -45,12 +46,6 @@ keys! {
     HTTP_BIND_ADDRESS: Key<IpAddr> = key("http_bind_address", &IP_ADDRESS).default_doc("all");
     /// Default format of `/health`: `rhio`, or [`original`](http-api.md#health-in-the-original-format).
     HEALTH_FORMAT: Key<HealthFormat> = key("health_format", &HEALTH_FORMATS).default("rhio");
-    API: Key = raw("api", &values::SECTION);
-    /// Bearer token of the [HTTP](http-api.md) routes that change something or return content. Without it they are
-    /// disabled.
-    API_TOKEN: Key = raw("api.token", &values::SECRET);
-    /// [File](#secret-files) with the token.
-    API_TOKEN_FILE: Key = raw("api.token_file", &values::PATH);
     HA: Key = raw("ha", &values::SECTION);
     /// Processes with the same key elect a leader; see [high availability](../guides/high-availability.md).
     HA_ENABLED: Key<bool> = key("ha.enabled", &values::BOOLEAN).default("false");
@@ -90,6 +85,8 @@ pub struct Config {
     pub http_bind_address: Option<IpAddr>,
     pub health_format: HealthFormat,
     pub api_token: Option<Secret>,
+    pub api_require_token: bool,
+    pub api_tls: Option<TlsFiles>,
     pub ha_enabled: bool,
     pub network_id: String,
     pub private_key_path: PathBuf,
@@ -117,6 +114,7 @@ pub struct Config {
 
 /// The result is meaningless if an error was reported.
 pub fn decode(table: Table) -> Config {
+    let api = api::decode(&table);
     let mut config = Config {
         name: NAME.get(&table),
         revision: REVISION.get(&table),
@@ -125,7 +123,9 @@ pub fn decode(table: Table) -> Config {
         bind_address: BIND_ADDRESS.value(&table),
         http_bind_address: HTTP_BIND_ADDRESS.get(&table),
         health_format: HEALTH_FORMAT.value(&table),
-        api_token: API.section(&table).and_then(api_token),
+        api_token: api.token,
+        api_require_token: api.require_token,
+        api_tls: api.tls,
         ha_enabled: ha_enabled(HA.section_or_empty(&table)),
         network_id: NETWORK_ID.value(&table),
         private_key_path: private_key_path(&table),
@@ -170,18 +170,6 @@ fn decode_entries(table: &Table, config: &mut Config) {
         let message = "is missing, so no bucket is replicated; add an s3 section";
         table.notes().warning(&table.at().origin, "s3", message.into());
     }
-}
-
-fn api_token(table: Table) -> Option<Secret> {
-    let token = secrets::either(&table, &API_TOKEN, &API_TOKEN_FILE);
-    table.done();
-    token?.parse("a bearer token, such as the output of `openssl rand -hex 32`", |text| match text {
-        "" => Err("is empty"),
-        _ if text.trim() != text || !text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {
-            Err("cannot be sent in an HTTP header")
-        }
-        _ => Ok(Secret::new(text)),
-    })
 }
 
 fn ha_enabled(table: Table) -> bool {
@@ -273,6 +261,7 @@ impl Config {
             bind_address,
             http_bind_port,
             http_bind_address,
+            api_tls,
             ha_enabled,
             network_id,
             private_key_path,
@@ -287,6 +276,7 @@ impl Config {
             key_variable: _,
             health_format: _,
             api_token: _,
+            api_require_token: _,
             access: _,
             forwarding: _,
             relay: _,
@@ -305,6 +295,7 @@ impl Config {
             ("bind_address", *bind_address != new.bind_address),
             ("http_bind_port", *http_bind_port != new.http_bind_port),
             ("http_bind_address", *http_bind_address != new.http_bind_address),
+            ("api.tls", *api_tls != new.api_tls),
             ("ha.enabled", *ha_enabled != new.ha_enabled),
             ("network_id", *network_id != new.network_id),
             ("private_key_path", *private_key_path != new.private_key_path),

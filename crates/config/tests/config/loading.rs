@@ -105,7 +105,7 @@ subscribe:
         max_rate: Some(1_000_000),
     };
     assert_eq!(config.network, network);
-    let tls = Some(RelayTls { cert: "c.pem".into(), key: "k.pem".into() });
+    let tls = Some(TlsFiles { cert: "c.pem".into(), key: "k.pem".into() });
     let relay = Relay {
         bind_port: 443,
         tls,

@@ -148,9 +148,15 @@ fn a_no_break_space_is_named_instead_of_the_syntax_error_that_it_causes() {
 }
 
 #[test]
+fn incomplete_api_security_is_refused() {
+    refused("api: {require_token: true}", "api.require_token: needs api.token or api.token_file");
+    refused("api: {tls: {cert: a}}", "key");
+}
+
+#[test]
 fn an_unknown_key_beside_a_secret_is_named_unless_it_could_be_one() {
-    refused("api: {require_token: true}", "api.require_token: is not a key");
-    refused("api: {tls: {cert: a}}", "api.tls: is not a key");
+    refused("api: {require_tls: true}", "api.require_tls: is not a key");
+    refused("api: {cert: a}", "api.cert: is not a key");
     refused("s3: {credentials: {region: a}}", "s3.credentials.region: is not a key");
     refused("api: {token_sesame: true}", "api.[redacted]: is not a key");
 }

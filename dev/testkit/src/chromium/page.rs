@@ -54,6 +54,10 @@ impl Page {
         for domain in ["Page", "Runtime", "Log", "Network"] {
             page.call(&format!("{domain}.enable"), json!({})).await;
         }
+        if url.starts_with("https://127.0.0.1:") {
+            // A test's own CA is not in the browser's store.
+            page.call("Security.setIgnoreCertificateErrors", json!({ "ignore": true })).await;
+        }
         page.look(look).await;
         if !script.is_empty() {
             page.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": script })).await;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import uuid
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -91,13 +92,22 @@ class Collections:
     `token` is the node's `api.token`. `timeout` is how many seconds one attempt may wait. Calls block, and fail with an
     `OSError`: a `CollectionError` if the node responded. A request that breaks, times out, or gets the status 408, 429,
     502, 503 or 504 is retried for 20 seconds, or for the timeout if that is shorter.
+
+    `ca_file` is a PEM file with a private CA or a self-signed certificate, for an `https://` URL.
     """
 
-    def __init__(self, url: str, token: str | None = None, *, timeout: float = 60.0) -> None:
-        self._http = Http(url, token, timeout)
+    def __init__(
+        self,
+        url: str,
+        token: str | None = None,
+        *,
+        timeout: float = 60.0,
+        ca_file: str | os.PathLike[str] | None = None,
+    ) -> None:
+        self._http = Http(url, token, timeout, ca_file)
 
     def names(self) -> list[str]:
-        """The node's collections. Needs no token."""
+        """The node's collections."""
         return [collection["name"] for collection in send(self._http, "GET", "collections")[0]["collections"]]
 
     @overload
@@ -111,7 +121,7 @@ class Collections:
         return Collection(self._http, name, kind)
 
     def votes(self, address: str) -> Votes:
-        """The votes on a hash, or on the content of `NODE/BUCKET/KEY`. Needs no token."""
+        """The votes on a hash, or on the content of `NODE/BUCKET/KEY`."""
         votes: Votes = decode(Votes, send(self._http, "GET", self._votes_path(address))[0])
         return votes
 

@@ -72,12 +72,21 @@ class Client:
     """Lists, reads and writes the objects that one node publishes or subscribes to.
 
     An address is `NODE/BUCKET/KEY` or a hash; NODE is a peer's name, a public key, or `self`. `token` is the node's
-    `api.token`, which listing does not need. `timeout` is how many seconds a request may go without moving data: by
+    `api.token`. `timeout` is how many seconds a request may go without moving data: by
     default 60, and 1800 for the first byte of a read. Calls block, and fail with an `OSError`.
+
+    `ca_file` is a PEM file with a private CA or a self-signed certificate, for an `https://` URL.
     """
 
-    def __init__(self, url: str, token: str | None = None, *, timeout: float | None = None) -> None:
-        self._http = Http(url, token, timeout or _TIMEOUT)
+    def __init__(
+        self,
+        url: str,
+        token: str | None = None,
+        *,
+        timeout: float | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+    ) -> None:
+        self._http = Http(url, token, timeout or _TIMEOUT, ca_file)
         self._first_byte_timeout = timeout or _FIRST_BYTE_TIMEOUT
 
     def ls(self, address: str = "", *, glob: str | None = None) -> Iterator[Object]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import ssl
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
@@ -42,7 +44,7 @@ def read_json(response: HTTPResponse, max_len: int = MAX_JSON_LEN) -> Any:
 class Http:
     """One node. Each request has its own connection, so threads can share this."""
 
-    def __init__(self, url: str, token: str | None, timeout: float) -> None:
+    def __init__(self, url: str, token: str | None, timeout: float, ca_file: str | os.PathLike[str] | None) -> None:
         parts = urlsplit(url if "://" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError("invalid API URL; expected http://host:port")
@@ -50,11 +52,17 @@ class Http:
         # http.client would quote the token in its error.
         if not (token.isascii() and token.isprintable()):
             raise ValueError("the API token has a character that HTTP does not allow")
-        self._connection = HTTPSConnection if parts.scheme == "https" else HTTPConnection
+        self._is_https = parts.scheme == "https"
+        self._context = None if ca_file is None else ssl.create_default_context(cafile=ca_file)
         self._host = parts.netloc.rpartition("@")[2]
         self._base = parts.path.rstrip("/") + "/api/v1/"
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
         self.timeout = timeout
+
+    def _connection(self) -> HTTPConnection:
+        if self._is_https:
+            return HTTPSConnection(self._host, timeout=self.timeout, context=self._context)
+        return HTTPConnection(self._host, timeout=self.timeout)
 
     @contextmanager
     def request(
@@ -67,7 +75,7 @@ class Http:
     ) -> Iterator[HTTPResponse]:
         """Yields a successful response. A body that raises aborts the request."""
         chunked = {} if body is None else {"Transfer-Encoding": "chunked"}
-        with closing(self._connection(self._host, timeout=self.timeout)) as connection:
+        with closing(self._connection()) as connection:
             try:
                 connection.putrequest(method, self._base + path)
                 for name, value in {**self._headers, **chunked, **(headers or {})}.items():
@@ -93,11 +101,11 @@ def _send(connection: HTTPConnection, body: Iterable[bytes]) -> int:
     for chunk in filter(None, body):
         try:
             connection.send(b"%x\r\n%b\r\n" % (len(chunk), chunk))
-        except ConnectionError:
+        except (ConnectionError, ssl.SSLEOFError):
             # The node may have refused the request early. The response says why.
             return 0
         sent += len(chunk)
-    with suppress(ConnectionError):
+    with suppress(ConnectionError, ssl.SSLEOFError):
         connection.send(b"0\r\n\r\n")
     return sent
 

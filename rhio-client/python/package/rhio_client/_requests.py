@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 import time
 from collections.abc import Mapping
 from http.client import IncompleteRead
@@ -81,7 +82,7 @@ def send(
             status = getattr(error, "status", None)
             if isinstance(error, DatasetError) and status in _BY_STATUS:
                 raise _BY_STATUS[status](str(error), status, error.path) from None
-            if not isinstance(error, ConnectionRefusedError):
+            if not isinstance(error, (ConnectionRefusedError, ssl.SSLCertVerificationError)):
                 is_reached = True
                 may_have_run |= status in (None, 500, 502, 504)
             deadline = deadline or time.monotonic() + min(MAX_OUTAGE, http.timeout)

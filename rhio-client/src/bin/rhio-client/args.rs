@@ -36,7 +36,8 @@ set RHIO_NATS__CREDENTIALS__USERNAME and __PASSWORD, __TOKEN or __NKEY instead.
 RHIO_NATS__ENDPOINT sets the default for --endpoint.
 
 With --url, the interactive client also takes ls, get and put. The API token
-comes from --token-file, RHIO_API__TOKEN or RHIO_API__TOKEN_FILE.
+comes from --token-file, RHIO_API__TOKEN or RHIO_API__TOKEN_FILE. For an
+https:// URL, SSL_CERT_FILE names a private CA.
 
 Exit status:
   0 success; 1 failure, or `verify` found a problem; 2 usage error";

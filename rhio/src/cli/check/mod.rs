@@ -4,6 +4,7 @@
 //! order as they become known. While a daemon with this node's key runs, it is asked who is connected; else the other
 //! nodes are dialled with that key.
 
+mod api;
 mod buckets;
 mod collections;
 mod entries;
@@ -64,6 +65,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let mut plan = Plan::default();
     local::plan(&mut plan, &world, file.as_deref(), &warnings);
     ports::plan(&mut plan, &world);
+    api::plan(&mut plan, &world.config);
     replicas::plan(&mut plan, &world);
     nats::plan(&mut plan, &world);
     streams::plan(&mut plan, &world);

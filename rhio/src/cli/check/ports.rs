@@ -91,6 +91,14 @@ async fn http(world: &World) -> CheckResult {
             format!("{port} is in use by another rhio node, {}", answer.status.public_key),
             format!("{other}; each node on a host needs its own port"),
         ),
+        Err(StatusError::Unauthorized(_)) => CheckResult::fail(
+            format!("{port} is in use by a server that requires another API token"),
+            format!("use the running daemon's token, or {other}"),
+        ),
+        Err(error) if world.config.api_tls.is_some() => CheckResult::fail(
+            format!("{port} is in use, and not with the certificate of api.tls ({error})"),
+            format!("restart the daemon if api.tls is new, or {other}"),
+        ),
         Err(StatusError::Unexpected { reason, .. }) => {
             CheckResult::fail(format!("{port} is in use by another program ({reason})"), other)
         }

@@ -79,7 +79,7 @@ impl World {
             if port == 0 {
                 return Err(silent("HTTP is disabled"));
             }
-            let http = Http::local(self.config.http_bind_address, port)?;
+            let http = Http::local(&self.config)?;
             timeout(self.daemon_timeout(), http.status()).await.unwrap_or_else(|_| Err(silent("request timed out")))
         };
         self.http.get_or_init(|| ask).await
@@ -105,7 +105,7 @@ impl World {
                 return Some(status);
             }
             let client = self.nats().await.ok()?;
-            let asking = leader_status(client, Some(me), self.config.ha_enabled);
+            let asking = leader_status(client, Some(me), &self.config);
             let answer = timeout(self.daemon_timeout(), asking).await.ok()?.ok()?;
             meant(&answer)
         };

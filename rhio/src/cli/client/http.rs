@@ -2,22 +2,20 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::redirect::Policy;
 use reqwest::{Method, Response, Url};
 use rhio_api::model::{Failure, Outcome};
 use rhio_api::operations::HttpOp;
-use rhio_config::Secret;
+use rhio_client::datasets::Trust;
+use rhio_config::{Config, Secret};
 use rhio_key::redact::{self, REDACTED};
 
-use super::reply::{COMMAND_TIMEOUT, STATUS_TIMEOUT, StatusError, StatusReply};
+use super::reply::{COMMAND_TIMEOUT, MAX_RESPONSE_LEN, STATUS_TIMEOUT, StatusError, StatusReply, decode_outcome};
 use crate::error_chain::cause;
 use crate::server::request::Request;
 
 const PATH: &str = HttpOp::Status.path();
-/// Longest response that is read.
-const MAX_RESPONSE_LEN: usize = 64 << 20;
 
 /// A reusable client of one node.
 #[derive(Clone, Debug)]
@@ -25,6 +23,8 @@ pub struct Http {
     client: reqwest::Client,
     url: Url,
     name: String,
+    token: Option<Secret>,
+    trust: Option<Trust>,
 }
 
 impl Http {
@@ -32,8 +32,8 @@ impl Http {
     /// the node's prefix at a reverse proxy.
     ///
     /// # Errors
-    /// When it is no such address.
-    pub fn new(base: &str) -> Result<Self, StatusError> {
+    /// When it is no such address, or the certificate to pin is unreadable.
+    pub fn new(base: &str, config: &Config) -> Result<Self, StatusError> {
         let bad = || StatusError::Address(redact::quotable(base).unwrap_or_else(|| REDACTED.into()));
         let full = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         let mut url = Url::parse(&full).map_err(|_| bad())?;
@@ -47,24 +47,31 @@ impl Http {
         // A password in the address is not shown.
         let name = format!("{}://{}", url.scheme(), url.host_str().unwrap_or_default());
         let name = url.port().map_or(name.clone(), |port| format!("{name}:{port}"));
-        let client = client(&url, Policy::default())
+        let trust = pinned_certificate(&url, config)?;
+        let client = client(&url, trust.as_ref(), Policy::default())
             .map_err(|error| StatusError::NoResponse { from: name.clone(), reason: cause(&error) })?;
-        Ok(Self { client, url, name })
+        Ok(Self { client, url, name, token: config.api_token.clone(), trust })
     }
 
     /// The node of this configuration, on this machine.
     ///
     /// # Errors
     /// When HTTP can't be used here.
-    pub fn local(address: Option<IpAddr>, port: u16) -> Result<Self, StatusError> {
-        let address = match address {
+    pub fn local(config: &Config) -> Result<Self, StatusError> {
+        let address = match config.http_bind_address {
             // Where it listens on all addresses, it listens here.
             None => IpAddr::V4(Ipv4Addr::LOCALHOST),
             Some(IpAddr::V4(address)) if address.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             Some(IpAddr::V6(address)) if address.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
             Some(address) => address,
         };
-        Self::new(&format!("http://{}", SocketAddr::new(address, port)))
+        let scheme = if config.api_tls.is_some() { "https" } else { "http" };
+        Self::new(&format!("{scheme}://{}", SocketAddr::new(address, config.http_bind_port)), config)
+    }
+
+    /// The pinned certificate, if this is the configured node's port.
+    pub fn trust(&self) -> Option<&Trust> {
+        self.trust.as_ref()
     }
 
     /// The address, without credentials or path.
@@ -72,15 +79,22 @@ impl Http {
         &self.name
     }
 
-    /// Requests the status.
+    /// Requests the status. The token is sent only if the node asks for it, because it displaces a proxy's credentials.
     ///
     /// # Errors
     /// When there is no response, or it is not a status.
     pub async fn status(&self) -> Result<StatusReply, StatusError> {
+        match (self.status_with(HeaderMap::new()).await, self.token.as_ref().and_then(bearer)) {
+            (Err(StatusError::Unauthorized(_)), Some(headers)) => self.status_with(headers).await,
+            (outcome, _) => outcome,
+        }
+    }
+
+    async fn status_with(&self, headers: HeaderMap) -> Result<StatusReply, StatusError> {
         let no_response =
             |error: reqwest::Error| StatusError::NoResponse { from: self.name.clone(), reason: reason(&error) };
         let unexpected = |reason: String| StatusError::Unexpected { from: self.name.clone(), reason };
-        let sent = self.client.get(self.url.clone()).send().await;
+        let sent = self.client.get(self.url.clone()).headers(headers).send().await;
         let response = sent.map_err(|error| {
             // A connection was made, so a server is listening.
             if error.is_request() && !error.is_connect() && !error.is_timeout() {
@@ -89,8 +103,14 @@ impl Http {
                 no_response(error)
             }
         })?;
-        if !response.status().is_success() {
-            return Err(unexpected(format!("{} for {PATH}", response.status())));
+        let status = response.status();
+        if !status.is_success() {
+            if response.headers().get(WWW_AUTHENTICATE).is_some_and(|value| value.as_bytes().starts_with(b"Bearer")) {
+                return Err(StatusError::Unauthorized(self.name.clone()));
+            }
+            let failure = serde_json::from_slice::<Failure>(&self.body(response).await.unwrap_or_default());
+            let detail = failure.map(|failure| format!(": {}", failure.error)).unwrap_or_default();
+            return Err(unexpected(format!("{status} for {PATH}{detail}")));
         }
         StatusReply::decode(&self.name, &self.body(response).await?)
     }
@@ -115,34 +135,38 @@ impl Http {
     /// With the reason, when there is no response or the command fails.
     pub async fn command(&self, request: &Request, token: &Secret) -> Result<Outcome, String> {
         let route = request.verb.spec().route;
-        let (path, body) = match request.verb.takes_name() {
-            true => (route.path_with("name", &String::from_utf8_lossy(&request.payload)), Bytes::new()),
-            false => (route.path.to_owned(), request.payload.clone()),
-        };
+        let (path, body) = request.path_and_body();
         let mut url = self.url.clone();
         url.set_path(&format!("{}{path}", self.url.path().strip_suffix(PATH).unwrap_or_default()));
-        let bearer = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
-        let mut bearer = bearer.map_err(|_| "the API token has a character that HTTP does not allow")?;
-        bearer.set_sensitive(true);
-        let headers = HeaderMap::from_iter([
-            (AUTHORIZATION, bearer),
-            (CONTENT_TYPE, HeaderValue::from_static("application/json")),
-        ]);
+        let mut headers = bearer(token).ok_or("the API token has a character that HTTP does not allow")?;
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let method = route.method.as_str().parse::<Method>().map_err(|error| error.to_string())?;
         let no_response = |error: reqwest::Error| format!("no response from {}: {}", self.name, cause(&error));
-        let sending = client(&url, Policy::none()).map_err(no_response)?.request(method, url);
+        let sending = client(&url, self.trust(), Policy::none()).map_err(no_response)?.request(method, url);
         let response =
             sending.headers(headers).body(body).timeout(COMMAND_TIMEOUT).send().await.map_err(no_response)?;
         let (status, body) = (response.status(), self.body(response).await.map_err(|error| error.to_string())?);
-        let unexpected = |_| format!("unexpected response from {}: {status}", self.name);
-        if status.is_success() {
-            return serde_json::from_slice(&body).map_err(unexpected);
-        }
-        Err(serde_json::from_slice::<Failure>(&body).map_or_else(unexpected, |failure| failure.error))
+        decode_outcome(&self.name, status, &body)
     }
 }
 
-fn client(url: &Url, redirects: Policy) -> reqwest::Result<reqwest::Client> {
+fn bearer(token: &Secret) -> Option<HeaderMap> {
+    let mut value = HeaderValue::from_str(&format!("Bearer {}", token.expose())).ok()?;
+    value.set_sensitive(true);
+    Some(HeaderMap::from_iter([(AUTHORIZATION, value)]))
+}
+
+/// The configured certificate, if `url` is the configured port on this machine. It rarely names that address.
+fn pinned_certificate(url: &Url, config: &Config) -> Result<Option<Trust>, StatusError> {
+    let is_own_host = is_local(url) || ip(url).is_some_and(|ip| config.http_bind_address == Some(ip));
+    let is_own = is_own_host && url.scheme() == "https" && url.port_or_known_default() == Some(config.http_bind_port);
+    let Some(files) = config.api_tls.as_ref().filter(|_| is_own) else { return Ok(None) };
+    let failed = |reason: String| StatusError::Certificate(format!("{}: {reason}", files.cert.display()));
+    let pem = rhio_config::read_file(&files.cert).map_err(|error| failed(error.to_string()))?;
+    Trust::from_pem(&pem).map(Some).map_err(|error| failed(error.to_string()))
+}
+
+fn client(url: &Url, trust: Option<&Trust>, redirects: Policy) -> reqwest::Result<reqwest::Client> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
@@ -153,6 +177,8 @@ fn client(url: &Url, redirects: Policy) -> reqwest::Result<reqwest::Client> {
     if url.scheme() == "http" {
         // Without TLS the system's certificates need not exist.
         builder = builder.tls_certs_only([]);
+    } else if let Some(trust) = trust {
+        builder = builder.tls_backend_preconfigured(trust.client_config());
     }
     if is_local(url) {
         builder = builder.no_proxy();
@@ -161,8 +187,11 @@ fn client(url: &Url, redirects: Policy) -> reqwest::Result<reqwest::Client> {
 }
 
 fn is_local(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default();
-    host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    url.host_str() == Some("localhost") || ip(url).is_some_and(|ip| ip.is_loopback())
+}
+
+fn ip(url: &Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
 fn reason(error: &reqwest::Error) -> String {
@@ -175,7 +204,7 @@ mod tests {
 
     #[test]
     fn addresses_in_all_their_forms() {
-        let url = |base: &str| Http::new(base).map(|http| (http.url.to_string(), http.name)).ok();
+        let url = |base: &str| Http::new(base, &Config::default()).map(|http| (http.url.to_string(), http.name)).ok();
         let pair = |url: &str, name: &str| Some((url.to_owned(), name.to_owned()));
         assert_eq!(url("localhost:3000"), pair("http://localhost:3000/api/v1/status", "http://localhost:3000"));
         assert_eq!(url("http://[::1]:3000/"), pair("http://[::1]:3000/api/v1/status", "http://[::1]:3000"));
@@ -183,7 +212,10 @@ mod tests {
             url("https://me:secret@x.example/rhio?a#b"),
             pair("https://me:secret@x.example/rhio/api/v1/status", "https://x.example")
         );
-        let local = |address: Option<&str>| Http::local(address.map(|a| a.parse().unwrap()), 1).unwrap().name;
+        let local = |address: Option<&str>| {
+            let http_bind_address = address.map(|a| a.parse().unwrap());
+            Http::local(&Config { http_bind_address, http_bind_port: 1, ..Config::default() }).unwrap().name
+        };
         assert_eq!((local(None), local(Some("0.0.0.0"))), ("http://127.0.0.1:1".into(), "http://127.0.0.1:1".into()));
         assert_eq!(
             (local(Some("::")), local(Some("192.0.2.7"))),

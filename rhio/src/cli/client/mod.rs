@@ -125,7 +125,7 @@ impl NodeClient {
     }
 
     async fn probe_local(&self) -> Option<(Http, NodeStatus)> {
-        let http = Http::local(self.config.http_bind_address, self.config.http_bind_port).ok()?;
+        let http = Http::local(&self.config).ok()?;
         let reply = http.status().await.ok()?;
         let is_ours = match node_key::load(&self.config) {
             Ok(identity) => reply.is_of(identity.public_key()),
@@ -136,7 +136,7 @@ impl NodeClient {
 
     async fn command_on(&self, channel: Channel, request: &Request) -> Result<Outcome, SendError> {
         let http = match channel {
-            Channel::Url(url) => Http::new(&url).map_err(invalid_url)?,
+            Channel::Url(url) => Http::new(&url, &self.config).map_err(invalid_url)?,
             Channel::Local { http, .. } => http,
             Channel::Nats => return nats::command(&self.config, request).await,
         };
@@ -147,7 +147,7 @@ impl NodeClient {
     async fn status_on(&self, channel: Channel) -> Result<NodeStatus, SendError> {
         match channel {
             Channel::Url(url) => {
-                let http = Http::new(&url).map_err(invalid_url)?;
+                let http = Http::new(&url, &self.config).map_err(invalid_url)?;
                 Ok(http.status().await.map_err(|error| error.to_string())?.status)
             }
             Channel::Local { status, .. } => Ok(*status),
@@ -158,10 +158,13 @@ impl NodeClient {
     async fn transport_on(&self, channel: Channel) -> Result<Arc<dyn Transport>, SendError> {
         let token = self.config.api_token.as_ref();
         match channel {
-            Channel::Url(url) => Ok(transports::http(&url, token, TOKEN_REQUIRED)?),
+            Channel::Url(url) => {
+                let http = Http::new(&url, &self.config).map_err(invalid_url)?;
+                Ok(transports::http(&url, token, http.trust(), TOKEN_REQUIRED)?)
+            }
             Channel::Local { http, previous_error, .. } => {
                 let remedy = format!("{previous_error}; or set api.token or api.token_file to use HTTP");
-                Ok(transports::http(http.name(), token, &remedy)?)
+                Ok(transports::http(http.name(), token, http.trust(), &remedy)?)
             }
             Channel::Nats => Ok(Arc::new(Tunnel::connect(&self.config).await.map_err(SendError::Undelivered)?)),
         }
@@ -169,5 +172,8 @@ impl NodeClient {
 }
 
 fn invalid_url(error: StatusError) -> String {
-    format!("{error}; give --url as http://host:port")
+    match error {
+        StatusError::Certificate(_) => error.to_string(),
+        _ => format!("{error}; give --url as http://host:port"),
+    }
 }

@@ -1,10 +1,11 @@
-//! Requests to the NATS service: the status, and commands.
+//! Requests to the NATS service: the status, and commands. With `api.require_token` they use the tunnel, so that the
+//! token never crosses NATS.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_api::model::{CommandResult, NodeStatus, Outcome};
+use rhio_api::model::{CommandResult, NodeIdentity, NodeStatus, Outcome};
 use rhio_api::operations::{NatsOp, node_subject, shared_subject};
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
@@ -13,7 +14,8 @@ use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::service::{CallError, call};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::reply::{COMMAND_TIMEOUT, NO_LEADER, STATUS_TIMEOUT, SendError, StatusError, StatusReply};
+use super::reply::{COMMAND_TIMEOUT, NO_LEADER, RETRY, STATUS_TIMEOUT, SendError, StatusError, StatusReply};
+use super::transports::Tunnel;
 use crate::node_key;
 use crate::server::command::NOT_LEADER;
 use crate::server::request::Request;
@@ -25,8 +27,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 24;
 /// How long a client of a node with `ha.enabled` waits for the next leader.
 pub const HANDOVER: Duration = Duration::from_secs(3);
-/// How often it retries meanwhile.
-pub const RETRY: Duration = Duration::from_millis(100);
 /// How long "no responders" is retried: the service registers just after the node starts or reloads.
 const REGISTRATION: Duration = Duration::from_secs(2);
 /// How long a leader may take to show that it responds.
@@ -62,6 +62,10 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
         if let Some(error) = reply.error {
             return Err(StatusError::Unexpected { from: from.to_owned(), reason: error });
         }
+        // Other nodes of the account may require a token.
+        if serde_json::from_slice::<NodeIdentity>(&reply.payload).is_ok() {
+            continue;
+        }
         let reply = StatusReply::decode(from, &reply.payload)?;
         let Some(wanted) = wanted.filter(|wanted| !reply.is_of(*wanted)) else { return Ok(reply) };
         // Older daemons and some NATS users lack the per-node subject, so the shared one comes first and is retried.
@@ -75,19 +79,28 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
         }
         found = Some(reply);
     }
-    found.ok_or_else(|| no_response("request timed out".to_owned()))
+    found.ok_or_else(|| {
+        no_response("the nodes that reply have api.require_token, but this configuration does not".into())
+    })
 }
 
-/// Like [`status`]. With `ha`, it retries during a handover, when no replica serves the subject.
+/// Like [`status`]. With `ha.enabled`, it retries during a handover, when no replica serves the subject.
 ///
 /// # Errors
 /// As [`status`].
-pub async fn leader_status(client: &Client, wanted: Option<PublicKey>, ha: bool) -> Result<StatusReply, StatusError> {
+pub async fn leader_status(
+    client: &Client,
+    wanted: Option<PublicKey>,
+    config: &Config,
+) -> Result<StatusReply, StatusError> {
+    if config.api_require_token {
+        return Tunnel::status(client, config).await;
+    }
     let deadline = Instant::now() + HANDOVER;
     loop {
         let result = status(client, wanted).await;
         let is_found = result.as_ref().is_ok_and(|reply| wanted.is_none_or(|wanted| reply.is_of(wanted)));
-        if is_found || !ha || Instant::now() >= deadline {
+        if is_found || !config.ha_enabled || Instant::now() >= deadline {
             return result;
         }
         sleep(RETRY).await;
@@ -98,7 +111,7 @@ pub async fn leader_status(client: &Client, wanted: Option<PublicKey>, ha: bool)
 pub(super) async fn node_status(config: &Config) -> Result<NodeStatus, String> {
     let client = connect(&config.nats, "cli", ConnectSettings::default()).await.map_err(|error| error.to_string())?;
     let key = public_key(config, &client).await?;
-    let reply = leader_status(&client, key.parse().ok(), config.ha_enabled).await;
+    let reply = leader_status(&client, key.parse().ok(), config).await;
     let reply = reply.map_err(|error| format!("{error}; {IS_IT_RUNNING}"))?;
     if reply.status.public_key == key {
         Ok(reply.status)
@@ -116,7 +129,7 @@ async fn public_key(config: &Config, client: &Client) -> Result<String, String> 
     };
     let mut found = BTreeSet::new();
     for _ in 0..ATTEMPTS {
-        let reply = leader_status(client, None, config.ha_enabled).await;
+        let reply = leader_status(client, None, config).await;
         let reply = reply.map_err(|error| format!("{error}; {IS_IT_RUNNING}"))?;
         if reply.matches(config) {
             found.insert(reply.status.public_key);
@@ -133,6 +146,9 @@ async fn public_key(config: &Config, client: &Client) -> Result<String, String> 
 
 /// Sends a command at most once.
 pub(super) async fn command(config: &Config, request: &Request) -> Result<Outcome, SendError> {
+    if config.api_require_token {
+        return Tunnel::command(config, request).await;
+    }
     let client = connect(&config.nats, "cli", ConnectSettings::default()).await;
     let client = client.map_err(|error| SendError::Undelivered(error.to_string()))?;
     let key = public_key(config, &client).await.map_err(SendError::Undelivered)?;
@@ -143,6 +159,8 @@ pub(super) async fn command(config: &Config, request: &Request) -> Result<Outcom
     }
     let error = loop {
         match call(&client, &subject, request.payload.clone(), COMMAND_TIMEOUT).await {
+            // The daemon has `api.require_token` from its environment.
+            Ok(reply) if reply.code == Some(401) => return Tunnel::command(config, request).await,
             Ok(reply) if reply.error.as_deref() == Some(NOT_LEADER) => {
                 if Instant::now() >= deadline {
                     return Err(SendError::Undelivered(NO_LEADER.to_owned()));

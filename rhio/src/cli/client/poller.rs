@@ -26,8 +26,8 @@ enum Source {
 impl<'a> StatusPoller<'a> {
     pub(super) fn new(step: Step<'_>, config: &'a Config) -> Result<Self, StatusError> {
         let source = match step {
-            Step::Url(url) => Source::Url(Http::new(url)?),
-            Step::LocalHttp => Source::Local(Http::local(config.http_bind_address, config.http_bind_port)?),
+            Step::Url(url) => Source::Url(Http::new(url, config)?),
+            Step::LocalHttp => Source::Local(Http::local(config)?),
             Step::Nats => Source::Nats(None),
         };
         Ok(Self { config, source })
@@ -47,7 +47,7 @@ impl<'a> StatusPoller<'a> {
                         .await
                         .map_err(|error| error.to_string())?,
                 };
-                leader_status(client.insert(connected), wanted, self.config.ha_enabled).await
+                leader_status(client.insert(connected), wanted, self.config).await
             }
         };
         reply.map_err(|error| error.to_string())
@@ -55,7 +55,10 @@ impl<'a> StatusPoller<'a> {
 
     /// What to do when a poll fails.
     pub fn remedy(&self) -> String {
-        match self.source {
+        match &self.source {
+            Source::Url(http) if http.name().starts_with("https:") => {
+                "check that the daemon is running at --url with api.tls; SSL_CERT_FILE names a private CA".to_owned()
+            }
             Source::Url(_) => {
                 "check that the daemon is running, and that --url names its host and http_bind_port".to_owned()
             }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use rhio_api::model::NodeStatus;
+use reqwest::StatusCode;
+use rhio_api::model::{Failure, NodeStatus, Outcome};
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use thiserror::Error;
@@ -13,6 +14,10 @@ use crate::server::command;
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the reply to a command may take.
 pub(super) const COMMAND_TIMEOUT: Duration = command::TIMEOUT.saturating_add(Duration::from_secs(5));
+/// How often a request is retried while no leader responds.
+pub(super) const RETRY: Duration = Duration::from_millis(100);
+/// Longest response that is read.
+pub(super) const MAX_RESPONSE_LEN: usize = 64 << 20;
 
 pub(super) const NO_LEADER: &str = "no leader is reachable; see `rhio status` and try again";
 
@@ -44,6 +49,12 @@ pub enum StatusError {
     /// The address is invalid.
     #[error("{0} is not a valid HTTP address")]
     Address(String),
+    /// The certificate that the local node must present is unusable.
+    #[error("failed to read api.tls.cert {0}; --nats does not need it")]
+    Certificate(String),
+    /// The node at this address requires a token, and there is none or another.
+    #[error("{0} requires a valid API token; use the node's configuration, or set RHIO_API__TOKEN_FILE")]
+    Unauthorized(String),
     /// The request failed or timed out.
     #[error("no response from {from}: {reason}")]
     NoResponse {
@@ -91,6 +102,15 @@ impl StatusReply {
     pub fn is_of(&self, key: PublicKey) -> bool {
         self.status.public_key == key.to_string()
     }
+}
+
+/// The result of a command, from its HTTP response.
+pub(super) fn decode_outcome(from: &str, status: StatusCode, body: &[u8]) -> Result<Outcome, String> {
+    let unexpected = |_| format!("unexpected response from {from}: {status}");
+    if status.is_success() {
+        return serde_json::from_slice(body).map_err(unexpected);
+    }
+    Err(serde_json::from_slice::<Failure>(body).map_or_else(unexpected, |failure| failure.error))
 }
 
 /// Unknown fields are ignored, but another version may lack required ones.

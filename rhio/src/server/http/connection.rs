@@ -1,4 +1,4 @@
-//! Serves one connection, over TCP or the tunnel.
+//! Serves one connection, over TCP, TLS or the tunnel.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::Request;
+use axum::http::{Request, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::{Service, service_fn};
@@ -15,11 +15,18 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::error::ErrorResponse;
 use crate::server::access::Access;
 
+/// How long a TLS handshake may take. It counts against the connection limit.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first byte of a TLS connection: the record type "handshake".
+const TLS_HANDSHAKE: u8 = 0x16;
 /// How long a client may take for a request's header, and may keep a connection without a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest header of a request.
@@ -39,11 +46,46 @@ fn builder() -> Builder {
 }
 
 /// Serves a TCP connection until it ends or the node stops.
-pub async fn serve(mut stream: TcpStream, router: Router, stop: CancellationToken) {
+pub async fn serve(stream: TcpStream, tls: Option<TlsAcceptor>, router: Router, stop: CancellationToken) {
     // A response's head and body are separate writes, and the second must not wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
+    let Some(acceptor) = tls else { return serve_stream(WriteTimeout::new(stream), router, stop).await };
+    let accepted = stop.run_until_cancelled(timeout(HANDSHAKE_TIMEOUT, handshake(stream, acceptor))).await;
+    match accepted {
+        Some(Ok(Ok(Accepted::Tls(stream)))) => serve_stream(stream, router, stop).await,
+        Some(Ok(Ok(Accepted::Plain(stream)))) => serve_stream(stream, https_only(), stop).await,
+        Some(Ok(Err(error))) => debug!(%error, "TLS handshake failed"),
+        Some(Err(_)) => debug!("TLS handshake timed out"),
+        None => {}
+    }
+}
+
+/// A connection to the TLS port. The write timeout is below TLS, so that it also covers buffered records.
+enum Accepted {
+    Tls(Box<TlsStream<WriteTimeout<TcpStream>>>),
+    Plain(WriteTimeout<TcpStream>),
+}
+
+async fn handshake(stream: TcpStream, acceptor: TlsAcceptor) -> io::Result<Accepted> {
+    let mut first = [0_u8];
+    stream.peek(&mut first).await?;
+    let stream = WriteTimeout::new(stream);
+    Ok(match first {
+        [TLS_HANDSHAKE] => Accepted::Tls(Box::new(acceptor.accept(stream).await?)),
+        _ => Accepted::Plain(stream),
+    })
+}
+
+/// Refuses plain HTTP. A redirect would hide from a client that it sends its token unencrypted.
+fn https_only() -> Router {
+    Router::new().fallback(|| async {
+        ([(header::CONNECTION, "close")], ErrorResponse::invalid("this port serves only HTTPS; use an https:// URL"))
+    })
+}
+
+async fn serve_stream(mut stream: impl AsyncRead + AsyncWrite + Unpin, router: Router, stop: CancellationToken) {
     let outcome = {
-        let connection = builder().serve_connection(WriteTimeout::new(&mut stream), TowerToHyperService::new(router));
+        let connection = builder().serve_connection(TokioIo::new(&mut stream), TowerToHyperService::new(router));
         let mut connection = pin!(connection);
         tokio::select! {
             outcome = connection.as_mut() => outcome,
@@ -69,7 +111,8 @@ pub async fn serve_tunnelled(stream: DuplexStream, router: Router, access: Acces
         request.extensions_mut().insert(access);
         routes.call(request)
     });
-    if let Err(error) = builder().keep_alive(false).serve_connection(WriteTimeout::new(stream), service).await {
+    let stream = TokioIo::new(WriteTimeout::new(stream));
+    if let Err(error) = builder().keep_alive(false).serve_connection(stream, service).await {
         debug!(%error, "HTTP connection over NATS failed");
     }
 }
@@ -81,8 +124,8 @@ struct WriteTimeout<S> {
 }
 
 impl<S> WriteTimeout<S> {
-    fn new(stream: S) -> TokioIo<Self> {
-        TokioIo::new(Self { stream, stalled: None })
+    fn new(stream: S) -> Self {
+        Self { stream, stalled: None }
     }
 
     fn limit(&mut self, context: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {

@@ -159,10 +159,16 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
     if !is_forwarded || overview.is_serving() {
         return next.run(request).await;
     }
-    let access = Access::check(overview.api_token().as_ref(), request.headers());
+    let requires_token = overview.requires_token();
+    let access = match path {
+        // The original format is built from the leader's status. The outer layer redacts the result.
+        HEALTH if requires_token => Access::Granted,
+        _ => Access::check(overview.api_token().as_ref(), request.headers()),
+    };
     let class = Class::of(request.method(), request.uri());
+    let needs_token = requires_token || matches!(class, Class::Command | Class::Transfer | Class::Collection);
     // The local routes refuse it, with or without a leader.
-    if matches!(class, Class::Command | Class::Transfer | Class::Collection) && access != Access::Granted {
+    if needs_token && access != Access::Granted {
         return next.run(request).await;
     }
     let report = match path {

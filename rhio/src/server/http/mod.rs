@@ -16,6 +16,7 @@ mod objects;
 mod preconditions;
 mod proofs;
 mod receipts;
+mod redaction;
 mod routes;
 mod status;
 pub mod tunnelled;
@@ -29,12 +30,14 @@ use axum::Router;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use self::connection::GRACE;
 use self::limits::MAX_CONNECTIONS;
+use crate::certificate::Certificate;
 use crate::status::overview::Overview;
 
 /// Connections that wait to be accepted. The default of 128 drops the SYNs of a larger burst, and those clients stall for a second.
@@ -83,15 +86,38 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// Serves the node's paths until stopped.
-pub async fn run(listener: TcpListener, overview: Arc<Overview>, stop: CancellationToken) {
+pub async fn run(listener: TcpListener, tls: Option<TlsAcceptor>, overview: Arc<Overview>, stop: CancellationToken) {
     if let Ok(address) = listener.local_addr() {
-        info!(code = "http_listening", %address, "serving HTTP: dashboard, /health, /metrics, /api/v1");
+        info!(
+            code = "http_listening",
+            %address,
+            tls = tls.is_some(),
+            "serving HTTP: dashboard, /health, /metrics, /api/v1"
+        );
     }
-    serve(listener, routes::router(overview), stop).await;
+    serve(listener, tls, routes::router(overview), stop).await;
+}
+
+/// Applies renewed certificates until stopped.
+pub(crate) async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationToken) {
+    while let Some(outcome) = stop.run_until_cancelled(certificate.reload_on_change()).await {
+        match outcome {
+            Ok(()) => info!(
+                code = "api_certificate_reloaded",
+                certificate = %certificate.files().cert.display(),
+                "reloaded the TLS certificate"
+            ),
+            Err(error) => warn!(
+                code = "api_certificate_reload_failed",
+                error = format!("{error:#}"),
+                "failed to reload the TLS certificate; keeping the previous one until the files change again"
+            ),
+        }
+    }
 }
 
 /// Serves any paths until stopped.
-pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToken) {
+pub async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router, stop: CancellationToken) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let connections = TaskTracker::new();
     loop {
@@ -102,9 +128,9 @@ pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToke
         };
         match accepted {
             Ok((stream, _)) => {
-                let (router, stop) = (router.clone(), stop.clone());
+                let (tls, router, stop) = (tls.clone(), router.clone(), stop.clone());
                 connections.spawn(async move {
-                    connection::serve(stream, router, stop).await;
+                    connection::serve(stream, tls, router, stop).await;
                     drop(permit);
                 });
             }

@@ -2,28 +2,33 @@
 
 use std::sync::Arc;
 
-use axum::middleware::{from_extractor_with_state, from_fn_with_state};
+use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Json, Router};
-use rhio_api::operations::{AccessRule, HttpOp, Method, Operation};
+use rhio_api::operations::{HttpOp, Method, Operation};
 
-use super::authorized::Authorized;
 use super::limits::{self, Limits};
-use super::{collections, commands, dashboard, error, forwarding, objects, proofs, receipts, status, votes};
+use super::{
+    authorized, collections, commands, dashboard, error, forwarding, objects, proofs, receipts, redaction, status,
+    votes,
+};
 use crate::server::collections::Executor;
 use crate::status::overview::Overview;
 
 /// The routes. On a standby, those of the API lead to the leader.
 pub fn router(overview: Arc<Overview>) -> Router {
     let forwarding = forwarding::Forwarding::new(Arc::clone(&overview));
-    routes(overview)
+    routes(Arc::clone(&overview))
         .layer(from_fn_with_state(forwarding, forwarding::layer))
+        .layer(from_fn_with_state(overview, redaction::layer))
         .layer(from_fn_with_state(Limits::new(), limits::layer))
 }
 
 /// The routes, always served by this replica.
 pub fn local_router(overview: Arc<Overview>) -> Router {
-    routes(overview).layer(from_fn_with_state(Limits::new(), limits::layer))
+    routes(Arc::clone(&overview))
+        .layer(from_fn_with_state(overview, redaction::layer))
+        .layer(from_fn_with_state(Limits::new(), limits::layer))
 }
 
 fn routes(overview: Arc<Overview>) -> Router {
@@ -35,7 +40,6 @@ fn routes(overview: Arc<Overview>) -> Router {
     table.sort_by_key(|(route, _)| route.method);
 
     let executor = Executor::new(Arc::clone(&overview));
-    let require_token = from_extractor_with_state::<Authorized, _>(Arc::clone(&overview));
     let mut router = Router::new();
     for (route, operation) in table {
         let method = filter(route.method);
@@ -45,11 +49,8 @@ fn routes(overview: Arc<Overview>) -> Router {
             Operation::Collection(op) => collections::handler(method, op, Arc::clone(&executor)),
             Operation::Nats(_) => continue,
         };
-        let handler = match operation.access() {
-            AccessRule::Public => handler,
-            AccessRule::Protected => handler.route_layer(require_token.clone()),
-        };
-        router = router.route(route.path, handler);
+        let authorize = from_fn_with_state((Arc::clone(&overview), operation.access()), authorized::layer);
+        router = router.route(route.path, handler.route_layer(authorize));
     }
     router.fallback(error::not_found).method_not_allowed_fallback(error::wrong_method).with_state(overview)
 }

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::debug;
 
+use super::authorized;
 use crate::server::collections::{ErrorBody, Executor, Output, Request, check_len, decode_fields};
 use crate::status::overview::Overview;
 use crate::status::running::Running;
@@ -27,6 +28,7 @@ const HEADER_LEN: usize = 64;
 const MAX_ERROR_HEADER: usize = 200;
 
 struct Server {
+    overview: Arc<Overview>,
     executor: Arc<Executor>,
     client: Client,
     budget: Arc<Semaphore>,
@@ -51,6 +53,7 @@ pub async fn serve(
     report: impl Fn(&[String]),
 ) {
     let server = Arc::new(Server {
+        overview: Arc::clone(overview),
         executor: Executor::new(Arc::clone(overview)),
         client: node.client.clone(),
         budget: Arc::new(Semaphore::new(BUDGET)),
@@ -89,6 +92,10 @@ pub async fn serve(
 impl Server {
     async fn accept(self: Arc<Self>, collection: Arc<str>, mut requests: Requests) {
         while let Some(request) = requests.next().await {
+            if let Some(reason) = authorized::denial(&self.overview, &request) {
+                refuse(&request, &Error::new(authorized::UNAUTHORIZED, reason)).await;
+                continue;
+            }
             let len = request.payload().len();
             let permit = Arc::clone(&self.budget).try_acquire_many_owned((len.min(BUDGET) + OVERHEAD) as u32);
             match (check_len(len), permit) {

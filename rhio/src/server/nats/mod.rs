@@ -3,6 +3,7 @@
 //! Any node of the account may get a request to `rhio.<command>`, and replies with text. Only one gets a request to
 //! `rhio.node.<public key>.<command>`, and replies with the JSON of the HTTP API.
 
+mod authorized;
 mod collections;
 mod endpoints;
 mod import;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{SelectAll, unfold};
-use rhio_api::model::Votes;
+use rhio_api::model::{NodeIdentity, Votes};
 use rhio_api::operations::{NatsOp, Verb};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_nats::client::ClientError;
@@ -85,6 +86,15 @@ async fn serve(
     debug!("registered the NATS service");
     let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
     while let Some((handler, request)) = requests.next().await {
+        let found = handler.map_or_else(|| Handler::of_node_subject(request.subject()), Ok);
+        if let Some(reason) = authorized::denial(overview, &request) {
+            if matches!(found, Ok(Handler::Op(NatsOp::Status))) {
+                reply_identity(&request, overview).await;
+            } else if let Err(error) = request.refuse(authorized::UNAUTHORIZED, reason.to_owned()).await {
+                debug!(%error, "failed to reply to a NATS request");
+            }
+            continue;
+        }
         while pending.try_join_next().is_some() {}
         // Imports can queue for hours, and must not lock operators out.
         let limit = if handler == Some(Handler::Op(NatsOp::Import)) { MAX_REQUESTS } else { 2 * MAX_REQUESTS };
@@ -95,7 +105,6 @@ async fn serve(
         }
         let (router, overview, imports) = (Arc::clone(&node.router), Arc::clone(overview), Arc::clone(&imports));
         pending.spawn(async move {
-            let found = handler.map_or_else(|| Handler::of_node_subject(request.subject()), Ok);
             match found {
                 Ok(Handler::Op(NatsOp::Import)) => {
                     let _permit = imports.acquire_owned().await;
@@ -151,6 +160,14 @@ async fn reply_text(request: &Request, outcome: Result<String, CommandError>) {
     };
     if let Err(error) = answered {
         debug!(%error, "failed to reply to a NATS request");
+    }
+}
+
+/// The status for a request without the token. Standbys send none, and fence by the public key.
+async fn reply_identity(request: &Request, overview: &Overview) {
+    match command::require_leader(overview) {
+        Ok(()) => _ = reply_json(request, &NodeIdentity { public_key: overview.public_key().to_string() }).await,
+        Err(refusal) => reply_text(request, Err(refusal)).await,
     }
 }
 

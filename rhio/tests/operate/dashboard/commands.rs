@@ -49,7 +49,7 @@ async fn command(dashboard: &Dashboard, row: &str, label: &str) {
     dashboard.page().click(&button).await;
 }
 
-async fn enter_token(dashboard: &Dashboard, token: &str) {
+pub async fn enter_token(dashboard: &Dashboard, token: &str) {
     dashboard.wait_until("the token field to have the focus", "document.activeElement.id === 'token'").await;
     dashboard.page().type_text(token).await;
     dashboard.page().press("Enter").await;

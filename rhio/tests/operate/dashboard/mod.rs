@@ -8,5 +8,6 @@ mod hostile;
 mod numbers;
 mod objects;
 mod page;
+mod secure;
 mod shows;
 mod trouble;

@@ -27,12 +27,17 @@ impl Dashboard {
 
     /// The same with a script of the test's that runs first.
     pub async fn open_with(cluster: &Cluster, look: Look, script: &str) -> Self {
-        let chromium = Chromium::start().await;
-        let origin = format!("{}/", cluster.rhio.http_url());
-        let page = chromium.open_with(&origin, look, script).await;
-        let dashboard = Self { page, origin, _chromium: chromium };
+        let dashboard = Self::load(&cluster.rhio.http_url(), look, script).await;
         eventually!(SOON, "the page to be live", dashboard.text("#live").await == "live");
         dashboard
+    }
+
+    /// Opens it without waiting for a status.
+    pub async fn load(url: &str, look: Look, script: &str) -> Self {
+        let chromium = Chromium::start().await;
+        let origin = format!("{url}/");
+        let page = chromium.open_with(&origin, look, script).await;
+        Self { page, origin, _chromium: chromium }
     }
 
     /// The page itself.

@@ -24,6 +24,21 @@ const token = {
 /** Header values are bytes. */
 const authorization = (secret) => ({ Authorization: `Bearer ${String.fromCharCode(...new TextEncoder().encode(secret))}` });
 
+/** Whether the node has refused a read. Until then reads carry no token, which would displace a proxy's credentials. */
+let readsNeedToken = false;
+
+const wantsToken = (response) => response.status === 401 && /^Bearer/.test(response.headers.get("WWW-Authenticate"));
+
+/** Requests status or a listing. */
+async function fetchRead(path) {
+  const secret = readsNeedToken ? token.get() : null;
+  const credentials = secret === null ? {} : { headers: authorization(secret), redirect: "error" };
+  const response = await fetch(path, { ...credentials, cache: "no-store", signal: AbortSignal.timeout(TIME_LIMIT) });
+  if (!wantsToken(response)) return response;
+  readsNeedToken = true;
+  return token.get() === secret ? response : fetchRead(path);
+}
+
 /** Resolves to `{ code, message }`; the code is the HTTP status, or 0 without a response. */
 async function send(id, command, secret) {
   let answer;
@@ -126,5 +141,9 @@ byId("token-form").addEventListener("submit", (event) => {
 });
 byId("token-cancel").addEventListener("click", () => byId("token-dialog").close());
 byId("token-dialog").addEventListener("close", () => { if (!byId("token-dialog").open) byId("token").value = ""; });
-byId("forget-token").addEventListener("click", () => token.set(null));
+byId("forget-token").addEventListener("click", () => {
+  token.set(null);
+  // A reload also discards what the token has shown.
+  if (readsNeedToken) location.reload();
+});
 show(byId("forget-token"), token.get() !== null);

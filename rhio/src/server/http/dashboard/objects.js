@@ -46,7 +46,7 @@ async function loadObjects(change) {
   let page = null, error = "";
   attribute(slots.table, "aria-busy", "true");
   try {
-    const response = await fetch(catalogUrl({ ...browser, ...change }), { cache: "no-store", signal: AbortSignal.timeout(TIME_LIMIT) });
+    const response = await fetchRead(catalogUrl({ ...browser, ...change }));
     if (response.ok) page = await response.json();
     else error = `Listing failed with ${await failureOf(response)}`;
   } catch (failure) {

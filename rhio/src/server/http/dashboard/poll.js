@@ -3,13 +3,16 @@
 const contact = { failedSince: null, lastAnswer: null, reason: "", pause: POLL, timer: 0, busy: false };
 let historyLoads = 0, historyWanted = true;
 
+class Unauthorized extends Error {}
+
 async function ask(path) {
   let answer;
   try {
-    answer = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(TIME_LIMIT) });
+    answer = await fetchRead(path);
   } catch (error) {
     throw new Error(error.name === "TimeoutError" ? `request timed out after ${TIME_LIMIT / 1000} s` : "connection failed");
   }
+  if (wantsToken(answer)) throw new Unauthorized();
   if (!answer.ok) throw new Error(`HTTP status ${answer.status}`);
   try {
     return await answer.json();
@@ -80,6 +83,12 @@ async function poll() {
     attribute(byId("live"), "data-live", "yes");
     text(byId("live-text"), "live");
   } catch (error) {
+    if (error instanceof Unauthorized) {
+      // Polling resumes with the next token.
+      Object.assign(contact, { failedSince: null, busy: false });
+      signIn();
+      return;
+    }
     contact.failedSince ??= performance.now();
     contact.reason = error.message;
     contact.pause = Math.min(contact.pause * 1.6, LONGEST_PAUSE);
@@ -96,20 +105,38 @@ function schedule(pause) {
   if (!document.hidden) contact.timer = setTimeout(poll, pause);
 }
 
+/** The node requires the token for its status, or the token was rotated. */
+function signIn() {
+  const error = token.get() === null ? "" : "The node refused this token.";
+  token.set(null);
+  text(byId("verdict-text"), "This node requires its API token");
+  text(byId("verdict-more"), "");
+  showDisconnected("Sign in", "signed out");
+  askForToken("Sign in", "", (secret) => {
+    token.set(secret);
+    poll();
+  }, error);
+}
+
 /** The node does not answer: what was known last stays, greyed out. */
 function showSilence() {
-  attribute(byId("verdict"), "data-verdict", "gone");
   const last = contact.lastAnswer;
   text(byId("verdict-text"), last ? `No response from this node since ${clockTime.format(new Date(last))}` : "No response from this node");
   const old = last ? ` The data below is ${duration(Math.max(1, now() - seconds(last)))} old.` : "";
   text(byId("verdict-more"), `The last request failed: ${contact.reason}.${old} Retrying.`);
+  showDisconnected("Retry now", "no response");
+}
+
+function showDisconnected(action, title) {
+  attribute(byId("verdict"), "data-verdict", "gone");
+  text(byId("retry"), action);
   show(byId("problems"), false);
   show(byId("problems-more"), false);
   show(byId("retry"), true);
   if (status) document.body.setAttribute("data-stale", "");
   attribute(byId("live"), "data-live", "no");
   text(byId("live-text"), "not connected");
-  mark("gone", "no response");
+  mark("gone", title);
 }
 
 async function copyKey() {

@@ -1,0 +1,59 @@
+//! The section `api`.
+
+use std::path::PathBuf;
+
+use rhio_core::secret::Secret;
+
+use super::tls::{self, TlsFiles};
+use crate::key::{Key, key, keys, raw};
+use crate::reader::Table;
+use crate::{secrets, values};
+
+keys! {
+    pub KEYS;
+    SECTION: Key = raw("api", &values::SECTION);
+    /// Bearer token of the [HTTP](http-api.md) routes that change something or return content. Without it they are
+    /// disabled.
+    TOKEN: Key = raw("api.token", &values::SECRET);
+    /// [File](#secret-files) with the token.
+    TOKEN_FILE: Key = raw("api.token_file", &values::PATH);
+    /// [Require the token](../guides/securing.md) for status, listings and NATS requests too. Probes and `/metrics`
+    /// stay open.
+    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN).default("false");
+    /// Serve HTTPS instead of HTTP on `http_bind_port`. Both files are re-read when they change.
+    TLS: Key = raw("api.tls", &values::SECTION);
+    /// PEM file with the certificate chain.
+    TLS_CERT: Key<PathBuf> = key("api.tls.cert", &values::PATH).required();
+    /// PEM file with the certificate's key.
+    TLS_KEY: Key<PathBuf> = key("api.tls.key", &values::PATH).required();
+}
+
+#[derive(Default)]
+pub struct Api {
+    pub token: Option<Secret>,
+    pub require_token: bool,
+    pub tls: Option<TlsFiles>,
+}
+
+pub fn decode(root: &Table) -> Api {
+    let Some(table) = SECTION.section(root) else { return Api::default() };
+    let token = secrets::either(&table, &TOKEN, &TOKEN_FILE);
+    let require_token = REQUIRE_TOKEN.value(&table);
+    if require_token && token.is_none() {
+        REQUIRE_TOKEN.problem(&table, "needs api.token or api.token_file".into());
+    }
+    let tls = TLS.section(&table).and_then(|table| tls::decode(table, &TLS_CERT, &TLS_KEY));
+    table.done();
+    let expected = "a bearer token, such as the output of `openssl rand -hex 32`";
+    Api { token: token.and_then(|token| token.parse(expected, bearer_token)), require_token, tls }
+}
+
+fn bearer_token(text: &str) -> Result<Secret, &'static str> {
+    match text {
+        "" => Err("is empty"),
+        _ if text.trim() != text || !text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {
+            Err("cannot be sent in an HTTP header")
+        }
+        _ => Ok(Secret::new(text)),
+    }
+}

@@ -1,0 +1,42 @@
+//! What the API exposes, and its certificate.
+
+use rhio_config::Config;
+
+use super::{CheckResult, Item, Plan};
+use crate::certificate;
+
+pub(super) fn plan(plan: &mut Plan, config: &Config) {
+    let result = match config.http_bind_port {
+        0 => exposure(config),
+        _ => exposure(config).and(encryption(config)),
+    };
+    plan.known(Item::single("api", "API access", ""), result);
+}
+
+fn is_loopback(config: &Config) -> bool {
+    config.http_bind_address.is_some_and(|address| address.is_loopback())
+}
+
+/// The default is valid on a trusted network, so it gets advice and no warning.
+fn exposure(config: &Config) -> CheckResult {
+    if config.api_require_token {
+        return CheckResult::ok("the token is required, except for probes and /metrics");
+    }
+    let nats = "any NATS user that may publish to rhio.> can add peers and run commands";
+    let who = if is_loopback(config) { "any local user" } else { "anyone who reaches it" };
+    let detail = match config.http_bind_port {
+        0 => format!("without a token, {nats}"),
+        port => format!("without a token, HTTP port {port} exposes status and object keys to {who}, and {nats}"),
+    };
+    let token = if config.api_token.is_some() { "" } else { "api.token_file and " };
+    CheckResult::advice(detail, format!("set {token}api.require_token, as `rhio init --secure` does"))
+}
+
+fn encryption(config: &Config) -> CheckResult {
+    match config.api_tls.as_ref().map(|files| certificate::read("api.tls", files)) {
+        Some(Ok(_)) => CheckResult::ok("the TLS certificate matches its key"),
+        Some(Err(error)) => CheckResult::fail(format!("{error:#}"), "correct api.tls; rhio does not start with it"),
+        None if is_loopback(config) => CheckResult::ok("HTTP listens only on loopback"),
+        None => CheckResult::advice("HTTP is not encrypted", "set api.tls, or http_bind_address: 127.0.0.1"),
+    }
+}
