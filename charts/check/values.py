@@ -186,6 +186,7 @@ def restarts(chart, work):
         "network_id": "a",
         "blobs_max_size": "1Gi",
         "log_format": "json",
+        "api.tls": {"cert": "/c", "key": "/k"},
         "network.relays": ["https://a"],
         "network.relay_ca": "/a",
         "network.compression": "never",

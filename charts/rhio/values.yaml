@@ -3,11 +3,11 @@
 # ---- rhio's configuration ---------------------------------------------------------------------------------------------
 
 # The contents of config.yaml, rendered into a ConfigMap. See config.example.yaml in the rhio repository for the keys.
-# Changes are reloaded live. Only the ports, bind addresses, network_id, log_format, and network.relays, relay_ca
-# and compression replace the pods.
+# Changes are reloaded live. Only the ports, bind addresses, network_id, log_format, api.tls, and network.relays,
+# relay_ca and compression replace the pods.
 #
 # The chart manages private_key_path and blobs_dir: see privateKey and blobs. Values in nats.credentials, s3.credentials
-# and api are stored in a Secret, never in the ConfigMap. Prefer an existing Secret: see nats.auth, s3.auth and api.
+# and api.token are stored in a Secret, never in the ConfigMap. Prefer an existing Secret: see nats.auth, s3.auth and api.
 config:
   bind_port: 9102
   http_bind_port: 3000
@@ -66,6 +66,13 @@ api:
   existingSecret: ""
   # The key in the Secret.
   key: token
+  # Require the token for reads and NATS requests too. Probes and /metrics stay open.
+  requireToken: false
+  tls:
+    # An existing kubernetes.io/tls Secret for <name>-http.<namespace>.svc. Empty: use config.api.tls, or plain HTTP.
+    existingSecret: ""
+    # The key in the Secret with the CA, for the ServiceMonitor and `helm test`. Empty: the system's CAs.
+    caKey: ca.crt
 
 nats:
   auth:
@@ -329,6 +336,8 @@ serviceMonitor:
   scrapeTimeout: ""
   relabelings: []
   metricRelabelings: []
+  # With TLS, replaces the endpoint's tlsConfig. Empty: the CA of api.tls and the name of the HTTP Service.
+  tlsConfig: {}
 
 # Requires the Prometheus Operator CRDs.
 prometheusRule:

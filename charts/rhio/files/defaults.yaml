@@ -14,7 +14,7 @@ claimAccessMode: ReadWriteOnce
 strategy: {}
 lostNodeTolerationSeconds: 10
 privateKey: {existingSecret: '', key: private-key}
-api: {existingSecret: '', key: token}
+api: {existingSecret: '', key: token, requireToken: false, tls: {existingSecret: '', caKey: ca.crt}}
 nats:
   auth:
     existingSecret: ''
@@ -155,6 +155,7 @@ serviceMonitor:
   scrapeTimeout: ''
   relabelings: []
   metricRelabelings: []
+  tlsConfig: {}
 prometheusRule:
   enabled: false
   namespace: ''

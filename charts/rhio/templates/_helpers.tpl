@@ -203,7 +203,11 @@ cannot start a second active process. The one that is running keeps its configur
 {{- end }}
 {{- end }}
 {{- end }}
-{{- $api := merge $files.api (omit (get $config "api" | default dict) "token") }}
+{{- $api := merge $files.api (omit (get $config "api" | default dict) "token" "tls") }}
+{{- if (.Values.api | default dict).requireToken }}
+{{- /* See "rhio.api.env". */}}
+{{- $api = omit $api "token_file" "require_token" }}
+{{- end }}
 {{- $config = omit $config "api" }}
 {{- if $api }}
 {{- $_ := set $config "api" $api }}
@@ -285,9 +289,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- fail "nats.auth.existingSecret and config.nats.credentials are both set: use one of them." }}
 {{- end }}
 {{- $api := get $config "api" | default dict }}
-{{- if and (.Values.api | default dict).existingSecret $api }}
-{{- fail "api.existingSecret and config.api are both set: use one of them." }}
-{{- end }}
+{{- include "rhio.api.check" . }}
 {{- range $path, $section := dict "api" $api "nats.credentials" (get $nats "credentials") "s3.credentials" (get $s3 "credentials") }}
 {{- range $key, $value := $section | default dict }}
 {{- if and $value (get $section (printf "%s_file" $key)) }}
@@ -342,7 +344,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- fail "service.nodePort and service.externalTrafficPolicy need service.type: NodePort or LoadBalancer." }}
 {{- end }}
 {{- range .Values.extraEnv }}
-{{- if has .name (list "RHIO_BIND_PORT" "RHIO_HTTP_BIND_PORT" "RHIO_PRIVATE_KEY_PATH" "RHIO_BLOBS_DIR" "RHIO_HA" "RHIO_HA__ENABLED") }}
+{{- if has .name (list "RHIO_BIND_PORT" "RHIO_HTTP_BIND_PORT" "RHIO_PRIVATE_KEY_PATH" "RHIO_BLOBS_DIR" "RHIO_HA" "RHIO_HA__ENABLED" "RHIO_API__TLS" "RHIO_API__TLS__CERT" "RHIO_API__TLS__KEY") }}
 {{- fail (printf "extraEnv sets %s, but the Service, probes and volumes would ignore it. Use the corresponding chart value instead." .name) }}
 {{- end }}
 {{- end }}

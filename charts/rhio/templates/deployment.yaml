@@ -1,6 +1,7 @@
 {{- include "rhio.translateValues" . }}
 {{- $http := include "rhio.http" . }}
 {{- $secretFiles := include "rhio.secretFiles" . | fromYaml }}
+{{- $apiTlsSecret := (include "rhio.api.tlsValues" . | fromYaml).secret }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -40,6 +41,9 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: rhio
         checksum/needs-restart: {{ include "rhio.restartChecksum" . }}
+        {{- if include "rhio.api.tls" . }}
+        rhio/scheme: https
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -94,6 +98,10 @@ spec:
             # A variable, because the ConfigMap is shared with older pods during an upgrade or a rollback.
             - name: RHIO_HA__ENABLED
               value: "true"
+            {{- range $name, $value := include "rhio.api.env" . | fromYaml }}
+            - name: {{ $name }}
+              value: {{ quote $value }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -113,15 +121,15 @@ spec:
           {{- if $http }}
           {{- with .Values.startupProbe }}
           startupProbe:
-            {{- toYaml . | nindent 12 }}
+            {{- include "rhio.api.probe" (list $ .) | nindent 12 }}
           {{- end }}
           {{- with .Values.livenessProbe }}
           livenessProbe:
-            {{- toYaml . | nindent 12 }}
+            {{- include "rhio.api.probe" (list $ .) | nindent 12 }}
           {{- end }}
           {{- with .Values.readinessProbe }}
           readinessProbe:
-            {{- toYaml . | nindent 12 }}
+            {{- include "rhio.api.probe" (list $ .) | nindent 12 }}
           {{- end }}
           {{- end }}
           {{- with .Values.resources }}
@@ -153,6 +161,11 @@ spec:
             {{- if .Values.s3.tls.existingSecret }}
             - name: s3-tls
               mountPath: /etc/rhio-s3-tls
+              readOnly: true
+            {{- end }}
+            {{- if $apiTlsSecret }}
+            - name: api-tls
+              mountPath: /etc/rhio-api-tls
               readOnly: true
             {{- end }}
             {{- with .Values.extraVolumeMounts }}
@@ -216,6 +229,18 @@ spec:
             items:
               - key: {{ .Values.s3.tls.keys.ca }}
                 path: {{ .Values.s3.tls.keys.ca }}
+        {{- end }}
+        {{- with $apiTlsSecret }}
+        - name: api-tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+            # With these listed, kubelet keeps the mounted files while the Secret lacks one.
+            items:
+              - key: tls.crt
+                path: tls.crt
+              - key: tls.key
+                path: tls.key
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

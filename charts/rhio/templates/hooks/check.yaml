@@ -21,6 +21,9 @@
 {{- end }}
 {{- $_ := unset ($values.config.api | default dict) "token_file" }}
 {{- $_ := unset ($values.config.tracing | default dict) "headers_file" }}
+{{- /* A token that was left out cannot be required. */}}
+{{- $_ := unset ($values.config.api | default dict) "require_token" }}
+{{- $_ := unset ($values.api | default dict) "requireToken" }}
 {{- $copy := dict "Values" $values "Release" .Release "Chart" .Chart }}
 {{- $config := include "rhio.config" $copy }}
 

@@ -1,0 +1,3 @@
+# expected: api.requireToken needs a token
+api:
+  requireToken: true
