@@ -166,8 +166,34 @@ pub struct Configuration {
     pub nats: Nats,
     /// The local S3 server, which buckets require.
     pub s3: Option<S3>,
+    /// Access to the HTTP port and to requests over NATS.
+    pub api: Option<ApiAccess>,
     /// A level such as `INFO`, `=LEVEL` for libraries too, or a filter.
     pub log_level: Option<String>,
+}
+
+impl Configuration {
+    /// Whether the HTTP port serves HTTPS.
+    pub fn has_api_tls(&self) -> bool {
+        self.api.as_ref().and_then(|api| api.tls_secret.as_ref()).is_some_and(|name| !name.is_empty())
+    }
+
+    /// `api.requireToken`
+    pub fn requires_token(&self) -> bool {
+        self.api.as_ref().is_some_and(|api| api.require_token)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ApiAccess {
+    /// Secret whose entry `token` is the API's bearer token.
+    pub token_secret: Option<String>,
+    /// Secret with `tls.crt` and `tls.key` for the HTTP port. Adding or removing it restarts the pods.
+    pub tls_secret: Option<String>,
+    /// Requires the token for reads and NATS requests too. Needs both Secrets. A change restarts the pods.
+    #[serde(default)]
+    pub require_token: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]

@@ -5,6 +5,7 @@
 mod cache;
 mod cluster;
 mod conflicts;
+mod daemons;
 mod namespace;
 mod objects;
 mod replicas;

@@ -112,7 +112,7 @@ impl Objects {
         self.cache.retain_tracked(|key| used.contains(key));
     }
 
-    /// The entries of one of the user's Secrets.
+    /// The entries of a Secret.
     pub async fn secret(&mut self, name: &str) -> Result<SecretData, Error> {
         let key = (ObjectKind::Secret, name.to_owned());
         self.track(&key);

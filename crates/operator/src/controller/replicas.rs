@@ -1,82 +1,31 @@
 //! A service's pods: polls them, has kubelet refresh their volume, and deletes those that block the StatefulSet.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
 use futures_util::future::join_all;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::cluster::{self, Cluster, Failure};
-use crate::plan::config::HTTP_PORT;
+use super::daemons::Daemons;
+use crate::plan::credentials::SecretData;
+use crate::plan::keyring::Keyring;
 use crate::plan::pods::{Pod, Removal, Rollout, removal};
 use crate::plan::workload::MANAGER;
 use crate::report::daemon::Report;
 use crate::report::service::Replica;
 
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A standby waits 2 s for a leader before it answers.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_RESPONSE: usize = 16 << 20;
-/// Statuses that are downloaded at once.
-const MAX_DOWNLOADS: usize = 8;
 /// How long the last status stands in while none is available. It outlasts a failover.
 const REPORT_TTL: Duration = Duration::from_secs(20);
 /// Time before a pod that has not reloaded is annotated again; it doubles. The daemon needs up to 2.5 s.
 const REFRESH_BACKOFF: Duration = Duration::from_secs(3);
 /// After these, kubelet's periodic sync is sooner than the next attempt.
 const MAX_REFRESHES: u32 = 5;
-
-/// An HTTP client for the daemons.
-pub struct Daemons {
-    client: reqwest::Client,
-    downloads: Semaphore,
-}
-
-impl Daemons {
-    pub fn new() -> reqwest::Result<Self> {
-        let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
-        let client = builder.tls_certs_only([]).pool_max_idle_per_host(0).build()?;
-        Ok(Self { client, downloads: Semaphore::new(MAX_DOWNLOADS) })
-    }
-
-    async fn revision(&self, pod: &Pod) -> Option<String> {
-        #[derive(Deserialize)]
-        struct Readiness {
-            config_revision: Option<String>,
-        }
-        let readiness: Readiness = self.get(pod, "/readyz", PROBE_TIMEOUT).await?;
-        Some(readiness.config_revision.unwrap_or_default())
-    }
-
-    async fn report(&self, pod: &Pod) -> Option<Report> {
-        let _permit = self.downloads.acquire().await;
-        self.get(pod, "/api/v1/status", STATUS_TIMEOUT).await
-    }
-
-    async fn get<T: DeserializeOwned>(&self, pod: &Pod, path: &str, timeout: Duration) -> Option<T> {
-        let url = format!("http://{}{path}", SocketAddr::new(pod.address?, HTTP_PORT));
-        let request = async {
-            let mut response = self.client.get(&url).timeout(timeout).send().await?;
-            let mut body = Vec::new();
-            while let Some(chunk) = response.chunk().await? {
-                ensure!(body.len() + chunk.len() <= MAX_RESPONSE, "the response exceeds {MAX_RESPONSE} bytes");
-                body.extend_from_slice(&chunk);
-            }
-            serde_json::from_slice(&body).context("unexpected response")
-        };
-        request.await.inspect_err(|error| debug!(pod = pod.name, url, ?error, "failed to poll")).ok()
-    }
-}
 
 /// The attempts to bring one revision to one pod.
 struct Refresh {
@@ -90,6 +39,7 @@ pub struct Replicas {
     cluster: Arc<Cluster>,
     daemons: Arc<Daemons>,
     namespace: String,
+    keyring: Keyring,
     /// By the pod's UID.
     refreshes: HashMap<String, Refresh>,
     last_report: Option<(Instant, Arc<Report>)>,
@@ -97,7 +47,12 @@ pub struct Replicas {
 
 impl Replicas {
     pub fn new(cluster: Arc<Cluster>, daemons: Arc<Daemons>, namespace: String) -> Self {
-        Self { cluster, daemons, namespace, refreshes: HashMap::new(), last_report: None }
+        Self { cluster, daemons, namespace, keyring: Keyring::default(), refreshes: HashMap::new(), last_report: None }
+    }
+
+    /// Takes the certificate and the token to poll with from the Secret that the pods mount.
+    pub fn use_credentials(&mut self, mounted: &SecretData) {
+        self.keyring.update(mounted);
     }
 
     /// Asks each pod for its revision, and acts on those that differ from the `wanted` one or block the `rollout`.
@@ -108,7 +63,7 @@ impl Replicas {
             let mut refresh = refreshes.remove(&pod.uid);
             async move {
                 let is_live = pod.is_ours && pod.deadline.is_none();
-                let revision = if is_live { this.daemons.revision(&pod).await } else { None };
+                let revision = if is_live { this.daemons.revision(&pod, &this.keyring).await } else { None };
                 if let Some(removal) = rollout.and_then(|rollout| removal(&pod, rollout, Timestamp::now())) {
                     this.delete(&pod, removal).await;
                 } else if let Some(wanted) = wanted {
@@ -123,6 +78,8 @@ impl Replicas {
             self.refreshes.extend(refresh.map(|refresh| (replica.pod.uid.clone(), refresh)));
             replicas.push(replica);
         }
+        let is_settled = wanted.is_some() && replicas.iter().all(|replica| replica.revision.as_deref() == wanted);
+        self.keyring.retire(is_settled, Instant::now().into_std());
         replicas
     }
 
@@ -131,8 +88,9 @@ impl Replicas {
     pub async fn report(&mut self, replicas: &[Replica]) -> Option<Arc<Report>> {
         let leader = self.last_report.as_ref().and_then(|(_, report)| report.leader.as_ref());
         let answering = replicas.iter().filter(|replica| replica.revision.is_some()).map(|replica| &replica.pod);
-        let report = match answering.min_by_key(|pod| Some(&pod.name) != leader) {
-            Some(pod) => self.daemons.report(pod).await.map(Arc::new),
+        // During a rollout, a pod without TLS gets no token, which its leader may require.
+        let report = match answering.min_by_key(|pod| (!pod.has_tls, Some(&pod.name) != leader)) {
+            Some(pod) => self.daemons.report(pod, &self.keyring).await.map(Arc::new),
             None => None,
         };
         if let Some(report) = report.as_ref().filter(|report| report.leader.is_some()) {

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use super::cluster::Cluster;
+use super::daemons::Daemons;
 use super::namespace::Worker;
-use super::replicas::Daemons;
 use super::watch::{self, Caches};
 
 /// The operator's settings.

@@ -14,7 +14,7 @@ use crate::plan::admission::{Member, accepted, admit};
 use crate::plan::credentials::{self, Credentials};
 use crate::plan::identities::Identities;
 use crate::plan::restriction::Restriction;
-use crate::plan::workload::{Workload, stateful_set_name};
+use crate::plan::workload::{Workload, secret_name, stateful_set_name};
 use crate::plan::{Problem, config};
 use crate::report::daemon::Report;
 use crate::report::replication::{self, Context};
@@ -75,6 +75,12 @@ impl Service {
         let applied = applied.map_err(|(Error::Refused(problem) | Error::Transient(problem))| problem);
 
         let pods = shared.cache.pods(&stateful_set_name(&resource.name));
+        // The copy is what the pods run with, also while the service is invalid or paused.
+        if pods.iter().any(|pod| pod.has_tls)
+            && let Ok(mounted) = shared.objects.secret(&secret_name(&resource.name)).await
+        {
+            self.replicas.use_credentials(&mounted);
+        }
         let rollout = applied.as_ref().ok().map(|applied| &applied.rollout);
         let replicas = self.replicas.sync(pods, revision.as_deref(), rollout).await;
         let report = self.replicas.report(&replicas).await;

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::Problem;
-use super::credentials::Credentials;
+use super::credentials::{API_CERT, API_KEY, API_TOKEN, Credentials};
 use super::entries::{Entry, LISTS};
 use crate::api::Configuration;
 
@@ -66,11 +66,18 @@ pub fn check(service: &Configuration, credentials: &Credentials) -> Result<(), P
             "spec.configuration.{section}.endpoint: credentials in the URL would end up in a ConfigMap; use credentialsSecret"
         )));
     }
+    if service.requires_token() && !(service.has_api_tls() && credentials.files().any(|(key, _)| key == API_TOKEN)) {
+        return Err(Problem::invalid(
+            "spec.configuration.api.requireToken: needs tokenSecret and tlsSecret; the operator sends the token only \
+             to a pod whose certificate it has verified",
+        ));
+    }
     let mut config = document(service, [].into_iter());
     // The files exist only in the pods, so secrets are checked in their inline form, where they have one.
     for (key, content) in credentials.files() {
         if let Some(inline) = key.strip_suffix("_file").filter(|key| !key.ends_with(".creds")) {
-            set(&mut config, inline, String::from_utf8_lossy(content).into());
+            // The daemon ignores a file's final newline.
+            set(&mut config, inline, String::from_utf8_lossy(content).trim_end_matches(['\r', '\n']).into());
         }
     }
     rhio_config::validate(&config.to_string()).map_err(|error| {
@@ -78,6 +85,7 @@ pub fn check(service: &Configuration, credentials: &Credentials) -> Result<(), P
             Some((section, entry)) => {
                 format!("the Secret in {section}.credentialsSecret{entry}: {}", problem.message())
             }
+            None if problem.key() == "api.token" => format!("the Secret in api.tokenSecret: {}", problem.message()),
             None => format!("spec.configuration.{}: {}", camel_case(problem.key()), problem.message()),
         };
         Problem::invalid(error.problems().iter().map(describe).collect::<Vec<_>>().join("; "))
@@ -93,10 +101,24 @@ pub fn render<'a>(
     credentials_version: &str,
 ) -> Rendered {
     let mut config = document(service, entries);
-    for (key, _) in credentials.files() {
+    for (key, _) in credentials.files().filter(|(key, _)| ![API_CERT, API_KEY].contains(key)) {
         set(&mut config, key, format!("{CONFIG_DIR}/{key}").into());
     }
     with_revision(config, credentials_version)
+}
+
+/// The container's variables, if any. In the file, these settings would also reach the older pods of a rollout, which
+/// kubelet and the operator poll over plain HTTP.
+pub(super) fn environment(service: &Configuration) -> Option<Vec<Value>> {
+    let mut variables = Vec::new();
+    if service.has_api_tls() {
+        variables.push(json!({"name": "RHIO_API__TLS__CERT", "value": format!("{CONFIG_DIR}/{API_CERT}")}));
+        variables.push(json!({"name": "RHIO_API__TLS__KEY", "value": format!("{CONFIG_DIR}/{API_KEY}")}));
+    }
+    if service.requires_token() {
+        variables.push(json!({"name": "RHIO_API__REQUIRE_TOKEN", "value": "true"}));
+    }
+    (!variables.is_empty()).then_some(variables)
 }
 
 /// The file with a revision that covers `config` and `salt`.

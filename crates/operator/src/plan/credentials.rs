@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 
 use p2panda_core::SigningKey;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 
 use super::Problem;
 use crate::api::Configuration;
@@ -15,6 +18,10 @@ pub type SecretData = BTreeMap<String, Vec<u8>>;
 
 /// The entry of `privateKeySecret` that holds the key.
 pub const PRIVATE_KEY_ENTRY: &str = "secretKey";
+
+pub(super) const API_TOKEN: &str = "api.token_file";
+pub(super) const API_CERT: &str = "api.tls.cert";
+pub(super) const API_KEY: &str = "api.tls.key";
 
 /// What a Secret is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +34,10 @@ pub enum Purpose {
     S3Login,
     /// `s3.tlsSecret`
     S3Tls,
+    /// `api.tokenSecret`
+    ApiToken,
+    /// `api.tlsSecret`
+    ApiTls,
 }
 
 impl Purpose {
@@ -48,18 +59,22 @@ impl Purpose {
                 ("security_token", "s3.credentials.session_token_file"),
             ],
             Self::S3Tls => &[("ca.crt", "s3.ca")],
+            Self::ApiToken => &[("token", API_TOKEN)],
+            Self::ApiTls => &[("tls.crt", API_CERT), ("tls.key", API_KEY)],
         }
     }
 }
 
 /// The Secrets that a service names, besides the private key's.
 pub fn references(service: &Configuration) -> Vec<(Purpose, &str)> {
-    let s3 = service.s3.as_ref();
+    let (s3, api) = (service.s3.as_ref(), service.api.as_ref());
     let all = [
         (Purpose::NatsLogin, service.nats.credentials_secret.as_deref()),
         (Purpose::NatsTls, service.nats.tls_secret.as_deref()),
         (Purpose::S3Login, s3.and_then(|s3| s3.credentials_secret.as_deref())),
         (Purpose::S3Tls, s3.and_then(|s3| s3.tls_secret.as_deref())),
+        (Purpose::ApiToken, api.and_then(|api| api.token_secret.as_deref())),
+        (Purpose::ApiTls, api.and_then(|api| api.tls_secret.as_deref())),
     ];
     all.into_iter().filter_map(|(purpose, name)| Some((purpose, name.filter(|name| !name.is_empty())?))).collect()
 }
@@ -72,8 +87,13 @@ impl Credentials {
     /// Adds the entries of the Secret `name`. Empty entries count as absent.
     ///
     /// # Errors
-    /// If it has none of the entries for that purpose.
+    /// If it has none of the entries for that purpose, or a certificate that the daemon could not serve.
     pub fn add(&mut self, purpose: Purpose, name: &str, secret: &SecretData) -> Result<(), Problem> {
+        if purpose == Purpose::ApiTls && key_pair(secret).is_none() {
+            let message =
+                format!("Secret \"{name}\" needs a PEM certificate in tls.crt and its private key in tls.key");
+            return Err(Problem::new("InvalidSecret", message));
+        }
         let before = self.0.len();
         for (entry, key) in purpose.entries() {
             if let Some(content) = secret.get(*entry).filter(|content| !content.trim_ascii().is_empty()) {
@@ -93,6 +113,13 @@ impl Credentials {
     pub fn files(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         self.0.iter().map(|(key, content)| (*key, content.as_slice()))
     }
+}
+
+/// `None` while the Secret is half issued. The cause is dropped, because a PEM error can quote the key.
+fn key_pair(secret: &SecretData) -> Option<CertifiedKey> {
+    let chain = CertificateDer::pem_slice_iter(secret.get("tls.crt")?).collect::<Result<Vec<_>, _>>().ok()?;
+    let key = PrivateKeyDer::from_pem_slice(secret.get("tls.key")?).ok()?;
+    CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).ok()
 }
 
 /// The public key of the private key in the Secret `name`.

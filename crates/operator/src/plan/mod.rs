@@ -5,6 +5,7 @@ pub mod config;
 pub mod credentials;
 pub mod entries;
 pub mod identities;
+pub mod keyring;
 pub mod membership;
 mod narrowing;
 pub mod pods;

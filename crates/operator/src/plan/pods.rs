@@ -9,7 +9,7 @@ use kube::core::DynamicObject;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::workload::MANAGER;
+use super::workload::{MANAGER, SCHEME_ANNOTATION};
 
 /// How long past its grace period a pod may stay before its machine counts as lost.
 const OVERDUE: SignedDuration = SignedDuration::from_secs(5);
@@ -29,6 +29,8 @@ pub struct Pod {
     pub is_ours: bool,
     /// Its address.
     pub address: Option<IpAddr>,
+    /// Whether its HTTP port serves TLS.
+    pub has_tls: bool,
     /// Whether its condition `Ready` is true.
     pub is_ready: bool,
     /// The end of its grace period, once it is deleted.
@@ -53,6 +55,7 @@ impl Pod {
             template: label("controller-revision-hash").unwrap_or_default().into(),
             is_ours: label("app.kubernetes.io/managed-by") == Some(MANAGER),
             address: status.pod_ip.as_ref().and_then(|address| address.parse().ok()),
+            has_tls: object.annotations().get(SCHEME_ANNOTATION).is_some_and(|scheme| scheme == "https"),
             is_ready: status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True"),
             deadline: object.metadata.deletion_timestamp.as_ref().map(|time| time.0),
             is_forced: object.metadata.deletion_grace_period_seconds == Some(0),

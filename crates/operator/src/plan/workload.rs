@@ -7,7 +7,7 @@ use k8s_openapi::jiff::{Span, SpanRelativeTo};
 use serde_json::{Value, json};
 
 use super::Problem;
-use super::config::{BLOBS_DIR, CONFIG_DIR, HTTP_PORT, KEY_DIR, KEY_FILE, PEER_PORT, without_nulls};
+use super::config::{BLOBS_DIR, CONFIG_DIR, HTTP_PORT, KEY_DIR, KEY_FILE, PEER_PORT, environment, without_nulls};
 use super::credentials::{Credentials, PRIVATE_KEY_ENTRY};
 use crate::api::{Image, ListenerClass, PullPolicy, Resource, ServiceSpec};
 
@@ -16,6 +16,8 @@ pub const MANAGER: &str = "rhio-operator";
 /// Selects the objects and pods of every service, the original rhio's included.
 pub const SELECTOR: &str =
     "app.kubernetes.io/name=rhio,app.kubernetes.io/component=server,app.kubernetes.io/role-group=default";
+/// Is `https` on a pod that serves TLS.
+pub(super) const SCHEME_ANNOTATION: &str = "rhio.hiro.io/scheme";
 
 /// A pod's revision label is the StatefulSet's name and 11 more characters, and has at most 63.
 const MAX_NAME: usize = 37;
@@ -29,6 +31,11 @@ const ORIGINAL_REGISTRY: &str = "hiro-microdatacenters-bv/";
 /// The name of a service's StatefulSet.
 pub fn stateful_set_name(service: &str) -> String {
     format!("{service}-server-default")
+}
+
+/// The name of the Secret with the copy of a service's credentials.
+pub fn secret_name(service: &str) -> String {
+    format!("{service}-operator-credentials")
 }
 
 /// Builds the objects of one service.
@@ -65,7 +72,7 @@ impl<'a> Workload<'a> {
         };
         let node_port = config.node_port.filter(|_| config.listener_class != ListenerClass::ClusterInternal);
         let mut ports = vec![json!({"name": "rhio", "port": PEER_PORT, "protocol": "UDP", "nodePort": node_port})];
-        // The status routes are unauthenticated, so a load balancer does not get them.
+        // The status routes are unauthenticated by default, so a load balancer does not get them.
         if config.listener_class != ListenerClass::ExternalStable {
             ports.push(json!({"name": "health", "port": HTTP_PORT, "protocol": "TCP"}));
         }
@@ -81,7 +88,8 @@ impl<'a> Workload<'a> {
     pub fn secret(&self, credentials: &Credentials) -> Value {
         let data: BTreeMap<_, _> =
             credentials.files().map(|(name, content)| (name, ByteString(content.into()))).collect();
-        json!({"apiVersion": "v1", "kind": "Secret", "metadata": self.metadata(&self.secret_name()), "data": data})
+        let metadata = self.metadata(&secret_name(&self.resource.name));
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data})
     }
 
     /// The ConfigMap with this configuration.
@@ -101,6 +109,7 @@ impl<'a> Workload<'a> {
         let annotations = json!({
             "rhio.hiro.io/public-key": public_key,
             "rhio.hiro.io/network-id": self.spec.configuration.network_id,
+            SCHEME_ANNOTATION: self.spec.configuration.has_api_tls().then_some("https"),
         });
         without_nulls(json!({
             "apiVersion": "apps/v1",
@@ -148,7 +157,7 @@ impl<'a> Workload<'a> {
                 // StatefulSet has a volume "config" of another type, which server-side apply would merge with it.
                 {"name": "configuration", "projected": {"defaultMode": 0o440, "sources": [
                     {"configMap": {"name": self.resource.name}},
-                    {"secret": {"name": self.secret_name()}},
+                    {"secret": {"name": secret_name(&self.resource.name)}},
                 ]}},
                 {"name": "private-key", "secret": {
                     "secretName": self.spec.configuration.private_key_secret,
@@ -162,9 +171,10 @@ impl<'a> Workload<'a> {
     }
 
     fn container(&self) -> Value {
+        let scheme = self.spec.configuration.has_api_tls().then_some("HTTPS");
         // Not /readyz: one resource with a missing stream would take every pod out of the Service.
         let probe = |period: u32, failures: u32| {
-            let request = json!({"path": "/livez", "port": HTTP_PORT});
+            let request = json!({"path": "/livez", "port": HTTP_PORT, "scheme": scheme});
             json!({"httpGet": request, "periodSeconds": period, "timeoutSeconds": 5, "failureThreshold": failures})
         };
         let resources = || json!({"requests": {"cpu": "250m", "memory": "128Mi"}, "limits": {"memory": "1Gi"}});
@@ -174,6 +184,7 @@ impl<'a> Workload<'a> {
             "imagePullPolicy": self.image.1,
             "command": ["rhio"],
             "args": ["-c", format!("{CONFIG_DIR}/config.yaml")],
+            "env": environment(&self.spec.configuration),
             // Here `kubectl exec … -- rhio status` finds the configuration.
             "workingDir": CONFIG_DIR,
             "terminationMessagePolicy": "FallbackToLogsOnError",
@@ -205,10 +216,6 @@ impl<'a> Workload<'a> {
             json!({"weight": weight, "podAffinityTerm": term})
         });
         json!({"preferredDuringSchedulingIgnoredDuringExecution": terms})
-    }
-
-    fn secret_name(&self) -> String {
-        format!("{}-operator-credentials", self.resource.name)
     }
 
     fn selector(&self) -> BTreeMap<&str, &str> {

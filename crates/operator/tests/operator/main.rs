@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by a panic")]
 
 mod admission;
+mod api_access;
 mod commands;
 mod reports;
 mod restriction;
