@@ -1,0 +1,57 @@
+"""A token and a certificate for rhio's HTTP port."""
+
+from __future__ import annotations
+
+import secrets
+import ssl
+import tempfile
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPSConnection
+from pathlib import Path
+
+from kubelab.commands import run
+
+from . import manifests
+from .cluster import Namespace, Object
+
+TOKEN_SECRET = "api-token"
+TLS_SECRET = "api-tls"
+
+
+class ApiAccess:
+    """New credentials, with a CA of their own."""
+
+    def __init__(self, namespace: Namespace, service: str) -> None:
+        self.namespace = namespace
+        self.token = secrets.token_hex(32)
+        folder = Path(tempfile.mkdtemp(dir=namespace.cluster.folder))
+
+        def create(name: str, *options: object) -> None:
+            files = ["-keyout", folder / f"{name}.key", "-out", folder / f"{name}.crt"]
+            run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", *files, *options)
+
+        create("ca")
+        issuer = ["-CA", folder / "ca.crt", "-CAkey", folder / "ca.key"]
+        names = f"subjectAltName=DNS:{service}.{namespace.name}.svc"
+        create("tls", *issuer, "-addext", names, "-addext", "basicConstraints=CA:FALSE")
+        self.tls = {name: (folder / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")}
+
+    def apply(self) -> None:
+        token = manifests.secret(TOKEN_SECRET, {"token": self.token})
+        self.namespace.apply(manifests.secret(TLS_SECRET, self.tls), token)
+
+    def protects(self, pod: Object, port: int) -> bool:
+        """Whether the pod requires this token for its status only. Raises `OSError` if it has another certificate."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(cadata=self.tls["ca.crt"])
+        # Pods are dialled by address, and this CA has issued nothing else.
+        context.check_hostname = False
+
+        def get(path: str, **headers: str) -> int:
+            with closing(HTTPSConnection(self.namespace.address(pod, port), timeout=10, context=context)) as connection:
+                connection.request("GET", path, headers=headers)
+                return connection.getresponse().status
+
+        found = get("/metrics"), get("/api/v1/status"), get("/api/v1/status", Authorization=f"Bearer {self.token}")
+        return found == (HTTPStatus.OK, HTTPStatus.UNAUTHORIZED, HTTPStatus.OK)
