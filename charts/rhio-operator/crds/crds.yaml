@@ -157,6 +157,27 @@ spec:
                     - null
                     nullable: true
                     type: string
+                  api:
+                    description: Access to the HTTP port and to requests over NATS.
+                    nullable: true
+                    properties:
+                      requireToken:
+                        default: false
+                        description: >-
+                          Requires the token for reads and NATS requests too. Needs both Secrets. A
+                          change restarts the pods.
+                        type: boolean
+                      tlsSecret:
+                        description: >-
+                          Secret with `tls.crt` and `tls.key` for the HTTP port. Adding or removing it
+                          restarts the pods.
+                        nullable: true
+                        type: string
+                      tokenSecret:
+                        description: Secret whose entry `token` is the API's bearer token.
+                        nullable: true
+                        type: string
+                    type: object
                   logLevel:
                     description: A level such as `INFO`, `=LEVEL` for libraries too, or a filter.
                     nullable: true
