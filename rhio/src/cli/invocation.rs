@@ -39,11 +39,13 @@ impl Invocation {
         }
     }
 
-    /// The configuration for a command that needs at most its `api` section. An invalid file is ignored.
+    /// The configuration for `status --url`. The URL may be a peer's, so a file's token is used only if `--config` names
+    /// the file. An invalid file is ignored.
     pub fn optional_config(&self) -> Config {
         let environment = rhio_config::environment();
-        rhio_config::load(&self.overrides, &environment)
-            .or_else(|_| rhio_config::load_text("{}", None, &self.overrides, &environment, Path::new("")))
+        let named = self.overrides.config.as_ref().and_then(|_| rhio_config::load(&self.overrides, &environment).ok());
+        named
+            .or_else(|| rhio_config::load_text("{}", None, &self.overrides, &environment, Path::new("")).ok())
             .map(|loaded| loaded.config)
             .unwrap_or_default()
     }

@@ -175,6 +175,12 @@ async fn a_remote_cli_needs_https_the_ca_and_the_token() {
     assert!(err(&status(&url, &other, TOKEN)).contains("certificate"));
     assert!(err(&status(&a.rhio.http_url(), &certificates, TOKEN)).contains("only HTTPS"));
     assert_eq!(a.rhio.get("/livez").await.status, 400);
+
+    // The URL may be a peer's, which must not get the token of a configuration that merely lies in the folder.
+    fs::write(folder.path().join("config.yaml"), format!("api: {{ token: {TOKEN} }}")).unwrap();
+    let mut implicit = command(folder.path(), &["status", "--url", &url]);
+    let implicit = implicit.env("SSL_CERT_FILE", certificates.file("ca.pem")).output().unwrap();
+    assert!(err(&implicit).contains("requires a valid API token"));
     a.rhio.finish().await;
 }
 

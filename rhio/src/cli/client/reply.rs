@@ -53,7 +53,7 @@ pub enum StatusError {
     #[error("failed to read api.tls.cert {0}; --nats does not need it")]
     Certificate(String),
     /// The node at this address requires a token, and there is none or another.
-    #[error("{0} requires a valid API token; use the node's configuration, or set RHIO_API__TOKEN_FILE")]
+    #[error("{0} requires a valid API token; pass that node's --config, or set RHIO_API__TOKEN_FILE")]
     Unauthorized(String),
     /// The request failed or timed out.
     #[error("no response from {from}: {reason}")]
