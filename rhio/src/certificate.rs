@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use rhio_config::TlsFiles;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
@@ -46,7 +46,9 @@ impl Certificate {
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let settings = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let settings = settings.with_no_client_auth().with_cert_resolver(Arc::<Self>::clone(self));
+        let mut settings = settings.with_no_client_auth().with_cert_resolver(Arc::<Self>::clone(self));
+        // A resumed session would outlive the certificate that it was verified with.
+        settings.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(TlsAcceptor::from(Arc::new(settings)))
     }
 
