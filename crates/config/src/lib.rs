@@ -43,6 +43,7 @@ pub use rhio_core::settings::router::{
 };
 pub use rhio_core::settings::traces::Sample;
 pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+pub use sections::api::read_api_token;
 pub use sections::collections::{Collection, Validation};
 pub use sections::network::Network;
 pub use sections::relay::Relay;

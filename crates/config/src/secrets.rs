@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rhio_core::secret::Secret;
 use rhio_key::{encoding, redact};
@@ -15,8 +15,8 @@ use super::values;
 /// A secret in one of its two forms.
 pub(super) enum Given<'a> {
     Inline(Item<'a>),
-    /// The `_file` key, and the file's content without the line ending.
-    File(Item<'a>, String),
+    /// The `_file` key, the file's content without the line ending, and its path.
+    File(Item<'a>, String, PathBuf),
     /// An error has been reported. The secret counts as set, so that the error causes no others.
     Invalid,
 }
@@ -44,19 +44,23 @@ impl Given<'_> {
         self.checked().unwrap_or_default()
     }
 
+    pub fn path(&self) -> Option<PathBuf> {
+        if let Self::File(.., path) = self { Some(path.clone()) } else { None }
+    }
+
     pub fn secret(self) -> Secret {
         Secret::new(self.text())
     }
 
     /// A secret for which an empty file means none: tools that write temporary credentials leave one for permanent keys.
     pub fn optional(self) -> Option<Secret> {
-        (!matches!(&self, Self::File(_, text) if text.is_empty())).then(|| self.secret())
+        (!matches!(&self, Self::File(_, text, _) if text.is_empty())).then(|| self.secret())
     }
 
     fn checked(&self) -> Option<String> {
         match self {
             Self::Inline(item) => item.credential().map(str::to_owned),
-            Self::File(item, text) => {
+            Self::File(item, text, _) => {
                 if text.contains('\n') {
                     item.warning("the file has several lines, and all of them are used as the value");
                 }
@@ -75,8 +79,8 @@ impl Given<'_> {
                 item.warn_if_cut();
                 return item.parse(expected, parse);
             }
-            Self::File(item, text) if text.trim().is_empty() => (item, "the file is empty".to_owned()),
-            Self::File(item, text) => match parse(text).or_else(|_| parse(text.trim())) {
+            Self::File(item, text, _) if text.trim().is_empty() => (item, "the file is empty".to_owned()),
+            Self::File(item, text, _) => match parse(text).or_else(|_| parse(text.trim())) {
                 Ok(value) => return Some(value),
                 Err(why) => (item, format!("the file's content {why}")),
             },
@@ -92,8 +96,8 @@ fn from_file(item: Item) -> Option<Given> {
     let path = item.notes().folder.join(&written);
     match read(&path) {
         Ok(text) => {
-            item.notes().secret_files.borrow_mut().insert(path);
-            Some(Given::File(item, text))
+            item.notes().secret_files.borrow_mut().insert(path.clone());
+            Some(Given::File(item, text, path))
         }
         Err(error) => {
             item.problem(format!("cannot read {}: {error}; check the path and its permissions", shown(&written)));
@@ -102,7 +106,7 @@ fn from_file(item: Item) -> Option<Given> {
     }
 }
 
-fn read(path: &Path) -> io::Result<String> {
+pub(super) fn read(path: &Path) -> io::Result<String> {
     // Opening a pipe may block forever, and it could not be read again on reload.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));

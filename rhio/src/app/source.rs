@@ -51,7 +51,7 @@ impl<'a> Source<'a> {
 
     /// Runs until a signal stops the process, and returns the signal's name.
     pub async fn run(mut self, mut signals: Signals) -> &'static str {
-        let mut is_invalid = false;
+        let (mut is_invalid, mut applied) = (false, self.started.clone());
         loop {
             let (why, is_retry) = tokio::select! {
                 event = signals.next_or_changed(&mut self.files) => match event {
@@ -68,11 +68,24 @@ impl<'a> Source<'a> {
                     logging::set_level(&config.log_level);
                     self.health.valid(&self.started.needs_restart(&config));
                     self.overview.configure(&config);
+                    applied.clone_from(&config);
                     let revision = Revision::new(config, |path| self.files.hash(path));
                     self.updates.send_replace(Update { revision, why: Some(why) });
                 }
-                Err(failure) => self.health.invalid(&failure, is_retry),
+                Err(failure) => {
+                    self.rotate_token(&mut applied);
+                    self.health.invalid(&failure, is_retry);
+                }
             }
+        }
+    }
+
+    /// Applies a replaced token file alone, so that an unrelated error cannot keep a revoked token valid.
+    fn rotate_token(&self, applied: &mut Config) {
+        let token = applied.api_token_file.as_deref().and_then(rhio_config::read_api_token);
+        if token.is_some() && token != applied.api_token {
+            applied.api_token = token;
+            self.overview.configure(applied);
         }
     }
 

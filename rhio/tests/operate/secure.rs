@@ -136,6 +136,19 @@ async fn a_reload_rotates_the_token_and_lifts_the_requirement() {
 }
 
 #[tokio::test]
+async fn an_invalid_configuration_does_not_keep_a_replaced_token_valid() {
+    let mut a = secured(None).await;
+    a.rhio.allow_event("config_reload_failed");
+    a.start().await;
+    a.rhio.rewrite_config(|config| config.extra += "\nlog_levle: INFO");
+    a.rhio.wait_for_event("config_reload_failed", SOON).await;
+    set_token(&a, "next");
+    eventually!(SOON, "the new token", a.rhio.request("GET", STATUS, Some("next"), "").await.status == 200);
+    assert_eq!(a.rhio.request("GET", STATUS, Some(TOKEN), "").await.status, 401);
+    a.rhio.finish().await;
+}
+
+#[tokio::test]
 async fn the_local_cli_pins_the_certificate_and_keeps_the_token_off_nats() {
     let certificates = Certificates::new();
     certificates.self_sign("rhio.example.org", false);

@@ -1,6 +1,6 @@
 //! The section `api`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rhio_core::secret::Secret;
 
@@ -31,6 +31,7 @@ keys! {
 #[derive(Default)]
 pub struct Api {
     pub token: Option<Secret>,
+    pub token_file: Option<PathBuf>,
     pub require_token: bool,
     pub tls: Option<TlsFiles>,
 }
@@ -45,7 +46,13 @@ pub fn decode(root: &Table) -> Api {
     let tls = TLS.section(&table).and_then(|table| tls::decode(table, &TLS_CERT, &TLS_KEY));
     table.done();
     let expected = "a bearer token, such as the output of `openssl rand -hex 32`";
-    Api { token: token.and_then(|token| token.parse(expected, bearer_token)), require_token, tls }
+    let token_file = token.as_ref().and_then(secrets::Given::path);
+    Api { token_file, token: token.and_then(|token| token.parse(expected, bearer_token)), require_token, tls }
+}
+
+/// The token in an `api.token_file`, if it has a valid one.
+pub fn read_api_token(path: &Path) -> Option<Secret> {
+    bearer_token(secrets::read(path).ok()?.trim()).ok()
 }
 
 fn bearer_token(text: &str) -> Result<Secret, &'static str> {

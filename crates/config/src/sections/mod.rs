@@ -3,7 +3,7 @@
 //! A decoder reads all of its keys even after an error, then calls `Table::done`, which reports any others. The hint for an
 //! unknown key lists the known ones in the order in which they were read.
 
-mod api;
+pub mod api;
 mod checks;
 pub mod collections;
 mod context;
