@@ -53,6 +53,9 @@ pub async fn import(
     let mut sender = Sender::connect(settings).await?;
     let answer = sender.request("rhio.import", request.into(), within).await.map_err(|error| match error {
         RequestError::Nobody => ImportError::Nobody,
+        RequestError::Refused(reason) if reason.contains("missing API token") => {
+            ImportError::Refused("the node requires its API token, which import does not send; use put".to_owned())
+        }
         error => ImportError::Refused(error.to_string()),
     })?;
     std::str::from_utf8(&answer).ok().and_then(|hash| hash.trim().parse().ok()).ok_or(ImportError::Unreadable)

@@ -12,7 +12,7 @@ use reqwest::redirect::Policy;
 
 use super::error::Error;
 use super::transport::{Body, Sending, Transport};
-use super::trust::Trust;
+use super::trust::{Trust, explain_tls_error};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -112,6 +112,7 @@ fn failure(name: &str, error: &reqwest::Error) -> io::Error {
     while let Some(next) = cause.source() {
         cause = next;
     }
+    let cause = explain_tls_error(cause.to_string());
     match error.is_connect() {
         true => io::Error::new(io::ErrorKind::ConnectionRefused, format!("failed to connect to {name}: {cause}")),
         false => io::Error::other(format!("the connection to {name} failed: {cause}")),

@@ -45,5 +45,5 @@ pub use folders::{Event, Summary};
 pub use http_transport::HttpTransport;
 pub use read::{Reader, Stat};
 pub use transport::{Body, Sending, Transport};
-pub use trust::Trust;
+pub use trust::{Trust, explain_tls_error};
 pub use upload::Stored;

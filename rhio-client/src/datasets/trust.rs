@@ -48,6 +48,15 @@ impl Trust {
     }
 }
 
+/// Rewords the one TLS error that rustls reports only by an internal name. Not a stable API.
+#[doc(hidden)]
+pub fn explain_tls_error(cause: String) -> String {
+    match cause.contains("CaUsedAsEndEntity") {
+        true => "the server's certificate is marked as a CA; issue it with basicConstraints=CA:FALSE".to_owned(),
+        false => cause,
+    }
+}
+
 fn invalid(reason: impl Display) -> Error {
     Error::Invalid(format!("invalid trusted certificates: {reason}"))
 }

@@ -195,6 +195,9 @@ and peers. Queries the daemon over HTTP, or over NATS with --nats or when http_b
 several nodes share a NATS account, it retries until the one with the configured key responds, or
 shows another with a note. Colour is used only on a terminal, and not when NO_COLOR is set.
 
+With --url, a required token comes from --config, RHIO_API__TOKEN or RHIO_API__TOKEN_FILE, and a
+private CA from SSL_CERT_FILE.
+
 With --json it prints the daemon's JSON, one object per line with --watch.
 
 Examples:

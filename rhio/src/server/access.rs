@@ -44,7 +44,10 @@ impl Access {
                 CHALLENGE,
                 "commands over HTTP are disabled, as are downloads and uploads; set api.token or api.token_file to turn them on",
             ),
-            Self::Missing => (CHALLENGE, "missing API token; send the header 'Authorization: Bearer <api.token>'"),
+            Self::Missing => (
+                CHALLENGE,
+                "missing API token; give rhio-client --token-file, or send the header 'Authorization: Bearer <api.token>'",
+            ),
             Self::Invalid => (r#"Bearer realm="rhio", error="invalid_token""#, "invalid API token"),
         })
     }

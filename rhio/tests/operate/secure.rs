@@ -1,6 +1,7 @@
 //! `api.require_token` and `api.tls`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use bytes::Bytes;
 use common::SOON;
@@ -108,6 +109,11 @@ async fn every_operation_is_refused_without_the_token() {
         }
     }
     assert!(request(&client, "rhio.status", Some(TOKEN)).await.1["publications"].is_array());
+    let yaml = format!("nats: {{ endpoint: '{}' }}", a.rhio.config.nats_endpoint);
+    let loaded =
+        rhio_config::load_text(&yaml, None, &Default::default(), &Default::default(), a.rhio.folder()).unwrap();
+    let refusal = rhio_client::import(loaded.config.nats, "/a".as_ref(), None, None, SOON).await.unwrap_err();
+    assert!(refusal.to_string().ends_with("use put"), "{refusal}");
     a.rhio.finish().await;
 }
 
@@ -170,6 +176,11 @@ async fn the_local_cli_pins_the_certificate_and_keeps_the_token_off_nats() {
     assert!(report.contains("the token is required") && !report.contains(TOKEN), "{report}");
     client.publish("rhio.end", Bytes::new()).await.unwrap();
     assert_eq!(timeout(SOON, traffic.next()).await.unwrap().unwrap().subject.as_str(), "rhio.end");
+
+    let mut remote = command(a.rhio.folder(), &["status", "--url", &url]);
+    assert!(err(&remote.env("SSL_CERT_FILE", certificates.file("ca.pem")).output().unwrap()).contains("CA:FALSE"));
+    fs::set_permissions(a.rhio.folder().join("token"), fs::Permissions::from_mode(0o644)).unwrap();
+    assert!(a.rhio.cli_ok(&["check"]).await.contains("token is world-readable"));
     a.rhio.finish().await;
 }
 

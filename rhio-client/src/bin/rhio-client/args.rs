@@ -162,6 +162,8 @@ pub enum Command {
         mappings: Mappings,
     },
     /// Ask rhio to import a file into a published bucket, and print its hash
+    ///
+    /// It sends no token over NATS. For a node with `api.require_token`, use `put`.
     Import {
         /// File path on the rhio node, under one of its `import.dirs`
         path: PathBuf,

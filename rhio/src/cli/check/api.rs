@@ -1,5 +1,8 @@
 //! What the API exposes, and its certificate.
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
 use rhio_config::Config;
 
 use super::{CheckResult, Item, Plan};
@@ -10,7 +13,16 @@ pub(super) fn plan(plan: &mut Plan, config: &Config) {
         0 => exposure(config),
         _ => exposure(config).and(encryption(config)),
     };
+    let secrets = config.api_token_file.iter().chain(config.api_tls.iter().map(|files| &files.key));
+    let result = secrets.filter_map(|path| permissions(path)).fold(result, CheckResult::and);
     plan.known(Item::single("api", "API access", ""), result);
+}
+
+/// Only advice, because containers often mount secrets this way.
+fn permissions(path: &Path) -> Option<CheckResult> {
+    let is_public = path.metadata().ok()?.mode() & 0o004 != 0;
+    is_public
+        .then(|| CheckResult::advice(format!("{} is world-readable", path.display()), "restrict it with chmod o-r"))
 }
 
 fn is_loopback(config: &Config) -> bool {

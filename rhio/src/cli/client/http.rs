@@ -7,7 +7,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Method, Response, Url};
 use rhio_api::model::{Failure, Outcome};
 use rhio_api::operations::HttpOp;
-use rhio_client::datasets::Trust;
+use rhio_client::datasets::{Trust, explain_tls_error};
 use rhio_config::{Config, Secret};
 use rhio_key::redact::{self, REDACTED};
 
@@ -195,7 +195,11 @@ fn ip(url: &Url) -> Option<IpAddr> {
 }
 
 fn reason(error: &reqwest::Error) -> String {
-    if error.is_timeout() { format!("timed out after {} s", STATUS_TIMEOUT.as_secs()) } else { cause(error) }
+    if error.is_timeout() {
+        format!("timed out after {} s", STATUS_TIMEOUT.as_secs())
+    } else {
+        explain_tls_error(cause(error))
+    }
 }
 
 #[cfg(test)]

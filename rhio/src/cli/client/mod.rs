@@ -148,7 +148,11 @@ impl NodeClient {
         match channel {
             Channel::Url(url) => {
                 let http = Http::new(&url, &self.config).map_err(invalid_url)?;
-                Ok(http.status().await.map_err(|error| error.to_string())?.status)
+                let explain = |error| match error {
+                    StatusError::Unauthorized(_) => format!("{error}; {}", reply::TOKEN_REMEDY),
+                    _ => error.to_string(),
+                };
+                Ok(http.status().await.map_err(explain)?.status)
             }
             Channel::Local { status, .. } => Ok(*status),
             Channel::Nats => Ok(nats::node_status(&self.config).await?),

@@ -8,12 +8,14 @@ use rhio_nats::connect::{ConnectSettings, connect};
 use super::http::Http;
 use super::nats::leader_status;
 use super::order::Step;
-use super::reply::{StatusError, StatusReply};
+use super::reply::{StatusError, StatusReply, TOKEN_REMEDY};
 
 /// Polls the status, and keeps its connection between requests.
 pub struct StatusPoller<'a> {
     config: &'a Config,
     source: Source,
+    /// The last poll was refused for its token.
+    is_unauthorized: bool,
 }
 
 enum Source {
@@ -30,7 +32,7 @@ impl<'a> StatusPoller<'a> {
             Step::LocalHttp => Source::Local(Http::local(config)?),
             Step::Nats => Source::Nats(None),
         };
-        Ok(Self { config, source })
+        Ok(Self { config, source, is_unauthorized: false })
     }
 
     /// The status of whichever node responds. Over NATS it prefers the node `wanted`.
@@ -50,12 +52,17 @@ impl<'a> StatusPoller<'a> {
                 leader_status(client.insert(connected), wanted, self.config).await
             }
         };
+        self.is_unauthorized = matches!(reply, Err(StatusError::Unauthorized(_)));
         reply.map_err(|error| error.to_string())
     }
 
     /// What to do when a poll fails.
     pub fn remedy(&self) -> String {
         match &self.source {
+            _ if self.is_unauthorized => TOKEN_REMEDY.to_owned(),
+            Source::Local(_) if self.config.api_tls.is_some() => {
+                "check that the daemon is running, and restart it if api.tls is new; --nats needs no TLS".to_owned()
+            }
             Source::Url(http) if http.name().starts_with("https:") => {
                 "check that the daemon is running at --url with api.tls; SSL_CERT_FILE names a private CA".to_owned()
             }

@@ -19,6 +19,8 @@ pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// Longest response that is read.
 pub(super) const MAX_RESPONSE_LEN: usize = 64 << 20;
 
+pub(super) const TOKEN_REMEDY: &str =
+    "pass that node's --config, or set RHIO_API__TOKEN_FILE to a readable file with its token";
 pub(super) const NO_LEADER: &str = "no leader is reachable; see `rhio status` and try again";
 
 /// Why a request has no result.
@@ -53,7 +55,7 @@ pub enum StatusError {
     #[error("failed to read api.tls.cert {0}; --nats does not need it")]
     Certificate(String),
     /// The node at this address requires a token, and there is none or another.
-    #[error("{0} requires a valid API token; pass that node's --config, or set RHIO_API__TOKEN_FILE")]
+    #[error("{0} requires a valid API token")]
     Unauthorized(String),
     /// The request failed or timed out.
     #[error("no response from {from}: {reason}")]
