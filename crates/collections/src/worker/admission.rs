@@ -1,6 +1,6 @@
 //! Decides which messages of the delta stream count.
 
-use rhio_crdt::{DecodeError, Definition, Delta, DeltaId, Invalid, Key, KeyLookup, Rejection, SignedDelta};
+use rhio_crdt::{DecodeError, Definition, Delta, DeltaId, Invalid, Rejection, SignedDelta};
 
 use crate::store::{Record, Slot, Store};
 
@@ -73,17 +73,4 @@ pub(crate) fn admit(store: &Store, definition: &Definition, record: &Record) -> 
 /// The delta of a message that belongs to an entity, whether it counts or not.
 pub(super) fn delta_of(admitted: &Result<Delta, Rejected>) -> Option<&Delta> {
     admitted.as_ref().map_or_else(|rejected| rejected.delta.as_deref(), Some)
-}
-
-/// Looks up an idempotency key among the messages of its slot, up to a sequence.
-pub(super) fn find_key(store: &Store, definition: &Definition, records: &[Record], key: &Key, last: u64) -> KeyLookup {
-    let mut found = KeyLookup::Absent;
-    for record in records.iter().filter(|record| record.seq <= last) {
-        match admit(store, definition, record) {
-            Ok(delta) if delta.key == Some(*key) => return KeyLookup::Same(delta.id),
-            Ok(_) => found = KeyLookup::Different,
-            Err(_) => {}
-        }
-    }
-    found
 }

@@ -7,11 +7,11 @@ use rhio_crdt::{Key, KeyLookup, SignedDelta};
 use rhio_nats::fault::ServerFault;
 use tokio::time::Instant;
 
-use super::admission::find_key;
 use super::checkpoint::Anchor;
 use super::draft::{Author, Draft, Plan, now};
 use super::fold::{Message, Own};
-use super::session::{Fault, Session, retry};
+use super::keys::KeyQuery;
+use super::session::{Fault, Session};
 use super::signing::Signer;
 use crate::error::Error;
 use crate::request::{QueuedWrite, Written};
@@ -92,7 +92,7 @@ impl Session {
                 self.load(ids.clone()).await?;
             }
         }
-        let keys = self.find_keys(&batch, author).await?;
+        let keys = self.keys_of(&batch, author).await?;
         self.writer.check_open()?;
 
         let (mut in_flight, mut signer, mut deferred) = (Vec::new(), Signer::new(author.key()), Vec::new());
@@ -122,24 +122,16 @@ impl Session {
     }
 
     /// Each write's idempotency key, and what the applied deltas say of it.
-    async fn find_keys(&self, batch: &[&Pending], author: &Author) -> Result<Vec<Option<(Key, KeyLookup)>>, Fault> {
-        let (mut keys, mut slots) = (Vec::with_capacity(batch.len()), Vec::new());
-        for pending in batch {
-            let state = self.cache.state(pending.id());
-            let key =
-                pending.queued.write.key(&author.public_key(), state.epoch()).map(|key| (key, state.find_key(&key)));
-            if let Some((key, KeyLookup::Unknown)) = &key {
-                slots.push(Slot::new(pending.id(), Some(&key.token)));
-            }
-            keys.push(key);
-        }
-        if !slots.is_empty() {
-            let unknown = keys.iter_mut().flatten().filter(|(_, lookup)| *lookup == KeyLookup::Unknown);
-            for ((key, lookup), records) in unknown.zip(retry(|| self.store.keyed(&slots)).await?) {
-                *lookup = find_key(&self.store, &self.definition, &records, key, self.progress.anchor.seq);
-            }
-        }
-        Ok(keys)
+    async fn keys_of(&self, batch: &[&Pending], author: &Author) -> Result<Vec<Option<(Key, KeyLookup)>>, Fault> {
+        let key_of =
+            |write: &Pending| write.queued.write.key(&author.public_key(), self.cache.state(write.id()).epoch());
+        let (keys, last_seq): (Vec<_>, _) = (batch.iter().copied().map(key_of).collect(), self.progress.anchor.seq);
+        let queries = batch
+            .iter()
+            .zip(&keys)
+            .filter_map(|(write, key)| Some(KeyQuery { entity: write.id(), key: (*key)?, last_seq }));
+        let mut lookups = self.find_keys(&queries.collect::<Vec<_>>()).await?.into_iter();
+        Ok(keys.into_iter().map(|key| Some((key?, lookups.next()?))).collect())
     }
 
     async fn append(

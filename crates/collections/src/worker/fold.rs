@@ -10,13 +10,14 @@ use rhio_nats::fault::ServerFault;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::admission::{Rejected, admit, delta_of, find_key};
+use super::admission::{Rejected, admit, delta_of};
 use super::checkpoint::Anchor;
 use super::index::FLUSH_DELAY;
+use super::keys::KeyQuery;
 use super::purge_plan::calls_for_purge;
-use super::session::{Fault, Session, retry};
+use super::session::{Fault, Session};
 use crate::collection::Change;
-use crate::store::{Record, Slot, StoreError, StreamInfo};
+use crate::store::{Record, StoreError, StreamInfo};
 
 const MAX_BATCH: usize = 512;
 const MAX_BATCH_BYTES: usize = 2 << 20;
@@ -118,25 +119,19 @@ impl Session {
 
     /// The sequences of counter deltas whose idempotency key an earlier delta has.
     async fn find_twins(&self, deltas: &[(u64, &Delta)]) -> Result<HashSet<u64>, Fault> {
-        let (mut twins, mut in_batch, mut unknown) = (HashSet::new(), HashSet::new(), Vec::new());
+        let (mut twins, mut in_batch, mut queries) = (HashSet::new(), HashSet::new(), Vec::new());
         for &(seq, delta) in deltas {
             let Some(key) = delta.key else { continue };
-            let is_repeated = !in_batch.insert((&delta.entity, key));
-            match self.cache.state(&delta.entity).find_key(&key) {
+            match in_batch.insert((&delta.entity, key)) {
                 _ if !delta.has_counter() => {}
-                lookup if is_repeated || matches!(lookup, KeyLookup::Same(_)) => drop(twins.insert(seq)),
-                KeyLookup::Unknown => unknown.push((seq, key, Slot::of(delta))),
-                _ => {}
+                true => queries.push(KeyQuery { entity: &delta.entity, key, last_seq: seq - 1 }),
+                false => drop(twins.insert(seq)),
             }
         }
-        if !unknown.is_empty() {
-            let slots: Vec<_> = unknown.iter().map(|(_, _, slot)| slot.clone()).collect();
-            for ((seq, key, _), records) in unknown.iter().zip(retry(|| self.store.keyed(&slots)).await?) {
-                if let KeyLookup::Same(_) = find_key(&self.store, &self.definition, &records, key, seq - 1) {
-                    twins.insert(*seq);
-                }
-            }
-        }
+        let found = queries.iter().zip(self.find_keys(&queries).await?);
+        twins.extend(
+            found.filter(|(_, lookup)| matches!(lookup, KeyLookup::Same(_))).map(|(query, _)| query.last_seq + 1),
+        );
         Ok(twins)
     }
 

@@ -12,6 +12,7 @@
 //! | `view` | writes and repairs the KV bucket |
 //! | `fold` | applies the delta stream |
 //! | `index` | loads and flushes states |
+//! | `keys` | looks up idempotency keys |
 //! | `purge` | deletes the deltas of erased entities |
 //! | `capacity` | keeps serving reads while storage is full |
 //! | `session` | the state that these share, and the checks for lost data |
@@ -25,6 +26,7 @@ mod commit;
 mod draft;
 mod fold;
 mod index;
+mod keys;
 mod open;
 mod presence;
 mod purge;

@@ -13,9 +13,10 @@ use rhio_crdt::{Delta, KeyLookup, SignedDelta, confirm_erasure, list_erased, rei
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::admission::{admit, find_key};
+use super::admission::admit;
 use super::draft::{Author, now};
 use super::fold::Own;
+use super::keys::KeyQuery;
 use super::purge_plan::{Erased, calls_for_purge};
 use super::session::{Fault, Session, retry};
 use crate::store::{Op, Part, Slot, StoreError};
@@ -144,13 +145,8 @@ impl Session {
         let state = self.cache.state(&late.entity);
         let delta = reissue(&state, late);
         let Some(key) = delta.key.filter(|_| late.is_late_for(state.epoch())) else { return Ok(Ok(())) };
-        let mut lookup = state.find_key(&key);
-        if lookup == KeyLookup::Unknown {
-            let slots = [Slot::of(&delta)];
-            let records = retry(|| self.store.keyed(&slots)).await?.concat();
-            lookup = find_key(&self.store, &self.definition, &records, &key, self.progress.anchor.seq);
-        }
-        if let KeyLookup::Same(_) = lookup {
+        let query = KeyQuery { entity: &delta.entity, key, last_seq: self.progress.anchor.seq };
+        if let [KeyLookup::Same(_)] = self.find_keys(&[query]).await?[..] {
             return Ok(Ok(()));
         }
         let delta = Delta { id: author.next_id(), ..delta };
