@@ -14,11 +14,15 @@ mod backoff;
 pub mod budget;
 pub mod codec;
 mod compat;
+#[cfg(feature = "unstable")]
+pub mod duration;
 pub mod id;
 #[cfg(feature = "unstable")]
 pub mod json;
 #[cfg(feature = "unstable")]
 pub mod lease;
+#[cfg(feature = "unstable")]
+pub mod lines;
 pub mod log;
 pub mod messages;
 pub mod object;

@@ -34,6 +34,7 @@ mod s3;
 mod seeds;
 mod session;
 mod signed;
+mod text;
 mod world;
 
 /// Something that takes any bytes.
@@ -48,7 +49,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 39] = [
+pub const TARGETS: [Target; 41] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
@@ -73,6 +74,8 @@ pub const TARGETS: [Target; 39] = [
     Target { name: "entity_state", run: collections::entity_state, seeds: collections::entity_states },
     Target { name: "seen", run: collections::seen, seeds: collections::seen_sets },
     Target { name: "json_integers", run: collections::json_integers, seeds: collections::json_texts },
+    Target { name: "lines", run: text::lines, seeds: text::bodies },
+    Target { name: "duration", run: text::duration, seeds: text::durations },
     Target { name: "anti_entropy", run: anti_entropy::run, seeds: anti_entropy::seeds },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
     Target { name: "content_chunks", run: chunks::run, seeds: chunks::seeds },

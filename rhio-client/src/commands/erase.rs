@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use rhio_core::backoff::Backoff;
+use rhio_core::duration;
 use rhio_core::text::visible;
 use serde::Serialize;
 
@@ -34,7 +35,7 @@ pub struct Erase {
     status: bool,
 
     /// How long to wait for pending members once the node has responded
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::parse)]
     timeout: Duration,
 
     #[command(flatten)]
@@ -97,37 +98,4 @@ async fn poll(collection: &Collection, id: &str, erasure: &mut Erasure) -> Resul
 
 fn names(members: &[String]) -> String {
     if members.is_empty() { "none".to_owned() } else { members.join(", ") }
-}
-
-/// Reads a duration as the other commands of `rhio` do, and 0. A number alone is seconds.
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let seconds = |part: &str| {
-        let (number, unit) = part.split_at(part.find(char::is_alphabetic).unwrap_or(part.len()));
-        let unit = match unit {
-            "" if part == text => 1,
-            "s" => 1,
-            "m" => 60,
-            "h" => 3600,
-            "d" => 86_400,
-            _ => return None,
-        };
-        Some(u64::from(number.parse::<u32>().ok()?) * unit)
-    };
-    let total = text.split_inclusive(char::is_alphabetic).try_fold(0_u64, |sum, part| sum.checked_add(seconds(part)?));
-    total.filter(|_| !text.is_empty()).map(Duration::from_secs).ok_or("expected a duration such as 90s, 15m or 1h30m")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_duration_has_whole_units() {
-        for (text, seconds) in [("0", 0), ("0s", 0), ("7", 7), ("5s", 5), ("1h30m", 5400), ("2d", 172_800)] {
-            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
-        }
-        for text in ["", "s", "-1", "1.5s", "5ms", "1m5", "5ü", "99999999999s"] {
-            assert!(duration(text).is_err(), "{text}");
-        }
-    }
 }

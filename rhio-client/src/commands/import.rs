@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use rhio_core::lines::{Line, Splitter};
 use rhio_key::redact;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
 use super::console::{Console, Failure, to_json};
-use super::lines::{Line, Splitter};
 use crate::collections::{Batch, BatchReport, Client, MAX_LINE_LEN, Properties};
 use crate::import::Progress;
 

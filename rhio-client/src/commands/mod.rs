@@ -8,7 +8,6 @@ mod erase;
 mod export;
 mod get;
 mod import;
-mod lines;
 mod ls;
 mod put;
 mod votes;

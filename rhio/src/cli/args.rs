@@ -8,13 +8,14 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use rhio_api::model::{InviteRequest, Ttl};
 use rhio_api::operations::Verb;
 use rhio_config::NodeEndpoint;
+use rhio_core::duration;
 use serde_json::json;
 
 use super::client::Target;
 use super::jobs;
 use super::receipts::{WaitOptions, parse_timeout};
 use super::status::StatusOptions;
-use crate::server::request::{Request, parse_endpoint, parse_ttl};
+use crate::server::request::{Request, parse_endpoint};
 
 /// How a command reaches the daemon.
 #[derive(Clone, Debug, Args)]
@@ -163,7 +164,7 @@ pub struct InviteArgs {
     name: String,
 
     /// How long the token is valid, such as 90s or 1h30m [default: 15m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     ttl: Option<Duration>,
 
     /// Where the other node reaches this one; repeatable [default: network.addresses, else this host's addresses]

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
+use rhio_core::duration;
 
 use super::args::{
     InviteArgs, MoveArgs, PinArgs, StatusArgs, SubscriptionArgs, TargetArgs, WaitArgs, kubernetes_name, name, path,
@@ -16,7 +17,7 @@ use super::client::Target;
 use super::invocation::Invocation;
 use super::{check, control, daemon, datasets, generate, help, init, jobs, key, kubernetes, proof, receipts, status};
 use crate::node_key;
-use crate::server::request::{Request, parse_ttl};
+use crate::server::request::Request;
 
 /// What rhio can do besides running.
 #[derive(Clone, Debug, Subcommand)]
@@ -166,7 +167,7 @@ pub enum Command {
         #[arg(long)]
         force: bool,
         /// How long the source may take to drain, such as 90s or 5m
-        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_ttl)]
+        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration::parse_positive)]
         timeout: Duration,
     },
     /// Pause this site's consumers, and let them follow the source

@@ -8,6 +8,7 @@ use rhio_api::model::{
 };
 use rhio_api::operations::{HttpOp, encoded};
 use rhio_client::datasets::Client;
+use rhio_core::duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::client::NodeClient;
@@ -15,7 +16,6 @@ use super::output::{self, failed, print, print_json};
 use super::render::numbers::{counted, duration};
 use super::render::table::{Cell, Column, Row, table};
 use super::render::text::Tone;
-use crate::server::request::parse_ttl;
 use crate::terminal;
 
 mod strict;
@@ -104,7 +104,7 @@ pub fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     match text.strip_suffix("ms").and_then(|millis| millis.parse::<u32>().ok()) {
         Some(millis) => Ok(Duration::from_millis(millis.into())),
         None if matches!(text, "0" | "0s") => Ok(Duration::ZERO),
-        None => parse_ttl(text),
+        None => duration::parse_positive(text),
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rhio_api::CommandError;
 use rhio_api::operations::{Verb, encoded};
+use rhio_core::duration;
 use rhio_router::{Command, JobKind};
 use serde_json::{Map, Value};
 
@@ -62,11 +63,8 @@ impl Options {
     }
 
     fn duration(&self, key: &str) -> Result<Option<Duration>, CommandError> {
-        let parsed = match self.0.get(key).map(text).as_deref() {
-            None => return Ok(None),
-            Some("0" | "0s") => Some(Duration::ZERO),
-            Some(value) => parse_ttl(value).ok().filter(|duration| *duration <= MAX_DURATION),
-        };
+        let Some(value) = self.0.get(key).map(text) else { return Ok(None) };
+        let parsed = duration::parse(&value).ok().filter(|duration| *duration <= MAX_DURATION);
         let expected = "expected whole seconds or a duration such as 5m, up to one day";
         parsed.map(Some).ok_or_else(|| CommandError::invalid(format!("invalid '{key}': {expected}")))
     }
@@ -74,42 +72,4 @@ impl Options {
 
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// Reads a duration above zero. A number alone is seconds.
-///
-/// # Errors
-/// Says what is expected.
-pub fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
-    let part = |part: &str| {
-        let number = part.trim_end_matches(['s', 'm', 'h', 'd']);
-        let unit = match part.strip_prefix(number)? {
-            "" if part == text => 1,
-            "s" => 1,
-            "m" => 60,
-            "h" => 3600,
-            "d" => 86_400,
-            _ => return None,
-        };
-        Some(u64::from(number.parse::<u32>().ok()?) * unit)
-    };
-    let seconds = text.split_inclusive(char::is_alphabetic).try_fold(0_u64, |sum, one| sum.checked_add(part(one)?));
-    seconds
-        .filter(|seconds| *seconds > 0)
-        .map(Duration::from_secs)
-        .ok_or("expected a duration such as 90s, 15m or 1h30m")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lifetimes() {
-        let seconds = |text| parse_ttl(text).ok().map(|ttl| ttl.as_secs());
-        assert_eq!(["90", "2s", "1h30m", "7d"].map(seconds), [90, 2, 5400, 604_800].map(Some));
-        for wrong in ["", "0", "m", "5ms", "1h30", "-1s", "1.5h", "99999999999999999999d", "é"] {
-            assert_eq!(seconds(wrong), None, "{wrong}");
-        }
-    }
 }

@@ -7,11 +7,11 @@ use rhio_api::model::{InviteRequest, JoinRequest, Ttl};
 use rhio_api::operations::Verb;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_config::{NodeEndpoint, parse_node_endpoint};
+use rhio_core::duration;
 use rhio_core::settings::router::check_name;
 use rhio_router::Command;
 
 use super::options::Options;
-pub use super::options::parse_ttl;
 
 /// Longest request payload or body.
 pub const MAX_REQUEST_LEN: usize = 64 * 1024;
@@ -129,7 +129,9 @@ fn invite(text: String) -> Result<Command, CommandError> {
     };
     let ttl = ttl.map(|ttl| match ttl {
         Ttl::Seconds(seconds) => Ok(Duration::from_secs(seconds)),
-        Ttl::Text(text) => parse_ttl(&text).map_err(|problem| invalid(format!("invalid 'ttl': {problem}"))),
+        Ttl::Text(text) => {
+            duration::parse_positive(&text).map_err(|problem| invalid(format!("invalid 'ttl': {problem}")))
+        }
     });
     let endpoint = |text: &String| parse_endpoint(text).map_err(|why| invalid(format!("invalid 'endpoints': {why}")));
     let endpoints = endpoints.iter().map(endpoint).collect::<Result<_, _>>()?;

@@ -1,11 +1,11 @@
 //! Writes JSON Lines of entities.
 
 use rhio_collections::{Collection, Error};
+use rhio_core::lines;
 use serde::Serialize;
 
 use super::request::decode_line;
 
-const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 const MAX_ERRORS: usize = 1000;
 /// An error may quote a property name of any length.
 const MAX_ERROR_CHARS: usize = 400;
@@ -35,10 +35,7 @@ pub struct BadLine {
 /// # Errors
 /// When the collection is unavailable. Any part may be stored then.
 pub async fn run(collection: &Collection, body: &[u8]) -> Result<BatchResult, Error> {
-    let lines = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body).split(|byte| *byte == b'\n');
-    let lines = (1..).zip(lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line)));
-    let writes =
-        lines.filter(|(_, line)| !line.trim_ascii().is_empty()).map(|(number, line)| (number, decode_line(line)));
+    let writes = lines::numbered(body).map(|(number, line)| (number, decode_line(line)));
     let (mut batch, mut result) = (collection.batch(writes), BatchResult::default());
     while let Some((line, outcome)) = batch.next().await {
         match outcome {
