@@ -8,7 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tempfile::TempDir;
 
 use crate::eventually::Poll;
@@ -116,7 +117,7 @@ impl Process {
         if self.ended().is_some() {
             return;
         }
-        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process id");
+        let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).unwrap_or_else(|e| panic!("cannot signal process {}: {e}", self.child.id()));
         match signal {
             Signal::STOP => {
@@ -137,13 +138,19 @@ impl Process {
 
     /// Asks it to end and waits; `None` when it has not ended in time.
     pub(crate) async fn terminate(&mut self, deadline: Duration) -> Option<Ended> {
-        let asked = Instant::now();
+        let (asked, pid) = (Instant::now(), Pid::from_child(&self.child));
+        // A thread notes the exit, because another future may block this task, such as one that deletes a site's folders.
+        let exited = std::thread::spawn(move || {
+            // It fails only if the process is reaped already.
+            let _ = retry_on_intr(|| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
+            asked.elapsed()
+        });
         self.signal(Signal::TERM);
         if self.paused {
             self.signal(Signal::CONT);
         }
         let status = self.wait(deadline).await?;
-        Some(Ended { status, took: asked.elapsed() })
+        Some(Ended { status, took: exited.join().expect("waiting does not panic") })
     }
 
     /// Waits for its end; `None` when it has not ended in time.
