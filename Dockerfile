@@ -1,6 +1,7 @@
 # syntax=docker/dockerfile:1
 
-# rhio's image: the daemon, the operator, the C library, CA certificates and no shell. It needs BuildKit (Docker 23).
+# rhio's image: the daemon, the operator, the C library, CA certificates and no shell.
+# It needs Docker 23, Podman or buildah.
 #
 #   make image IMAGE=registry.example.org/rhio
 #
@@ -13,47 +14,17 @@
 ARG RUST_VERSION=1.95
 
 # The same Debian release as the runtime image below: what is linked here must find a C library there that is no older.
-FROM rust:${RUST_VERSION}-slim-trixie AS rust
+FROM rust:${RUST_VERSION}-slim-trixie AS build
 WORKDIR /src
-
-# The workspace. A crate that only tests need comes without code (.dockerignore): cargo wants every member, or
-# Cargo.lock would not hold, but builds nothing of it. It gets an empty library in place of its programs.
-FROM rust AS sources
 COPY . .
-RUN set -e; for manifest in */Cargo.toml crates/*/Cargo.toml dev/*/Cargo.toml; do \
-        crate=${manifest%/*}; \
-        if [ ! -d "$crate/src" ]; then \
-            sed -i '/^\[\[/,/^$/d' "$manifest"; \
-            mkdir "$crate/src"; \
-            touch "$crate/src/lib.rs"; \
-        fi; \
-    done
-
-# The same without any code. The builder compares content: what is made from this is made again only when a manifest or
-# Cargo.lock has changed. Tools that do this exist; they would be one more thing to build and to trust.
-FROM sources AS manifests
-RUN set -e; \
-    find ./*/src ./crates/*/src -type f ! -path './*/src/lib.rs' ! -path './*/src/main.rs' -delete; \
-    find ./*/src ./crates/*/src -mindepth 1 -type d -empty -delete; \
-    for library in ./*/src/lib.rs ./crates/*/src/lib.rs; do : > "$library"; done; \
-    for program in ./*/src/main.rs ./crates/*/src/main.rs; do echo 'fn main() {}' > "$program"; done
-
-FROM rust AS build
-# The programs, each in the package of its name. A package that is new here needs its code in .dockerignore, too.
-ARG PROGRAMS="rhio rhio-operator"
-# Dependencies are a layer and not a cache mount, because caches of CI services keep layers only. Packages are named, so
-# that the features which test crates ask of a dependency stay out.
-COPY --from=manifests /src .
-RUN for program in ${PROGRAMS}; do set -- "$@" --package "$program"; done; \
-    cargo build --release --locked "$@"
-# The code itself. Cargo goes by times of change, and the empty files above were compiled after these were written.
-COPY --from=sources /src .
-RUN set -e; \
-    find ./*/src ./crates/*/src -name '*.rs' -exec touch {} +; \
-    for program in ${PROGRAMS}; do set -- "$@" --package "$program" --bin "$program"; done; \
-    cargo build --release --locked --offline "$@"; \
-    mkdir -p /image/bin /image/state; \
-    for program in ${PROGRAMS}; do cp "target/release/$program" /image/bin/; done
+# The caches keep the dependencies between builds. Cargo compares modification times, so without `touch` it could take
+# another checkout's cached crates for these. Naming the packages keeps out the features that test crates enable.
+RUN --mount=type=cache,id=rhio-registry,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=rhio-target,target=/target,sharing=locked \
+    find . -type f -exec touch {} + && \
+    cargo build --release --locked --target-dir /target --package rhio --bin rhio --package rhio-operator --bin rhio-operator && \
+    mkdir -p /image/bin /image/state && \
+    cp /target/release/rhio /target/release/rhio-operator /image/bin/
 
 # glibc, libgcc and CA certificates. Beside debian:trixie-slim it is a third of the size and has no shell and no package
 # manager to keep up to date. musl would be smaller still; its allocator is slow with many threads. The tag moves with

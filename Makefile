@@ -31,7 +31,7 @@ test-all: ## Runs test and test-extra
 
 .PHONY: test-release
 test-release: ## Runs only the tests that are too slow for CI
-	@scripts/test release compat relays dist kubernetes
+	@scripts/test release compat relays dist image
 
 .PHONY: test-dist
 test-dist: ## Tests the archive, the Debian package and `cargo install --git`; part of test-release
@@ -99,8 +99,9 @@ image: ## Builds the container image IMAGE=localhost/rhio TAG=<version>; without
 	@dev/kubernetes/image
 
 .PHONY: image-check
-image-check: ## Lints the Dockerfile and the workflows, and looks at what a build would get
+image-check: ## Lints the Dockerfile and the workflows, and runs the Dockerfile with buildah, without compiling
 	@scripts/image
+	@scripts/dockerfile check
 
 .PHONY: fuzz
 fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/src/lib.rs

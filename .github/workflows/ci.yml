@@ -81,7 +81,4 @@ jobs:
           load: true
           tags: rhio:ci
           provenance: false
-          cache-from: type=gha,scope=image-${{ matrix.arch }}
-          # `max` keeps the layer with the dependencies. A pull request would only push out main's.
-          cache-to: ${{ github.ref == 'refs/heads/main' && format('type=gha,mode=max,scope=image-{0}', matrix.arch) || '' }}
       - run: scripts/image try rhio:ci

@@ -29,6 +29,25 @@ need_pip() {
     python3 -c 'import pip' 2>/dev/null || fail "pip is missing: install it for python3 (Debian: python3-pip)"
 }
 
+is_root() {
+    [ "$(id -u)" -eq 0 ]
+}
+
+# apt_install <package>...: installs system packages if the caller is root, and otherwise names them and fails.
+apt_install() {
+    if ! is_root || ! have apt-get; then
+        say "install these system packages: $*"
+        return 1
+    fi
+    say "installing $* with apt-get"
+    apt-get update -qq || say "apt-get update failed; trying with the package lists that are there"
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+}
+
+install_buildah() {
+    have buildah || apt_install buildah
+}
+
 # Sets `work` to a folder that is removed on exit. Installers fill it and then rename the result into place, so an
 # interrupted run leaves nothing half installed.
 make_work_folder() {
