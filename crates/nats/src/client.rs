@@ -17,8 +17,10 @@ use thiserror::Error;
 use crate::barrier::Barrier;
 use crate::home::Home;
 use crate::inbound::{Inbound, Messages};
+use crate::leader::gate::{Connection, Gate, LeaderWait};
 use crate::polling::Polls;
-use crate::raw::exchange::Pool;
+use crate::raw::exchange::{AskError, Pool};
+use crate::raw::js::Api;
 use crate::server_errors::ServerErrors;
 
 /// How often a confirmed publish checks the connection.
@@ -111,6 +113,7 @@ pub struct Client {
     pub(crate) server_errors: Arc<ServerErrors>,
     pub(crate) polls: Arc<Polls>,
     pub(crate) barrier: Arc<Barrier>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) pins_server: bool,
 }
 
@@ -199,6 +202,20 @@ impl Client {
     pub fn is_clustered(&self) -> bool {
         let info = self.sdk.server_info();
         !self.is_far() && info.cluster.is_some_and(|cluster| cluster != info.server_name)
+    }
+
+    /// Waits until a connection reaches a sole leader of a stream: see [`Gate`].
+    pub(crate) async fn await_leader(
+        &self,
+        mut connection: impl Connection,
+        stream: &str,
+    ) -> Result<LeaderWait, AskError> {
+        let is_standalone = !self.is_clustered() && !self.is_far() && self.sdk.server_info().jetstream;
+        if is_standalone {
+            return Ok(LeaderWait::Unchanged);
+        }
+        let subject = Api::new(self.pool.settings()).subject(&format!("STREAM.INFO.{stream}"));
+        Box::pin(self.gate.pass(&mut connection, subject)).await
     }
 
     /// Whether this process is one of several replicas: see [`crate::fence::register`].

@@ -72,8 +72,8 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         handshake::either(attempt(&watch, settings, false), attempt(&watch, settings, true)).await?
     };
     let server_errors = Arc::clone(&watch.server_errors);
-    let (home, polls, barrier) = Default::default();
-    Ok(Client { sdk, pool: Pool::new(known), inbound, home, server_errors, polls, barrier, pins_server })
+    let (home, polls, barrier, gate) = Default::default();
+    Ok(Client { sdk, pool: Pool::new(known), inbound, home, server_errors, polls, barrier, gate, pins_server })
 }
 
 /// Tries each server once, with the TLS handshake before or after its `INFO`.

@@ -3,6 +3,7 @@
 //! Configurations stay JSON, so that a copy has exactly the original's fields. Names must be valid subject tokens.
 
 use async_nats::jetstream::response::Response;
+use async_nats::jetstream::stream::ClusterInfo;
 use rhio_core::subject::Filter;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,7 @@ use serde_json::{Map, Value, json};
 use thiserror::Error;
 
 use crate::client::Client;
+use crate::leader::quorum::Leadership;
 use crate::version;
 
 /// The first release with `CONSUMER.RESET`, for messages.
@@ -113,7 +115,7 @@ struct Info {
     num_ack_pending: u64,
     num_pending: u64,
     num_waiting: u64,
-    cluster: Option<Cluster>,
+    cluster: Option<ClusterInfo>,
 }
 
 #[derive(Deserialize)]
@@ -121,15 +123,14 @@ struct Sequence {
     stream_seq: u64,
 }
 
-#[derive(Deserialize)]
-struct Cluster {
-    leader: Option<String>,
-}
-
 impl Info {
-    /// Fails with the name if there is no leader, because a follower's state can be stale.
+    /// Fails with the name unless it comes from a leader within its lease. Any other state can be stale.
     fn into_snapshot(self) -> Result<ConsumerSnapshot, String> {
-        if self.cluster.is_some_and(|cluster| cluster.leader.is_none()) {
+        let is_current = |cluster: &ClusterInfo| {
+            let leader = Leadership::of(cluster.replicas.len() + 1, Some(cluster));
+            cluster.leader.is_some() && leader.and_then(Leadership::lease).is_some()
+        };
+        if !self.cluster.as_ref().is_none_or(is_current) {
             return Err(self.name);
         }
         Ok(ConsumerSnapshot {
@@ -239,4 +240,23 @@ async fn request<T: DeserializeOwned>(client: &Client, request: String, body: Va
         Err(error) => client.explained(error).to_string(),
     };
     Err(ConsumerError::Request { request, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_whose_leader_has_lost_its_followers_is_unavailable() {
+        let is_available = |silences: [u64; 2]| {
+            let replicas =
+                silences.map(|secs| json!({"name": "other", "current": true, "active": secs * 1_000_000_000}));
+            let info = json!({
+                "name": "billing", "config": {}, "ack_floor": {"stream_seq": 1}, "delivered": {"stream_seq": 1},
+                "num_ack_pending": 0, "num_pending": 0, "num_waiting": 0, "cluster": {"leader": "a", "replicas": replicas},
+            });
+            serde_json::from_value::<Info>(info).unwrap().into_snapshot().is_ok()
+        };
+        assert_eq!([[1, 1], [1, 8], [5, 8]].map(is_available), [true, true, false]);
+    }
 }

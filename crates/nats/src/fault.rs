@@ -84,6 +84,11 @@ pub(crate) enum Complaint {
     Refused(String),
 }
 
+/// No current leader has responded within an election timeout.
+#[derive(Debug, Error)]
+#[error("the stream has no leader, or two; a majority of its replicas must be running and reach each other")]
+pub(crate) struct NoLeader;
+
 /// JetStream's numbers for its own errors.
 const STREAM_NOT_FOUND: u64 = ErrorCode::STREAM_NOT_FOUND.0;
 const NOT_ENABLED: u64 = ErrorCode::JETSTREAM_NOT_ENABLED.0;
@@ -214,6 +219,9 @@ fn one(error: &(dyn std::error::Error + 'static)) -> Option<ServerFault> {
             Complaint::Denied(_) => ServerFault::Forbidden,
             Complaint::Refused(_) => ServerFault::Credentials,
         });
+    }
+    if error.is::<NoLeader>() {
+        return Some(ServerFault::Silent);
     }
     requested(error).or_else(|| of_streams(error)).or_else(|| of_messages(error))
 }

@@ -1,41 +1,57 @@
-//! Gets a stream's state from its leader.
+//! Keeps stale responses from undoing acknowledged writes.
 //!
-//! A replica that knows no leader answers `STREAM.INFO` too, with its own state. After a partition that can be far behind, and
-//! messages that seem to be missing would be written twice.
+//! A replica that knows no leader responds to `STREAM.INFO` with its own state, and a deposed leader responds to every request.
+//! Both can be far behind, and messages that seem to be missing would be written twice. There are three safeguards:
+//!
+//! - Stream and consumer info counts only from a leader within its lease: see [`quorum`].
+//! - Other reads, and writes, wait at the [`gate`] until there is a sole leader.
+//! - A stream counts as truncated only once a majority has confirmed it: see [`confirmed_last`].
 
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{ClusterInfo, Info, InfoWithSubjects, Stream};
-use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-/// An election takes up to 9 s.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+use crate::fault::NoLeader;
 
-#[derive(Debug, Error)]
-#[error("the stream has had no leader for {} s; a majority of its replicas must be running", ELECTION_TIMEOUT.as_secs())]
-pub(crate) struct NoLeader;
+pub(crate) mod gate;
+pub(crate) mod quorum;
+
+use gate::ELECTION_TIMEOUT;
+use quorum::Leadership;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The retries of one `STREAM.INFO` request. Every response whose state is used must pass [`Self::accept`].
 pub(crate) struct Retries {
-    deadline: Instant,
+    start: Instant,
+    /// When the current request was sent, at the earliest.
+    sent: Instant,
+    needs_quorum: bool,
 }
 
 impl Retries {
     pub(crate) fn start() -> Self {
-        Self { deadline: Instant::now() + ELECTION_TIMEOUT }
+        let start = Instant::now();
+        Self { start, sent: start, needs_quorum: false }
     }
 
-    /// Whether a response is the leader's. If not, returns when the request is due again.
-    pub(crate) async fn accept(&self, replicas: usize, cluster: Option<&ClusterInfo>) -> Result<bool, NoLeader> {
-        if is_from_leader(replicas, cluster) {
+    /// Accepts only a leader to which a majority has responded since this call. On an idle stream that takes a heartbeat.
+    pub(crate) fn until_quorum() -> Self {
+        Self { needs_quorum: true, ..Self::start() }
+    }
+
+    /// Whether a response is current. If not, returns when the request is due again.
+    pub(crate) async fn accept(&mut self, replicas: usize, cluster: Option<&ClusterInfo>) -> Result<bool, NoLeader> {
+        let leader = Leadership::of(replicas, cluster).filter(|leader| leader.lease().is_some());
+        if leader.is_some_and(|leader| !self.needs_quorum || leader.silence <= self.sent - self.start) {
             return Ok(true);
         }
-        if Instant::now() >= self.deadline {
+        if self.start.elapsed() >= ELECTION_TIMEOUT {
             return Err(NoLeader);
         }
         sleep(RETRY_INTERVAL).await;
+        self.sent = Instant::now();
         Ok(false)
     }
 }
@@ -50,7 +66,20 @@ pub(crate) async fn info(stream: &Stream) -> Result<Info, async_nats::Error> {
 
 /// Requests the stream's cached info again until it is the leader's.
 pub(crate) async fn confirm(stream: &mut Stream) -> Result<(), async_nats::Error> {
-    let retries = Retries::start();
+    refresh(stream, Retries::start()).await
+}
+
+/// The stream's last sequence, from a leader to which a majority has responded since this call. Unlike a lease, that assumes
+/// nothing about election timeouts.
+pub(crate) async fn confirmed_last(stream: &Stream) -> Result<u64, async_nats::Error> {
+    let retries = Retries::until_quorum();
+    let mut stream = stream.clone();
+    stream.info().await?;
+    refresh(&mut stream, retries).await?;
+    Ok(stream.cached_info().state.last_sequence)
+}
+
+async fn refresh(stream: &mut Stream, mut retries: Retries) -> Result<(), async_nats::Error> {
     while !retries.accept(stream.cached_info().config.num_replicas, stream.cached_info().cluster.as_ref()).await? {
         stream.info().await?;
     }
@@ -68,7 +97,7 @@ pub(crate) enum Detail<'a> {
 
 /// Like [`info`], with a detail that the server sends only on request.
 pub(crate) async fn details(stream: &Stream, detail: Detail<'_>) -> Result<InfoWithSubjects, async_nats::Error> {
-    let retries = Retries::start();
+    let mut retries = Retries::start();
     loop {
         let request = match detail {
             Detail::Subjects(filter) => stream.info_builder().subjects(filter),
@@ -78,35 +107,5 @@ pub(crate) async fn details(stream: &Stream, detail: Detail<'_>) -> Result<InfoW
         if retries.accept(response.info.config.num_replicas, response.info.cluster.as_ref()).await? {
             return Ok(response);
         }
-    }
-}
-
-/// A server lists the other replicas, so a follower that has just learned of a leader lists it among them.
-fn is_from_leader(replicas: usize, cluster: Option<&ClusterInfo>) -> bool {
-    cluster.is_none_or(|cluster| match &cluster.leader {
-        Some(leader) => cluster.replicas.iter().all(|replica| replica.name != *leader),
-        None => replicas <= 1 && cluster.replicas.is_empty(),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use async_nats::jetstream::stream::PeerInfo;
-
-    use super::*;
-
-    fn cluster(leader: Option<&str>, others: &[&str]) -> ClusterInfo {
-        let replicas = others.iter().map(|name| PeerInfo { name: (*name).to_owned(), ..PeerInfo::default() }).collect();
-        ClusterInfo { leader: leader.map(str::to_owned), replicas, ..ClusterInfo::default() }
-    }
-
-    #[test]
-    fn only_the_response_of_a_leader_or_of_the_only_replica_counts() {
-        assert!(is_from_leader(1, None));
-        assert!(is_from_leader(1, Some(&cluster(None, &[]))));
-        assert!(is_from_leader(3, Some(&cluster(Some("a"), &["b", "c"]))));
-        assert!(!is_from_leader(3, Some(&cluster(None, &["a", "b", "c"]))));
-        assert!(!is_from_leader(3, Some(&cluster(None, &[]))));
-        assert!(!is_from_leader(3, Some(&cluster(Some("b"), &["b", "c"]))));
     }
 }

@@ -51,6 +51,7 @@ mod replies;
 mod rights;
 mod tally;
 
+pub use crate::leader::gate::LeaderWait;
 use acks::{Acks, Destination, StreamId};
 use burst::{BATCH_MARK, Burst};
 pub use end::Filling;

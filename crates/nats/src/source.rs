@@ -1,6 +1,6 @@
 //! The streams that are published: following them as they grow, and reading again what an operation covers.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use async_nats::jetstream::stream::{Config, Info, RetentionPolicy, Stream};
 use rhio_core::id::{PublicKey, SourceSeq};
@@ -28,9 +28,11 @@ mod consumer;
 mod extent;
 mod lineage;
 mod lossy_subject;
+mod progress;
 mod queue;
 mod shared;
 
+use progress::Progress;
 use queue::{Fetch, QueueReader};
 pub use shared::SharedReaders;
 
@@ -208,6 +210,14 @@ impl SourceStream {
         })
     }
 
+    /// Its last sequence, as a majority of its replicas confirms after this call.
+    ///
+    /// # Errors
+    /// When it is gone or has no leader, or NATS does not respond.
+    pub async fn confirmed_last(&self) -> Result<SourceSeq, SourceError> {
+        Box::pin(leader::confirmed_last(&self.stream)).await.map(SourceSeq).map_err(|error| self.failed(error))
+    }
+
     /// The first sequence that the last poll of this stream found, whoever made it. Sends no request.
     pub fn polled_first(&self) -> Option<SourceSeq> {
         self.client.polls.first(&self.name).map(SourceSeq)
@@ -283,7 +293,7 @@ impl SourceStream {
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &name);
         let reader = Box::pin(reader).await?;
         let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader)));
-        Ok(Follower { pending, kind, gaps, consumer: None })
+        Ok(Follower { pending, kind, gaps, progress: Progress::new(from.0), consumer: None })
     }
 
     /// A queue keeps its consumer for ever under one name: a second one for the same subjects would be refused, and
@@ -314,7 +324,13 @@ impl SourceStream {
             Box::pin(async move { source.read_queued(&name, from, window).await })
         });
         let reader = QueueReader::new(puller, fetch, from.0, &delivered, pending);
-        Ok(Follower { kind: Kind::Queue(Box::new(reader)), gaps, pending, consumer: Some(consumer) })
+        Ok(Follower {
+            kind: Kind::Queue(Box::new(reader)),
+            gaps,
+            progress: Progress::new(from.0),
+            pending,
+            consumer: Some(consumer),
+        })
     }
 
     /// Begins to read again what operations cover.
@@ -343,6 +359,7 @@ pub struct QueueConsumer {
 pub struct Follower {
     kind: Kind,
     gaps: GapCounter,
+    progress: Progress,
     /// Messages that wait, as of the start or the last [`Follower::next_update`].
     pub pending: u64,
     consumer: Option<QueueConsumer>,
@@ -382,6 +399,28 @@ impl Follower {
         match &mut self.kind {
             Kind::Ordered(_) | Kind::Shared(_) => false,
             Kind::Queue(reader) => reader.sequencer.poll_missed(deliveries, is_idle),
+        }
+    }
+
+    /// Checks that the consumer has not missed messages up to `last`, the leader's last sequence. It runs on any replica, and
+    /// one that is cut off from the others delivers nothing and reports no backlog. To be called periodically, while the caller
+    /// waits for [`Self::next_update`].
+    ///
+    /// # Errors
+    /// When it has missed one, or NATS does not respond.
+    pub async fn check_progress(&mut self, source: &SourceStream, last: SourceSeq) -> Result<(), SourceError> {
+        let is_clustered = source.stream.cached_info().cluster.as_ref().is_some_and(|cluster| cluster.name.is_some());
+        if !is_clustered || source.queue || self.pending > 0 {
+            return Ok(());
+        }
+        let Some(overdue) = self.progress.take_overdue(last.0, Instant::now()) else { return Ok(()) };
+        let request = GetRequest { seq: *overdue.start(), filter: Some(source.filter.as_str()) };
+        match glance(&source.client, &source.name, request).await? {
+            Some(missed) if overdue.contains(&missed.seq) => Err(SourceError::Interrupted(format!(
+                "its server has not received message {} from the stream's leader",
+                missed.seq
+            ))),
+            _ => Ok(()),
         }
     }
 

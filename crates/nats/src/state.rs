@@ -26,6 +26,7 @@ use thiserror::Error;
 use tracing::warn;
 
 use super::client::Client;
+use super::leader::gate::Sdk;
 use super::leader::{self, Detail};
 use super::raw::exchange::AskError;
 use super::reader::ReadError;
@@ -240,8 +241,20 @@ impl StateStore {
         Ok(Stored { seq, time, commit })
     }
 
-    /// Asks the stream's leader, never a replica that may lag.
+    /// Waits until only the stream's current leader responds.
+    async fn await_leader(&self) -> Result<(), StateError> {
+        let wait = self.client.await_leader(Sdk::new(&self.client.sdk), &self.name).await;
+        let wait = wait.map_err(|error| StateError::Ask { stream: self.name.clone(), error })?;
+        wait.into_result().map_err(|error| self.failed(error))
+    }
+
+    /// Reads from the stream's current leader, never from a replica that may lag.
     async fn last_message(&self, subject: &str) -> Result<Option<((u64, u64), Bytes)>, StateError> {
+        self.await_leader().await?;
+        self.last_message_of_any_leader(subject).await
+    }
+
+    async fn last_message_of_any_leader(&self, subject: &str) -> Result<Option<((u64, u64), Bytes)>, StateError> {
         match self.stream.get_last_raw_message_by_subject(subject).await {
             Ok(message) => Ok(Some((place(&message), message.payload))),
             Err(error) if matches!(error.kind(), RawMessageErrorKind::NoMessageFound) => Ok(None),
@@ -250,6 +263,7 @@ impl StateStore {
     }
 
     async fn next_message(&self, subject: &str, from: u64) -> Result<Option<((u64, u64), Bytes)>, StateError> {
+        self.await_leader().await?;
         let request = self.stream.raw_message_builder().sequence(from).next_by_subject(subject);
         match request.send().await {
             Ok(message) => Ok(Some((place(&message), message.payload))),
@@ -283,6 +297,7 @@ impl StateStore {
             headers.insert(SUMMARY_HEADER, serde_json::to_string(summary).map_err(|error| self.failed(error))?);
         }
         let on_sent = || failpoint::hit("commit-sent");
+        self.await_leader().await?;
         self.compare_and_set(&subject.0, expected, headers, commit.encode(), on_sent).await
     }
 

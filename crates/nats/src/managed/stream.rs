@@ -1,7 +1,7 @@
 //! Opens and reads a managed stream.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{ClusterInfo, StorageType, Stream};
@@ -19,10 +19,11 @@ use crate::client::Client;
 use crate::creation::get_or_create;
 use crate::fault::{ServerFault, Setting};
 use crate::leader::Retries;
-use crate::raw::exchange::AskError;
+use crate::raw::exchange::{AskError, Exchange};
 use crate::raw::js::{AnswerError, Api, GetRequest, LastRequest, Single, is_nobody};
 use crate::raw::parse::Message;
-use crate::reader::{Scanned, Start, StreamReader};
+use crate::reader::single::{await_leader, checkout};
+use crate::reader::{ReadError, Scanned, Start, StreamReader};
 use crate::refusal::refusal;
 use crate::scan::Scan;
 
@@ -114,6 +115,8 @@ pub struct ManagedStream {
     pub(super) publish_prefix: String,
     /// Direct get is cheaper, and current as long as the stream has one replica.
     is_direct: AtomicBool,
+    /// The highest sequence that it is known to have stored.
+    stored: AtomicU64,
     connections: Semaphore,
 }
 
@@ -144,13 +147,14 @@ impl ManagedStream {
             client: client.clone(),
             publish_prefix: if is_far_bucket { api.subject(&prefix) } else { prefix.clone() },
             is_direct: AtomicBool::new(config.allow_direct),
+            stored: AtomicU64::new(0),
             connections: Semaphore::new(MAX_CONNECTIONS),
             domain: String::new(),
             stream,
             api,
             prefix,
         };
-        let described = opened.describe::<IgnoredAny>(Bytes::new()).await?;
+        let described = opened.describe::<IgnoredAny>(Bytes::new(), Retries::start()).await?;
         opened.domain = client.pool.settings().domain.clone().unwrap_or(described.domain);
         Ok(opened)
     }
@@ -165,18 +169,34 @@ impl ManagedStream {
         &self.prefix
     }
 
-    /// Its current state.
+    /// Its current state. A majority has confirmed it if the stream has become shorter.
     ///
     /// # Errors
     /// When the stream is missing or NATS fails.
     pub async fn info(&self) -> Result<StreamInfo, Error> {
-        let Described { config, state, .. } = self.describe::<StreamInfo>(Bytes::new()).await?;
+        let stored = self.stored.load(Ordering::Relaxed);
+        let mut described = self.describe::<StreamInfo>(Bytes::new(), Retries::start()).await?;
+        if described.state.last_seq < stored {
+            described = self.describe(Bytes::new(), Retries::until_quorum()).await?;
+            self.stored.store(0, Ordering::Relaxed);
+        }
+        let Described { config, state, .. } = described;
+        self.record_stored(state.last_seq);
         let left = |max: i64, used| (max > 0).then(|| max.unsigned_abs().saturating_sub(used));
         let free_bytes = match left(config.max_msgs, state.messages) {
             Some(0) => Some(0),
             _ => left(config.max_bytes, state.bytes),
         };
         Ok(StreamInfo { free_bytes, has_stale_reads: config.allow_direct && config.num_replicas > 1, ..state })
+    }
+
+    pub(super) fn record_stored(&self, seq: u64) {
+        self.stored.fetch_max(seq, Ordering::Relaxed);
+    }
+
+    /// Waits until only the stream's current leader responds on a connection that has nothing in flight.
+    pub(super) async fn await_leader(&self, exchange: &mut Exchange) -> Result<(), Error> {
+        await_leader(&self.client, exchange, self.name()).await.map_err(|error| Error::from(error).on(self.name()))
     }
 
     /// Bytes that the account's limit still admits to this stream; `None` if they are unlimited or unknown.
@@ -204,7 +224,7 @@ impl ManagedStream {
             subjects: BTreeMap<String, IgnoredAny>,
         }
         let request = serde_json::json!({ "subjects_filter": filter }).to_string();
-        let described: Described<State> = self.describe(request.into()).await?;
+        let described: Described<State> = self.describe(request.into(), Retries::start()).await?;
         if described.total > described.state.subjects.len() {
             return Err(Error::new(ServerFault::Other, format!("too many subjects match '{filter}'")).on(self.name()));
         }
@@ -288,8 +308,7 @@ impl ManagedStream {
         deleting.await.map_err(|error| error.on(self.name()))
     }
 
-    async fn describe<S: DeserializeOwned>(&self, request: Bytes) -> Result<Described<S>, Error> {
-        let retries = Retries::start();
+    async fn describe<S: DeserializeOwned>(&self, request: Bytes, mut retries: Retries) -> Result<Described<S>, Error> {
         loop {
             let described: Described<S> = self.request("INFO", request.clone()).await?;
             if described.config.num_replicas > 1 {
@@ -311,11 +330,11 @@ impl ManagedStream {
         requesting.await.map_err(|error| error.on(self.name()))
     }
 
-    async fn ask(&self, subject: &str, requests: Vec<Bytes>, timeout: Duration) -> Result<Vec<Message>, AskError> {
+    async fn ask(&self, subject: &str, requests: Vec<Bytes>, timeout: Duration) -> Result<Vec<Message>, ReadError> {
         let permit = tokio::time::timeout(REQUEST_TIMEOUT, self.connections.acquire()).await;
         let _permit = permit.map_err(|_| AskError::TimedOut(REQUEST_TIMEOUT))?;
-        let mut lent = self.client.pool.lend().await?;
-        lent.exchange()?.ask_all(subject, requests.into_iter(), timeout).await
+        let mut lent = checkout(&self.client, self.name()).await?;
+        Ok(lent.exchange()?.ask_all(subject, requests.into_iter(), timeout).await?)
     }
 }
 

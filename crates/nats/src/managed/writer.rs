@@ -148,8 +148,15 @@ async fn pipeline(
     puts: &[Put<'_>],
 ) -> Result<Vec<Result<u64, Rejection>>, Error> {
     let mut items: Vec<_> = puts.iter().map(|put| Item { put, result: None }).collect();
+    let mut streams: Vec<_> = puts.iter().map(|put| put.stream).collect();
+    streams.sort_by_key(|stream| stream.name());
+    streams.dedup_by_key(|stream| stream.name());
     let mut retries = 0;
     while items.iter().any(|item| item.result.is_none()) {
+        // A deposed leader would reject messages that its successor stores.
+        for stream in &streams {
+            stream.await_leader(exchange).await?;
+        }
         check(lease)?;
         let pending = items.iter_mut().filter(|item| item.result.is_none());
         let Some(dropped) = Round::new(exchange, pending.collect()).run(*window).await? else { continue };
@@ -245,7 +252,10 @@ impl<'r, 'a> Round<'r, 'a> {
         let Some((item, sent @ Some(_))) = found else { return Ok(()) };
         let own = item.put.stream;
         item.result = match PubReply::read(&message) {
-            PubReply::Stored { stream, domain, seq } if stream == own.name() && domain == own.domain => Some(Ok(seq)),
+            PubReply::Stored { stream, domain, seq } if stream == own.name() && domain == own.domain => {
+                own.record_stored(seq);
+                Some(Ok(seq))
+            }
             PubReply::Refused { stream, error } if stream == own.name() => {
                 let error = Error::from(error).on(own.name());
                 match error.fault() {

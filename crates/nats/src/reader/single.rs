@@ -6,12 +6,27 @@ use bytes::Bytes;
 
 use super::ReadError;
 use crate::client::Client;
-use crate::raw::exchange::{AskError, Exchange};
+use crate::leader::gate::Raw;
+use crate::raw::exchange::{AskError, Exchange, Lent};
 use crate::raw::js::{Api, GetRequest, LastRequest, Single, subject_of_direct};
 use crate::raw::parse::Message;
 
 /// How long the answers to questions that are asked at once may take.
 const ANSWER: Duration = Duration::from_secs(5);
+
+/// A pooled connection on which only the stream's current leader responds.
+pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<Lent, ReadError> {
+    let mut lent = client.pool.lend().await?;
+    await_leader(client, lent.exchange()?, stream).await?;
+    Ok(lent)
+}
+
+/// Waits until only the stream's current leader responds on a connection that has nothing in flight.
+pub(crate) async fn await_leader(client: &Client, exchange: &mut Exchange, stream: &str) -> Result<(), ReadError> {
+    let wait = client.await_leader(Raw::new(exchange, |_, _| {}), stream).await;
+    let wait = wait.inspect_err(|_| exchange.doubt())?;
+    wait.into_result().map_err(|error| ReadError::Nats(error.into()))
+}
 
 /// When the message that a question is about was stored, and its headers; `None` when there is none. Of a subject that is
 /// no text nothing is asked: many streams don't tell it.
@@ -24,7 +39,7 @@ pub(crate) async fn glance(
     question: GetRequest<'_>,
 ) -> Result<Option<Single>, ReadError> {
     let api = Api::new(client.pool.settings());
-    let mut lent = client.pool.lend().await?;
+    let mut lent = checkout(client, stream).await?;
     let answer = lent.exchange()?.ask(&api.get(stream), question.json().into(), ANSWER).await?;
     Ok(Single::read(&answer)?)
 }
@@ -48,7 +63,7 @@ pub(crate) async fn get_all(
     questions: &[GetRequest<'_>],
 ) -> Result<Vec<Option<Single>>, ReadError> {
     let api = Api::new(client.pool.settings());
-    let mut lent = client.pool.lend().await?;
+    let mut lent = checkout(client, stream).await?;
     ask_all(lent.exchange()?, &api, stream, questions).await
 }
 

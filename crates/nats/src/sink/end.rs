@@ -11,8 +11,10 @@ use tokio::time::Instant;
 
 use super::super::fault::ServerFault;
 use super::super::leader;
+use super::super::leader::gate::{LeaderWait, Raw};
 use super::super::raw::exchange::AskError;
 use super::super::raw::parse::Message;
+use super::super::reader::single::checkout;
 use super::super::state::is_missing;
 use super::acks::Outcome;
 use super::probe::{Flushed, Probe, Target};
@@ -42,6 +44,19 @@ impl Sink {
         let info = self.stream.cached_info();
         let (messages, last) = (info.state.messages, info.state.last_sequence);
         Filling { config: info.config.clone(), created: self.created, messages, last }
+    }
+
+    /// Waits until this connection reaches a sole leader. A deposed one would reject what its successor stores, and respond to a
+    /// probe with an old sequence. Replies that arrive meanwhile are kept.
+    ///
+    /// # Errors
+    /// When the connection is gone.
+    pub async fn await_leader(&mut self) -> Result<LeaderWait, SinkError> {
+        let others = |mark, reply: &Message| _ = self.burst.take(&mut self.acks, mark, reply);
+        match self.client.await_leader(Raw::new(&mut self.exchange, others), &self.name).await {
+            Err(AskError::TimedOut(_)) => Ok(LeaderWait::TimedOut),
+            wait => Ok(wait?),
+        }
     }
 
     /// Asks where the stream ends, by a probe. That takes the way of the records, so everything that was sent before has been
@@ -104,7 +119,7 @@ impl Sink {
         }
         let (id, has_namesake) = (self.acks.own(), self.acks.has_namesake());
         let target = Target { client: &self.client, stream: &self.stream, id, has_namesake };
-        let mut lent = self.client.pool.lend().await?;
+        let mut lent = checkout(&self.client, &self.name).await?;
         match Box::pin(Probe::alone(lent.exchange()?, &subject, BACKLOG).flush(&target)).await {
             Ok(Flushed::At(_) | Flushed::About(_) | Flushed::Nobody) | Err(SinkError::Denied(_)) => Ok(()),
             Ok(Flushed::Refused(refusal)) => match self.refused(refusal) {

@@ -10,6 +10,7 @@ use rhio_core::messages::subscriber::applier::{LastValue, ValueVersion};
 use super::{Sink, SinkError};
 use crate::raw::js::{Api, LastRequest, Single};
 use crate::reader::ReadError;
+use crate::reader::single::checkout;
 
 /// How long the answer may take.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -45,7 +46,7 @@ impl Sink {
             return Ok(HashMap::new());
         }
         let api = Api::new(self.client.pool.settings());
-        let mut lent = self.client.pool.lend().await?;
+        let mut lent = checkout(&self.client, &self.name).await?;
         let mut found = HashMap::new();
         for some in subjects.chunks(AT_ONCE) {
             let questions = some.iter().map(|filter| LastRequest { filter }.json().into());

@@ -9,6 +9,7 @@ use rhio_core::messages::subscriber::applier::FoundRecords;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 
+use super::super::leader;
 use super::super::raw::js::{GetRequest, Single};
 use super::super::reader::first_after;
 use super::super::reader::single::glance;
@@ -42,8 +43,7 @@ impl Sink {
         if local.0 == 0 {
             return Ok(Presence::Held);
         }
-        // What the stream forgot at its end is told by one request.
-        if self.last().await? < local {
+        if self.last().await? < local && self.confirmed_last().await? < local {
             return Ok(Presence::Lost);
         }
         if let Some(message) = look_at(&self.client, &self.stream, local.0).await? {
@@ -59,6 +59,10 @@ impl Sink {
         }
         let later = first_after(&self.client, &self.stream, committed).await?;
         Ok(if later.is_some_and(|seq| seq <= local.0) { Presence::Lost } else { Presence::Held })
+    }
+
+    async fn confirmed_last(&self) -> Result<LocalSeq, SinkError> {
+        Box::pin(leader::confirmed_last(&self.stream)).await.map(LocalSeq).map_err(|error| self.failed(error))
     }
 
     /// The records from this life of the author's stream behind `after`, in the local stream's order, but for those that

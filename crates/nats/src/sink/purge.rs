@@ -12,7 +12,7 @@ use super::{Sink, SinkError};
 use crate::client::Client;
 use crate::raw::exchange::Lent;
 use crate::raw::js::{AnswerError, Api, GetRequest, is_nobody};
-use crate::reader::single::{glance, last_over};
+use crate::reader::single::{checkout, glance, last_over};
 use crate::reader::{ReadError, Scanned};
 
 /// Timeout of a purge, and of one page of subjects.
@@ -83,7 +83,8 @@ impl Client {
         let mut subjects = Vec::new();
         loop {
             let request = json!({"subjects_filter": filter.as_str(), "offset": subjects.len()});
-            let page: SubjectPage = self.stream_request(self.pool.lend().await?, "INFO", stream, &request).await?;
+            let page: SubjectPage =
+                self.stream_request(checkout(self, stream).await?, "INFO", stream, &request).await?;
             let is_empty = page.state.subjects.is_empty();
             subjects.extend(page.state.subjects.into_keys());
             if is_empty || subjects.len() >= page.total.min(limit) {
@@ -98,7 +99,7 @@ impl Client {
     /// When NATS refuses or does not answer.
     pub async fn stored_count(&self, stream: &str, subject: &str) -> Result<u64, SinkError> {
         let request = json!({"subjects_filter": subject});
-        let page: SubjectPage = self.stream_request(self.pool.lend().await?, "INFO", stream, &request).await?;
+        let page: SubjectPage = self.stream_request(checkout(self, stream).await?, "INFO", stream, &request).await?;
         Ok(page.state.subjects.get(subject).copied().unwrap_or_default())
     }
 
@@ -108,7 +109,7 @@ impl Client {
     /// When NATS refuses or does not answer.
     pub async fn last_stored(&self, stream: &str, subject: &str) -> Result<Option<Scanned>, SinkError> {
         let api = Api::new(self.pool.settings());
-        let mut lent = self.pool.lend().await?;
+        let mut lent = checkout(self, stream).await?;
         Ok(last_over(lent.exchange()?, &api, stream, subject).await?.map(Scanned::from))
     }
 

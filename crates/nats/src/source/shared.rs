@@ -90,10 +90,14 @@ impl Follower {
         let Kind::Shared(member) = &mut self.kind else {
             let delivered = self.next().await?;
             self.pending = delivered.pending;
+            self.progress.delivered(delivered.position.seq.0);
             return Ok(Some(delivered));
         };
         let delivered = member.next_update().await?;
         self.pending = member.pending;
+        if let Some(delivered) = &delivered {
+            self.progress.delivered(delivered.position.seq.0);
+        }
         Ok(delivered.map(|delivered| Delivered { gone: self.gaps.gone_before(delivered.position), ..delivered }))
     }
 }

@@ -21,6 +21,7 @@ impl StateStore {
     /// subject. Returns the new sequence number. Unless the server rejects the write, an error leaves its outcome unknown.
     ///
     /// A conflict is [`StateError::Refused`]. A competing write is awaited first, so that the caller's next read finds it.
+    /// A deposed leader reports false conflicts, unless the caller has [awaited a sole leader](Self::await_leader).
     ///
     /// `on_sent` runs before the acknowledgement is awaited, for a fail point.
     pub(super) async fn compare_and_set(

@@ -1,4 +1,7 @@
 //! Reads and writes the lease record.
+//!
+//! Neither waits for a sole leader, which would delay renewals. A stale response can cost the lease but never grant it, because
+//! only a committed write does.
 
 use rhio_core::lease::Record;
 
@@ -20,7 +23,7 @@ pub(crate) enum LeaseWrite {
 impl StateStore {
     /// The last record and its sequence number, 0 for none. An unreadable one stands for an unknown holder, and expires.
     pub(crate) async fn lease(&self) -> Result<(u64, Option<Record>), StateError> {
-        let found = self.last_message(&StateSubject::Lease.of(self.node)).await?;
+        let found = self.last_message_of_any_leader(&StateSubject::Lease.of(self.node)).await?;
         Ok(found.map_or((0, None), |((seq, _), json)| (seq, Some(serde_json::from_slice(&json).unwrap_or_default()))))
     }
 

@@ -252,6 +252,7 @@ impl StateStore {
     /// # Errors
     /// [`StateError::Refused`] on a write conflict; any other error leaves open whether it was stored.
     pub async fn write_note(&self, note: &mut Note, payload: Bytes) -> Result<(), StateError> {
+        self.await_leader().await?;
         note.seq = self.compare_and_set(&note.subject, note.seq, async_nats::HeaderMap::new(), payload, || {}).await?;
         note.written += 1;
         if note.written % PURGE_EVERY == 1 {

@@ -292,6 +292,10 @@ impl SourceEnd for SourceStreamEnd<'_> {
         self.0.bounds().await.map(|bounds| bounds.last)
     }
 
+    async fn confirmed_last(&self) -> Result<SourceSeq, SourceError> {
+        self.0.confirmed_last().await
+    }
+
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, SourceError> {
         self.0.time_of(seq).await
     }

@@ -110,6 +110,9 @@ impl Session {
                     stranded.apply(&mut self.ingest.ledger);
                     self.acknowledge().await?;
                     self.polled(&mut follower, &bounds);
+                    if may_read && self.ingest.sealer.is_idle() {
+                        Box::pin(follower.check_progress(&self.live.source, bounds.last)).await?;
+                    }
                     if self.blocked.is_some() && self.append.is_none() {
                         self.check_server()?;
                         self.start_append();

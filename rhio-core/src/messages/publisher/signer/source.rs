@@ -17,6 +17,11 @@ pub trait SourceEnd {
     /// The last sequence that the stream has assigned; 0 for none.
     fn last(&self) -> impl Future<Output = Result<SourceSeq, Self::Error>>;
 
+    /// Like [`Self::last`], with evidence that the response is not a deposed leader's. It may take longer.
+    fn confirmed_last(&self) -> impl Future<Output = Result<SourceSeq, Self::Error>> {
+        self.last()
+    }
+
     /// The timestamp of the message at `seq`; `None` if there is no message.
     fn time_of(&self, seq: SourceSeq) -> impl Future<Output = Result<Option<u64>, Self::Error>>;
 }
@@ -35,7 +40,10 @@ pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRec
         return Ok(TailRecord::Held);
     }
     // Order matters: the second query sees a message stored between the two, so it is not mistaken for a signed one.
-    let last = source.last().await?;
+    let mut last = source.last().await?;
+    if last < through.seq {
+        last = source.confirmed_last().await?;
+    }
     let later = source.first_after(through.time).await?;
     let held = match later {
         // Earlier messages have later timestamps when the server's clock has gone back.

@@ -10,7 +10,7 @@ use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{self, BurstLimit, OutOfOrder, StreamEnd, Target, WriteOutcome};
 use rhio_core::subject::Filter;
 use rhio_nats::fault::ServerFault;
-use rhio_nats::sink::{Sink, SinkError, Verdict};
+use rhio_nats::sink::{LeaderWait, Sink, SinkError, Verdict};
 use tokio::time::{Instant, timeout};
 
 use crate::messages::subscriber::error::{ApplyError, ELECTION_TIMEOUT};
@@ -127,11 +127,26 @@ impl<'a> Bursts<'a> {
         }
     }
 
-    fn begin(&mut self, burst: &[Outgoing]) {
+    /// Waits for a sole leader. Returns whether there has been one since the last call, so that replies can be trusted.
+    async fn has_stable_leader(&mut self) -> Result<bool, ApplyError> {
+        let wait = self.sink.await_leader().await?;
+        if wait == LeaderWait::Elected {
+            // A deposed leader can use up the whole timeout, and a new session could not find what a queue has consumed.
+            self.stored = Instant::now();
+        }
+        Ok(wait == LeaderWait::Unchanged)
+    }
+
+    /// Starts a burst, once the stream has a sole leader.
+    async fn begin(&mut self, burst: &[Outgoing]) -> Result<(), ApplyError> {
+        while !self.has_stable_leader().await? {
+            self.rest().await?;
+        }
         let positions = burst.iter().map(|record| record.position).collect();
         let subject = burst.first().map(|record| record.parts.subject.to_vec()).unwrap_or_default();
         let (first, before) = (self.next_mark, self.last);
         self.burst = Burst { first, before, subject, positions, ..Burst::default() };
+        Ok(())
     }
 
     /// Whether the replies allow that exactly the first `count` records of the burst are stored.
@@ -179,7 +194,7 @@ impl Target for Bursts<'_> {
     }
 
     async fn send(&mut self, burst: &[Outgoing]) -> Result<(), ApplyError> {
-        self.begin(burst);
+        self.begin(burst).await?;
         self.sink.begin_burst(self.next_mark, burst.len());
         for record in burst {
             let mark = self.mark();
@@ -225,8 +240,14 @@ impl Target for Bursts<'_> {
             self.last = self.last.max(end);
             return Ok(Some(StreamEnd { given: end, stored: end }));
         }
+        if !self.has_stable_leader().await? {
+            return Ok(None);
+        }
         let mark = self.mark();
         let Some(end) = self.sink.end(&self.burst.subject, mark).await? else { return Ok(None) };
+        if !self.has_stable_leader().await? {
+            return Ok(None);
+        }
         // A re-created stream may have stored the burst under lower sequences, and would get it twice. A queue that was only
         // reconfigured goes on, because a new session could not find what is consumed.
         let is_replaced = end.given < self.burst.before

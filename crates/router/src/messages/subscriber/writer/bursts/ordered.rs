@@ -69,7 +69,7 @@ impl Bursts<'_> {
         burst: &'r [Outgoing],
         condition: impl Fn(u64, &'r Outgoing) -> Option<Condition<'r>>,
     ) -> Result<Option<LocalSeq>, ApplyError> {
-        self.begin(burst);
+        self.begin(burst).await?;
         self.next_mark += burst.len() as u64;
         let sending = self.sink.send_burst(&self.stamp, burst, self.burst.first, condition);
         timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??;

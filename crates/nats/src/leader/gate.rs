@@ -1,0 +1,281 @@
+//! Holds requests back while two servers respond as a stream's leader.
+//!
+//! A client that reaches both sides of a partition gets a response from each, and the deposed leader's often comes first.
+//! Only `STREAM.INFO` shows who sent it: a stored message, "not found" and a rejected write do not. So before those, the gate
+//! collects the responses to `STREAM.INFO`, and opens for the lease of a sole leader.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use async_nats::jetstream::ErrorCode;
+use async_nats::jetstream::stream::ClusterInfo;
+use async_nats::{StatusCode, Subscriber};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::time::{Instant, timeout_at};
+
+use super::quorum::Leadership;
+use crate::fault::NoLeader;
+use crate::raw::connection::{Incoming, Lost};
+use crate::raw::encode::Publish;
+use crate::raw::exchange::{AskError, Exchange};
+use crate::raw::js::is_nobody;
+use crate::raw::parse::Message;
+
+/// An election takes up to 9 s.
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Nobody responds to a request while followers wait for a leader that is gone.
+const RESEND_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a second leader's response is awaited. One that is slower loses the race to respond anyway.
+const RIVAL_WINDOW: Duration = Duration::from_millis(200);
+/// Added to the marks of the gate's requests, so that they differ from a sink's.
+const MARKS: u64 = 1 << 46;
+
+/// How a wait for a sole leader has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderWait {
+    /// There was one all along, or the stream is unavailable for a reason that the next request will report.
+    Unchanged,
+    /// There is one again, after a time with none or two.
+    Elected,
+    /// There is still none, or two.
+    TimedOut,
+}
+
+impl LeaderWait {
+    pub(crate) fn into_result(self) -> Result<(), NoLeader> {
+        if self == Self::TimedOut { Err(NoLeader) } else { Ok(()) }
+    }
+}
+
+/// The connection whose requests are held back. Another server may reach other leaders.
+pub(crate) trait Connection {
+    /// The id of the server that it leads to.
+    fn server(&self) -> String;
+
+    /// Sends an empty request.
+    async fn request(&mut self, subject: &str) -> Result<(), AskError>;
+
+    /// The next response to any of its requests; `None` for "no responders". Cancel-safe.
+    async fn response(&mut self) -> Result<Option<Bytes>, AskError>;
+}
+
+/// When each lease ends, by server id and `STREAM.INFO` subject.
+#[derive(Debug, Default)]
+pub(crate) struct Gate(Mutex<HashMap<(String, String), Instant>>);
+
+impl Gate {
+    /// Waits until exactly one leader responds to `subject`, a stream's `STREAM.INFO`. Sends nothing during its lease.
+    ///
+    /// # Errors
+    /// When the connection fails, or no server responds at all.
+    pub async fn pass(&self, connection: &mut impl Connection, subject: String) -> Result<LeaderWait, AskError> {
+        let key = (connection.server(), subject);
+        let start = Instant::now();
+        if self.0.lock().get(&key).is_some_and(|until| *until > start) {
+            return Ok(LeaderWait::Unchanged);
+        }
+        let mut outcome = LeaderWait::Unchanged;
+        while start.elapsed() < ELECTION_TIMEOUT {
+            let sent = Instant::now();
+            let responses = collect(connection, &key.1).await?;
+            if let Some(lease) = responses.sole_lease() {
+                let mut leases = self.0.lock();
+                leases.retain(|_, until| *until > start);
+                leases.insert(key, sent + lease);
+                return Ok(outcome);
+            }
+            if !responses.leaders.is_empty() || responses.is_leaderless {
+                outcome = LeaderWait::Elected;
+            } else if responses.has_error {
+                return Ok(outcome);
+            }
+        }
+        if outcome == LeaderWait::Elected {
+            Ok(LeaderWait::TimedOut)
+        } else {
+            Err(AskError::TimedOut(ELECTION_TIMEOUT))
+        }
+    }
+}
+
+/// Sends one request, and collects responses until another leader's is unlikely to follow.
+async fn collect(connection: &mut impl Connection, subject: &str) -> Result<Responses, AskError> {
+    let sending = timeout_at(Instant::now() + ELECTION_TIMEOUT, connection.request(subject));
+    sending.await.map_err(|_| AskError::TimedOut(ELECTION_TIMEOUT))??;
+    let mut responses = Responses::default();
+    let mut deadline = Instant::now() + RESEND_INTERVAL;
+    let mut is_first = true;
+    while let Ok(response) = timeout_at(deadline, connection.response()).await {
+        responses.add(response?.as_deref());
+        if responses.is_conclusive() {
+            break;
+        }
+        if std::mem::take(&mut is_first) {
+            deadline = Instant::now() + RIVAL_WINDOW;
+        }
+    }
+    Ok(responses)
+}
+
+/// The responses to one request.
+#[derive(Default)]
+struct Responses {
+    /// By server name.
+    leaders: HashMap<Option<String>, Leadership>,
+    /// A server knows no leader.
+    is_leaderless: bool,
+    /// Any other failure, such as a missing stream.
+    has_error: bool,
+}
+
+#[derive(Deserialize)]
+struct Response {
+    config: Option<Config>,
+    cluster: Option<ClusterInfo>,
+    error: Option<async_nats::jetstream::Error>,
+}
+
+#[derive(Deserialize)]
+struct Config {
+    num_replicas: usize,
+}
+
+impl Responses {
+    fn add(&mut self, payload: Option<&[u8]>) {
+        match payload.and_then(|payload| serde_json::from_slice(payload).ok()) {
+            Some(Response { config: Some(config), cluster, error: None }) => {
+                match Leadership::of(config.num_replicas, cluster.as_ref()) {
+                    Some(leader) => _ = self.leaders.insert(cluster.and_then(|cluster| cluster.leader), leader),
+                    None => self.is_leaderless = true,
+                }
+            }
+            Some(Response { error: Some(error), .. }) if error.error_code() == ErrorCode::CLUSTER_NOT_AVAILABLE => {
+                self.is_leaderless = true;
+            }
+            _ => self.has_error = true,
+        }
+    }
+
+    fn sole_lease(&self) -> Option<Duration> {
+        self.leaders.values().next().filter(|_| self.leaders.len() == 1)?.lease()
+    }
+
+    /// Whether a leader has shown that it has no rival.
+    fn is_conclusive(&self) -> bool {
+        self.sole_lease().is_some() && self.leaders.values().all(|leader| !leader.may_have_rival)
+    }
+}
+
+/// A raw connection. `others` takes the replies to other messages, with their marks.
+pub(crate) struct Raw<'a, F> {
+    exchange: &'a mut Exchange,
+    mark: u64,
+    others: F,
+}
+
+impl<'a, F: FnMut(u64, &Message)> Raw<'a, F> {
+    pub fn new(exchange: &'a mut Exchange, others: F) -> Self {
+        let mark = MARKS + exchange.next_mark();
+        Self { exchange, mark, others }
+    }
+}
+
+impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
+    fn server(&self) -> String {
+        self.exchange.writer.info().server_id.clone()
+    }
+
+    async fn request(&mut self, subject: &str) -> Result<(), AskError> {
+        let reply = self.exchange.answer_subject(self.mark);
+        let payload = Bytes::new();
+        let request =
+            Publish { subject: subject.as_bytes(), reply: Some(reply.as_bytes()), headers: &[], payload: &payload };
+        Ok(self.exchange.writer.publish(&request).await?)
+    }
+
+    async fn response(&mut self) -> Result<Option<Bytes>, AskError> {
+        loop {
+            match self.exchange.reader.next().await? {
+                Incoming::Message(message) => match Exchange::answered(&message) {
+                    Some(mark) if mark == self.mark => {
+                        return Ok((!is_nobody(&message)).then(|| message.shared_payload()));
+                    }
+                    Some(mark) => (self.others)(mark, &message),
+                    None => {}
+                },
+                Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
+                Incoming::Info(_) => {}
+            }
+        }
+    }
+}
+
+/// The async-nats connection, whose own requests yield only the first response.
+pub(crate) struct Sdk<'a> {
+    client: &'a async_nats::Client,
+    inbox: Option<(String, Subscriber)>,
+}
+
+impl<'a> Sdk<'a> {
+    pub fn new(client: &'a async_nats::Client) -> Self {
+        Self { client, inbox: None }
+    }
+}
+
+// Its calls fail only when the connection is closed for good.
+impl Connection for Sdk<'_> {
+    fn server(&self) -> String {
+        self.client.server_info().server_id
+    }
+
+    async fn request(&mut self, subject: &str) -> Result<(), AskError> {
+        let (inbox, _) = match &mut self.inbox {
+            Some(subscribed) => subscribed,
+            none => {
+                let inbox = self.client.new_inbox();
+                let responses = self.client.subscribe(inbox.clone()).await.map_err(|_| Lost::GivenUp)?;
+                none.insert((inbox, responses))
+            }
+        };
+        let sent = self.client.publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new()).await;
+        Ok(sent.map_err(|_| Lost::GivenUp)?)
+    }
+
+    async fn response(&mut self) -> Result<Option<Bytes>, AskError> {
+        let (_, responses) = self.inbox.as_mut().ok_or(Lost::GivenUp)?;
+        let response = responses.next().await.ok_or(Lost::GivenUp)?;
+        Ok((response.status != Some(StatusCode::NO_RESPONDERS)).then_some(response.payload))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The response of a leader whose two followers last responded so many milliseconds ago.
+    fn leader(name: &str, silences: [u64; 2]) -> Vec<u8> {
+        let replicas = silences.map(|millis| json!({"name": "other", "current": true, "active": millis * 1_000_000}));
+        json!({"config": {"num_replicas": 3}, "cluster": {"leader": name, "replicas": replicas}}).to_string().into()
+    }
+
+    #[test]
+    fn a_leader_in_contact_with_every_replica_needs_no_second_response() {
+        let mut responses = Responses::default();
+        responses.add(Some(&leader("a", [100, 900])));
+        assert!(responses.is_conclusive());
+    }
+
+    #[test]
+    fn a_deposed_leader_keeps_the_gate_shut_also_when_it_responds_second() {
+        let mut responses = Responses::default();
+        responses.add(Some(&leader("b", [100, 6_000])));
+        assert!(responses.sole_lease().is_some() && !responses.is_conclusive());
+        responses.add(Some(&leader("a", [6_000, 6_000])));
+        assert_eq!(responses.sole_lease(), None);
+    }
+}
