@@ -27,6 +27,7 @@ struct Way {
     silenced: u64,
     drops_acks: bool,
     is_stalled: bool,
+    reply_delay: Duration,
 }
 
 impl Gate {
@@ -40,7 +41,13 @@ impl Gate {
     pub async fn with_jitter(target: u16, jitter: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("the kernel gives a port");
         let port = listener.local_addr().expect("a bound socket has an address").port();
-        let (way, state) = watch::channel(Way { is_open: true, silenced: 0, drops_acks: false, is_stalled: false });
+        let (way, state) = watch::channel(Way {
+            is_open: true,
+            silenced: 0,
+            drops_acks: false,
+            is_stalled: false,
+            reply_delay: Duration::ZERO,
+        });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve(listener, target, jitter, state));
         Self { port, way, _tasks: tasks }
@@ -70,6 +77,11 @@ impl Gate {
     /// forgotten them. New ones get through.
     pub fn silence(&self) {
         self.way.send_modify(|way| way.silenced += 1);
+    }
+
+    /// Holds back each read from the target for this long.
+    pub fn delay_replies(&self, delay: Duration) {
+        self.way.send_modify(|way| way.reply_delay = delay);
     }
 
     /// Whether JetStream acknowledgements go to a subject without subscribers, so that they are lost without an error.
@@ -139,6 +151,10 @@ async fn forward(
             let len = len?;
             if len == 0 {
                 return to_caller.shutdown().await;
+            }
+            let delay = way.borrow().reply_delay;
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
             if !jitter.is_zero() && fastrand::u8(..8) == 0 {
                 tokio::time::sleep(jitter.mul_f64(fastrand::f64())).await;

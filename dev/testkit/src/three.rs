@@ -27,6 +27,17 @@ impl Cluster {
         Self::joined(name, nats, rhio, true).await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
+    /// The same with a fourth server that holds no stream, and that rhio and all clients use. It reaches both sides of a
+    /// [partition](Cluster::isolate), the isolated server first.
+    pub async fn of_three_with_frontend(name: &str, rhio: impl FnOnce(RhioBuilder) -> RhioBuilder) -> Self {
+        let mut cluster = Self::of_three_with_gates(name, NatsOptions::new().config(three::SYSTEM_ACCOUNT), rhio).await;
+        let servers = std::iter::once(&mut cluster.nats).chain(&mut cluster.others).collect();
+        cluster.ways.as_mut().expect("a cluster with gates").add_frontend(servers).await;
+        let endpoint = cluster.nats.endpoint();
+        cluster.rhio.rewrite_config(|config| config.nats_endpoint = endpoint);
+        cluster
+    }
+
     async fn joined(
         name: &str,
         nats: NatsOptions,
@@ -67,6 +78,30 @@ impl Cluster {
     /// Makes the leader of a stream step down. Whether it did: an election may be under way.
     pub async fn step_down(&self, client: &Client, stream: &str) -> bool {
         three::api(client, &format!("STREAM.LEADER.STEPDOWN.{stream}")).await.is_some()
+    }
+
+    /// Makes one server the leader of these streams.
+    pub async fn elect(&self, client: &Client, streams: &[&str], server: usize) {
+        for stream in streams {
+            eventually!(SETTLED, format!("server {server} to lead {stream}"), {
+                self.until_replicated(client, &[stream]).await;
+                let leader = self.leader(client, stream).await;
+                if leader.is_some_and(|leader| leader != server) {
+                    self.step_down(client, stream).await;
+                }
+                leader == Some(server)
+            });
+        }
+    }
+
+    /// Waits until an [isolated](Cluster::isolate) server has noticed that it no longer leads these streams.
+    pub async fn until_deposed(&self, streams: &[&str], server: usize) {
+        let log = server.checked_sub(1).map_or(&self.nats, |index| &self.others[index]).log_path();
+        for stream in streams {
+            eventually!(SETTLED, format!("server {server} to give up {stream}"), {
+                std::fs::read_to_string(&log).is_ok_and(|log| log.contains(&format!("> {stream}' has NO quorum")))
+            });
+        }
     }
 
     /// Moves the replica of a stream's leader to a server that has none. Whether that was begun.
@@ -115,11 +150,21 @@ impl Cluster {
 
     /// Cuts one server off from the others, of a cluster [with gates](Cluster::of_three_with_gates). Its clients stay.
     pub fn isolate(&self, server: usize) {
-        self.ways.as_ref().expect("a cluster with gates").of(server).for_each(crate::gate::Gate::shut);
+        let ways = self.ways.as_ref().expect("a cluster with gates");
+        ways.delay(|other| other != server, Duration::from_millis(10));
+        ways.of(server).for_each(crate::gate::Gate::shut);
     }
 
-    /// Ends that.
+    /// Like [`isolate`](Self::isolate), but a frontend gets that server's responses last, so requests still succeed.
+    pub fn isolate_far(&self, server: usize) {
+        self.isolate(server);
+        self.ways.as_ref().expect("a cluster with gates").delay(|other| other == server, Duration::from_millis(100));
+    }
+
+    /// Ends either.
     pub fn rejoin(&self, server: usize) {
-        self.ways.as_ref().expect("a cluster with gates").of(server).for_each(crate::gate::Gate::open);
+        let ways = self.ways.as_ref().expect("a cluster with gates");
+        ways.delay(|_| false, Duration::ZERO);
+        ways.of(server).for_each(crate::gate::Gate::open);
     }
 }

@@ -100,6 +100,45 @@ mod release {
         eventually!(FAILOVER, "the view", bucket.get("total").await.unwrap().unwrap() == total.to_string());
         site.finish().await;
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs NATS clusters: make test-release"]
+    async fn a_deposed_stream_leader_hides_and_repeats_no_write() {
+        const ISOLATED: usize = 2;
+        let configure = |config: &mut RhioConfig| {
+            config.nats_lines.push_str("  state: { replicas: 3 }\n");
+            config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c, resolve: {{ n: sum }} }}]\n");
+        };
+        let mut site = Cluster::of_three_with_frontend("a", |rhio| rhio.configure(configure)).await;
+        common::expect_outages(&mut site);
+        site.rhio.allow_event("collection_interrupted");
+        site.start().await;
+        let client = site.client().await;
+        let api = Api { urls: vec![site.rhio.http_url()], current: 0.into() };
+        api.send("PATCH", "entities/total", "first", json!({"add": {"n": 1}})).await;
+        site.elect(&client, &STREAMS, ISOLATED).await;
+        let is_over = AtomicBool::new(false);
+        let writes = async {
+            let mut total = 1;
+            while !is_over.load(Ordering::Relaxed) {
+                total += 1;
+                api.send("PATCH", "entities/total", &format!("k{total}"), json!({"add": {"n": 1}})).await;
+                assert_eq!(api.send("GET", "entities/total", "", Value::Null).await["properties"]["n"], total);
+            }
+            total
+        };
+        let partition = async {
+            site.isolate(ISOLATED);
+            site.until_deposed(&STREAMS, ISOLATED).await;
+            // From now on it rejects every request, and its response comes first.
+            site.server(ISOLATED).kill();
+            is_over.store(true, Ordering::Relaxed);
+        };
+        let (total, ()) = tokio::join!(writes, partition);
+        assert_eq!(api.send("GET", "deltas/count?entity=total", "", Value::Null).await["count"], total);
+        assert!(!site.rhio.has_event("collection_deltas_lost") && !site.rhio.has_event("collection_rebuild"));
+        site.rhio.finish().await;
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::options::Member;
 use super::{NatsOptions, NatsServer};
@@ -20,6 +20,10 @@ const AGREED_WITHIN: Duration = Duration::from_secs(30);
 /// How long a server may take that ends as a lame duck: it closes one connection after the other.
 const LAME_WITHIN: Duration = Duration::from_secs(60);
 
+const FRONTEND: &str = "frontend";
+/// Clients without a login stay in the global account.
+pub(crate) const SYSTEM_ACCOUNT: &str = "accounts { $SYS { users: [{ user: system, password: system }] } }";
+
 /// The ways between three servers, when a test can shut them.
 #[derive(Debug)]
 pub(crate) struct Ways {
@@ -27,6 +31,8 @@ pub(crate) struct Ways {
     gates: Vec<(usize, usize, Gate)>,
     /// What the servers tell each other to be at. Nobody is there, so that no way goes around the gates.
     nowhere: PortLease,
+    /// A fourth server that holds no stream, and its gate to each of the three.
+    frontend: Option<(NatsServer, Vec<Gate>)>,
 }
 
 impl Ways {
@@ -37,7 +43,7 @@ impl Ways {
                 gates.push((from, to, Gate::to(*port).await));
             }
         }
-        Self { gates, nowhere: PortLease::take() }
+        Self { gates, nowhere: PortLease::take(), frontend: None }
     }
 
     fn from(&self, server: usize) -> Vec<u16> {
@@ -48,6 +54,46 @@ impl Ways {
     pub(crate) fn of(&self, server: usize) -> impl Iterator<Item = &Gate> {
         self.gates.iter().filter(move |(from, to, _)| *from == server || *to == server).map(|(.., gate)| gate)
     }
+
+    /// Starts a fourth server that holds no stream and reaches all `servers`, which need [`SYSTEM_ACCOUNT`]. Their clients use
+    /// only that one from now on. It leads the cluster, so an isolated server still knows a meta leader and serves requests.
+    pub(crate) async fn add_frontend(&mut self, mut servers: Vec<&mut NatsServer>) {
+        let mut gates = Vec::new();
+        for server in &servers {
+            gates.push(Gate::to(server.route_port.as_ref().expect("a server of a cluster").port()).await);
+        }
+        let route_port = PortLease::take();
+        let mut options = servers[0].options.clone().name(FRONTEND).config("server_tags: [\"!jetstream\"]");
+        let member = options.member.as_mut().expect("a server of a cluster");
+        member.port = route_port.port();
+        member.routes = gates.iter().map(Gate::port).collect();
+        let mut frontend = NatsServer::start(options).await;
+        frontend.route_port = Some(route_port);
+        let system = async_nats::ConnectOptions::with_user_and_password("system".into(), "system".into());
+        let system = frontend.client_with(system).await;
+        crate::eventually!(AGREED_WITHIN, "the frontend to lead the cluster", elect_frontend(&system).await);
+        servers.iter_mut().for_each(|server| server.together = vec![frontend.address()]);
+        self.frontend = Some((frontend, gates));
+    }
+
+    /// Delays the responses of some servers on their way to the frontend.
+    pub(crate) fn delay(&self, is_delayed: impl Fn(usize) -> bool, delay: Duration) {
+        for (index, gate) in self.frontend.iter().flat_map(|(_, gates)| gates).enumerate() {
+            gate.delay_replies(if is_delayed(index) { delay } else { Duration::ZERO });
+        }
+    }
+}
+
+/// Asks any other meta leader to step down. Returns whether the frontend is the leader.
+async fn elect_frontend(system: &async_nats::Client) -> bool {
+    let filter = json!({"server_name": FRONTEND}).to_string();
+    let Ok(response) = system.request("$SYS.REQ.SERVER.PING.JSZ", filter.into()).await else { return false };
+    let response: Value = serde_json::from_slice(&response.payload).unwrap_or_default();
+    let leader = response["data"]["meta_cluster"]["leader"].as_str();
+    if leader.is_some_and(|leader| leader != FRONTEND) {
+        ask(system, "META.LEADER.STEPDOWN", json!({"placement": {"preferred": FRONTEND}}).to_string()).await;
+    }
+    leader == Some(FRONTEND)
 }
 
 /// Starts three servers that form the cluster `name`, and waits until they take requests.

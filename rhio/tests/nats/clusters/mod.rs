@@ -6,6 +6,7 @@ mod identity;
 mod leaders;
 mod limits;
 mod order;
+mod partitions;
 mod redundancy;
 mod restarts;
 mod soak;

@@ -1,4 +1,5 @@
-//! Everything fails at random in two clusters of three servers, each of which is author and subscriber.
+//! Everything fails at random in two clusters of three servers, each of which is author and subscriber. The second
+//! one's rhio uses a fourth server, so it reaches both leaders when one is cut off.
 //!
 //! `make soak` runs it for half an hour. `RHIO_CRASH_SECONDS` changes that, `RHIO_CRASH_SEED` makes the same choices again.
 
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 use common::dice::{Dice, fresh, number};
 use serde_json::json;
 use testkit::checker::{Running, Witness};
-use testkit::{Cluster, LossyLink, NatsOptions, Node};
+use testkit::{Cluster, LossyLink, NatsOptions, Node, RhioBuilder};
 
 use crate::clusters::support::{SETTLED, STREAMS};
 
@@ -41,7 +42,10 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        let (mut a, mut b) = tokio::join!(cluster("a"), cluster("b"));
+        let (mut a, mut b) = tokio::join!(
+            Cluster::of_three_with_gates("a", NatsOptions::new(), replicated),
+            Cluster::of_three_with_frontend("b", replicated),
+        );
         let links = [LossyLink::to(a.rhio.port()).await, LossyLink::to(b.rhio.port()).await];
         let keys = [&a, &b].map(|cluster| cluster.rhio.public_key());
         let node = |i: usize| Node { public_key: keys[i].clone(), endpoints: vec![links[i].endpoint()] };
@@ -62,11 +66,11 @@ impl World {
     async fn strike(&mut self, dice: &mut Dice) {
         let side = dice.draw(2) as usize;
         let server = dice.draw(3) as usize;
-        let fault = match dice.draw(12) {
+        let fault = match dice.draw(13) {
             0 | 1 => Fault::Killed(server),
             2 => Fault::Ended(server),
             3 => Fault::Paused(server),
-            4 => Fault::CutOff(server),
+            4 | 12 => Fault::CutOff(server),
             5..=7 => Fault::SteppedDown,
             8 | 9 => Fault::RhioKilled,
             10 => Fault::RhioPaused,
@@ -101,7 +105,12 @@ impl World {
             Fault::RhioPaused => cluster.rhio.pause(),
             Fault::Link => self.links.iter().for_each(LossyLink::cut),
         }
-        let length = if dice.draw(4) == 0 { dice.millis(4_000, 15_000) } else { dice.millis(100, 3_000) };
+        let length = match dice.draw(4) {
+            0 => dice.millis(4_000, 15_000),
+            // Until the isolated leader has had a successor for a while.
+            1 | 2 if matches!(fault, Fault::CutOff(_)) => dice.millis(12_000, 25_000),
+            _ => dice.millis(100, 3_000),
+        };
         self.down.push((side, fault, Instant::now() + length));
     }
 
@@ -140,9 +149,8 @@ impl World {
     }
 }
 
-async fn cluster(name: &str) -> Cluster {
-    let replicated = |config: &mut testkit::RhioConfig| config.nats_lines.push_str("  state: { replicas: 3 }\n");
-    Cluster::of_three_with_gates(name, NatsOptions::new(), |rhio| rhio.configure(replicated)).await
+fn replicated(rhio: RhioBuilder) -> RhioBuilder {
+    rhio.configure(|config| config.nats_lines.push_str("  state: { replicas: 3 }\n"))
 }
 
 /// What was going on when a check fails.
