@@ -118,7 +118,7 @@ async fn create_limited(
 }
 
 /// A cluster without room reports that it has no suitable peers, as it does for too many replicas.
-fn may_be_too_large(error: &async_nats::Error) -> bool {
+pub(crate) fn may_be_too_large(error: &async_nats::Error) -> bool {
     matches!(
         ServerFault::of(error),
         ServerFault::Full(Limit::Storage) | ServerFault::Unsuited(Setting::MaxBytes | Setting::Replicas)

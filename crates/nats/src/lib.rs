@@ -15,6 +15,7 @@ pub mod idle;
 mod inbound;
 mod leader;
 pub mod lease;
+pub mod limits;
 pub mod listener;
 pub mod managed;
 mod polling;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_nats::jetstream::Context;
+use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use rhio_core::subject::Filter;
 use serde_json::{Map, Value};
 use thiserror::Error;
@@ -45,6 +46,17 @@ pub enum CreateError {
     /// No suitable configuration follows from the source's.
     #[error(transparent)]
     Plan(#[from] PlanError),
+    /// NATS has no capacity for a stream that holds whatever the source holds.
+    #[error(
+        "it needs a max_bytes of {max_bytes} to hold a full source of small messages with rhio's headers, and NATS \
+         refuses that: {cause}; set create.max_bytes, or create.num_replicas"
+    )]
+    Capacity {
+        /// The size that was refused.
+        max_bytes: i64,
+        /// The server's error.
+        cause: async_nats::Error,
+    },
     /// NATS refused, or did not reply.
     #[error("{0}")]
     Nats(async_nats::Error),
@@ -98,8 +110,29 @@ pub async fn create(client: &Client, plan: &Plan<'_>, state_stream: &str) -> Res
     // Behind a leaf node, the connected server's version says nothing about the one that holds the streams.
     let state = context.get_stream(state_stream).await.map_err(|error| CreateError::Nats(client.explained(error)))?;
     let config = plan.config(StreamFacts::from(state.cached_info()).api_level, client.inbox_prefix())?;
-    let like = (config.num_replicas == 0).then_some(state_stream);
-    let Err(error) = Box::pin(creation::get_or_create(&context, &config, like, |_| {})).await else { return Ok(()) };
-    let error = CreateError::Nats(client.explained(error));
+    let Err(error) = Box::pin(create_sized(client, plan, config, &state.cached_info().config)).await else {
+        return Ok(());
+    };
     context.get_stream(plan.stream).await.map(drop).map_err(|_| error)
+}
+
+/// NATS reserves `max_bytes`. If it cannot, a stream that rejects when full gets less. Any other would silently evict.
+async fn create_sized(client: &Client, plan: &Plan<'_>, mut config: Config, state: &Config) -> Result<(), CreateError> {
+    let context = client.jetstream();
+    let failed = |error: async_nats::Error| CreateError::Nats(client.explained(error));
+    let like = (config.num_replicas == 0).then_some(state.name.as_str());
+    if let Some(estimate) = plan.estimated_max_bytes() {
+        // Headroom must not cost replicas.
+        let num_replicas = if like.is_some() { state.num_replicas } else { config.num_replicas };
+        let cause =
+            match creation::get_or_create(&context, &Config { num_replicas, ..config.clone() }, None, |_| {}).await {
+                Err(error) if creation::may_be_too_large(&error) => error,
+                created => return created.map(drop).map_err(failed),
+            };
+        if config.discard != DiscardPolicy::New {
+            return Err(CreateError::Capacity { max_bytes: config.max_bytes, cause });
+        }
+        config.max_bytes = estimate;
+    }
+    creation::get_or_create(&context, &config, like, |_| {}).await.map(drop).map_err(failed)
 }

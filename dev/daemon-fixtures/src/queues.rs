@@ -1,9 +1,46 @@
-//! A subscriber that passes a queue's job without storing it.
+//! Producers and workers of queues, and a subscriber that passes a job without storing it.
 
+use std::ops::Range;
+
+use async_nats::jetstream::{self, consumer::pull};
+use futures_util::StreamExt;
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
 use crate::{SOON, expect_departures, publish, stream, texts, wait_for_commits, wait_for_records, waits_with};
+
+/// Publishes each number as a job without headers, and returns the payloads.
+pub async fn fill(cluster: &Cluster, subject: &str, numbers: Range<u32>) -> Vec<String> {
+    let mut context = jetstream::new(cluster.client().await);
+    context.set_timeout(SOON);
+    let jobs: Vec<String> = numbers.map(|number| number.to_string()).collect();
+    let mut acks = Vec::new();
+    for job in &jobs {
+        acks.push(context.publish(subject.to_owned(), job.clone().into()).await.expect("it is sent"));
+    }
+    for ack in acks {
+        ack.await.expect("it is stored");
+    }
+    jobs
+}
+
+/// Consumes at least `count` jobs as the durable consumer `worker`, and returns their payloads.
+pub async fn work(cluster: &Cluster, queue: &str, count: usize) -> Vec<String> {
+    let queue = stream(cluster, queue).await;
+    let config = pull::Config { durable_name: Some("worker".into()), ..Default::default() };
+    let worker = eventually!(SOON, "a consumer", queue.create_consumer(config.clone()).await);
+    let mut jobs = Vec::new();
+    eventually!(SOON, format!("{count} jobs"), {
+        let mut batch = worker.fetch().max_messages(500).messages().await.expect("a batch");
+        // A consumer with replicas has no responder for a moment after its creation.
+        while let Some(Ok(job)) = batch.next().await {
+            job.double_ack().await.expect("it is acknowledged");
+            jobs.push(String::from_utf8_lossy(&job.payload).into_owned());
+        }
+        if jobs.len() >= count { Ok(()) } else { Err(jobs.len()) }
+    });
+    jobs
+}
 
 /// Asserts that the queue keeps exactly this job, and that the status names it.
 pub async fn assert_stranded(author: &Cluster, seq: u64, payload: &str) {

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::subjects::{self, SubjectsError};
+use crate::limits::MESSAGE_OVERHEAD;
 
 /// The settings that are copied. Others route messages, depend on the site, or would reject rhio's writes.
 const COPIED: [&str; 17] = [
@@ -29,10 +30,11 @@ const COPIED: [&str; 17] = [
     "subject_delete_marker_ttl",
 ];
 
-/// Room for rhio's headers in the largest message.
+/// Headroom for rhio's headers, and for escaped ones, in the largest message.
 const MESSAGE_HEADROOM: i32 = 1024;
-/// Room for rhio's headers in an average message.
-const AVERAGE_HEADROOM: u64 = 300;
+/// What NATS counts for a message besides its subject, headers and payload, in a file stream and in a memory stream.
+const FILE_FRAMING: u64 = 30;
+const MEMORY_FRAMING: u64 = 16;
 
 /// Why there is no configuration for a stream.
 #[derive(Debug, Error)]
@@ -49,8 +51,8 @@ pub enum PlanError {
          create.retention"
     )]
     Interest,
-    /// One source's limit would evict the other authors' messages.
-    #[error("several authors write to it, so one source's {0} would discard the others' messages; set create.{0}")]
+    /// One source's limit would evict the other sources' messages.
+    #[error("it has several sources, so one source's {0} would discard the others' messages; set create.{0}")]
     SharedLimit(&'static str),
     /// The server is too old.
     #[error("{setting} needs NATS {version} or later; upgrade, or turn off create.{setting}")]
@@ -73,11 +75,13 @@ pub struct Plan<'a> {
     pub source: &'a Map<String, Value>,
     /// The source's stored bytes per message.
     pub average_size: Option<u64>,
+    /// How many bytes `local_subject` adds to a subject.
+    pub subject_growth: u64,
     /// The subscription's overrides.
     pub create: &'a CreateStream,
     /// Whether only rhio may write to it.
     pub is_exclusive: bool,
-    /// Whether subscriptions to several authors write to it.
+    /// Whether subscriptions to several source streams write to it.
     pub is_shared: bool,
 }
 
@@ -99,13 +103,16 @@ impl Plan<'_> {
         if config.retention == RetentionPolicy::Interest && self.copies("retention") {
             return Err(PlanError::Interest);
         }
-        self.check_shared_limits()?;
+        if let Some(limit) = self.copied_limit().filter(|_| self.is_shared) {
+            return Err(PlanError::SharedLimit(limit));
+        }
         let subjects = match self.create.subjects.as_slice() {
             [] => subjects::derive(self.stream, self.filters, inbox_prefix)?,
             explicit => explicit.to_vec(),
         };
         config.subjects = subjects.iter().map(Filter::to_string).collect();
         self.add_headroom(&mut config);
+        self.reject_when_full(&mut config);
         self.resolve_conflicts(&mut config);
         // Also unlimited. With -1, `creation` picks a limit if the account requires one, which would discard messages.
         config.max_bytes = config.max_bytes.max(0);
@@ -117,23 +124,59 @@ impl Plan<'_> {
         !self.create.overrides.contains_key(setting)
     }
 
-    fn check_shared_limits(&self) -> Result<(), PlanError> {
-        let is_copied = |limit: &str| self.copies(limit) && self.source.get(limit).and_then(Value::as_i64) > Some(0);
-        match ["max_msgs", "max_bytes", "max_age"].into_iter().find(|limit| self.is_shared && is_copied(limit)) {
-            Some(limit) => Err(PlanError::SharedLimit(limit)),
-            None => Ok(()),
-        }
+    fn source_limit(&self, setting: &str) -> Option<u64> {
+        self.source.get(setting).and_then(Value::as_u64).filter(|limit| *limit > 0)
+    }
+
+    fn source_text(&self, setting: &str) -> Option<&str> {
+        self.source.get(setting).and_then(Value::as_str)
+    }
+
+    /// A copied limit that applies to the whole stream, and so suits only one source.
+    pub fn copied_limit(&self) -> Option<&'static str> {
+        let is_copied = |limit: &&str| self.copies(limit) && self.source_limit(limit).is_some();
+        ["max_msgs", "max_bytes", "max_age"].into_iter().find(is_copied)
     }
 
     fn add_headroom(&self, config: &mut Config) {
         if self.copies("max_msg_size") && config.max_message_size > 0 {
             config.max_message_size = config.max_message_size.saturating_add(MESSAGE_HEADROOM);
         }
-        if self.copies("max_bytes") && config.max_bytes > 0 {
-            let messages =
-                config.max_bytes.unsigned_abs().div_ceil(self.average_size.unwrap_or(AVERAGE_HEADROOM).max(1));
-            config.max_bytes = config.max_bytes.saturating_add_unsigned(messages.saturating_mul(AVERAGE_HEADROOM));
+        config.max_bytes = self.max_bytes_for(self.smallest_message()).unwrap_or(config.max_bytes);
+    }
+
+    /// The stored size at the source of an empty message on the shortest subject.
+    fn smallest_message(&self) -> u64 {
+        let framing = if self.source_text("storage") == Some("memory") { MEMORY_FRAMING } else { FILE_FRAMING };
+        // A wildcard is one byte, and so is the shortest token.
+        let subject = self.filters.iter().map(|filter| filter.as_str().len() as u64).min().unwrap_or_default();
+        framing + subject.saturating_sub(self.subject_growth)
+    }
+
+    /// The `max_bytes` that holds a full source whose messages have this size. `None` unless that limit is copied.
+    fn max_bytes_for(&self, message_size: u64) -> Option<i64> {
+        let bytes = self.source_limit("max_bytes").filter(|_| self.copies("max_bytes"))?;
+        let messages = bytes.div_ceil(message_size.max(1)).min(self.source_limit("max_msgs").unwrap_or(u64::MAX));
+        let total = messages.saturating_mul(MESSAGE_OVERHEAD + self.subject_growth).saturating_add(bytes);
+        Some(i64::try_from(total).unwrap_or(i64::MAX))
+    }
+
+    /// The `max_bytes` for messages of the source's average size. `None` unless that limit is copied.
+    pub(super) fn estimated_max_bytes(&self) -> Option<i64> {
+        self.max_bytes_for(self.average_size.unwrap_or(MESSAGE_OVERHEAD))
+    }
+
+    /// A source queue deletes what is replicated, and a destination queue holds only unprocessed messages. In both cases, a
+    /// message that a limit evicts is lost, whereas a rejected one waits at the source.
+    fn reject_when_full(&self, config: &mut Config) {
+        let is_from_queue = self.source_text("retention").is_some_and(|retention| retention != "limits");
+        if !is_from_queue && config.retention == RetentionPolicy::Limits {
+            return;
         }
+        if self.copies("discard") {
+            config.discard = DiscardPolicy::New;
+        }
+        config.discard_new_per_subject |= self.copies("discard_new_per_subject");
     }
 
     /// Copied settings give way to the overrides that they contradict.
@@ -191,6 +234,7 @@ mod tests {
             filters: &filters,
             source: &settings,
             average_size: Some(100),
+            subject_growth: 0,
             create: &create,
             is_exclusive: false,
             is_shared,
@@ -199,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn several_authors_need_explicit_limits() {
+    fn several_sources_need_explicit_limits() {
         assert!(planned_for(true, json!({"max_msgs": -1}), &[]).is_ok());
         assert!(matches!(planned_for(true, json!({"max_msgs": 5}), &[]), Err(PlanError::SharedLimit("max_msgs"))));
         let explicit = planned_for(true, json!({"max_msgs": 5}), &[("max_msgs", StreamSetting::Number(50))]);
@@ -217,9 +261,33 @@ mod tests {
     fn copied_limits_get_headroom_and_overrides_are_exact() {
         let source = json!({"max_bytes": 1000, "max_msg_size": 100, "duplicate_window": 900});
         let config = planned(source.clone(), &[]).unwrap();
-        assert_eq!((config.max_bytes, config.max_message_size), (4000, 1124));
+        assert_eq!((config.max_bytes, config.max_message_size), (1000 + 31 * 300, 1124));
         let config = planned(source, &["max_bytes", "max_age"].map(|name| (name, StreamSetting::Number(500)))).unwrap();
         assert_eq!((config.max_bytes, config.duplicate_window.as_nanos()), (500, 500));
+    }
+
+    #[test]
+    fn max_bytes_holds_the_most_messages_that_fit_the_source() {
+        let max_bytes = |source| planned(source, &[]).unwrap().max_bytes;
+        assert_eq!(max_bytes(json!({"max_bytes": 1900, "storage": "memory"})), 1900 + 100 * 300);
+        assert_eq!(max_bytes(json!({"max_bytes": 1900, "max_msgs": 5})), 1900 + 5 * 300);
+        assert_eq!(max_bytes(json!({"max_bytes": i64::MAX})), i64::MAX);
+    }
+
+    #[test]
+    fn a_queue_at_either_end_rejects_when_full_unless_overridden() {
+        let text = |value: &str| StreamSetting::Text(value.into());
+        for (retention, overrides, rejects) in [
+            ("limits", vec![], false),
+            ("workqueue", vec![], true),
+            ("limits", vec![("retention", text("workqueue"))], true),
+            ("interest", vec![("retention", text("limits"))], true),
+            ("workqueue", vec![("discard", text("old"))], false),
+        ] {
+            let config = planned(json!({"retention": retention, "max_msgs_per_subject": 1}), &overrides).unwrap();
+            assert_eq!(config.discard == DiscardPolicy::New, rejects, "{retention} {overrides:?}");
+            assert_eq!(config.discard_new_per_subject, rejects, "{retention} {overrides:?}");
+        }
     }
 
     #[test]

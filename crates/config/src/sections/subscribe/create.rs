@@ -39,11 +39,11 @@ keys! {
         .default_doc("the source's");
     /// Which messages a full stream discards: `old` or `new`.
     DISCARD: Key<&str> = key("subscribe.nats_subjects[].create.discard", &DISCARDS)
-        .default_doc("the source's");
+        .default_doc("the source's; `new` for a queue");
     /// Applies `discard: new` to the limit per subject.
     DISCARD_NEW_PER_SUBJECT: Key<bool> =
         key("subscribe.nats_subjects[].create.discard_new_per_subject", &values::BOOLEAN)
-        .default_doc("the source's");
+        .default_doc("the source's; on for a queue");
     /// Messages to keep; -1 for no limit.
     MAX_MSGS: Key<i64> = key("subscribe.nats_subjects[].create.max_msgs", &COUNT)
         .default_doc("the source's");

@@ -1,5 +1,6 @@
 //! Creates a missing destination stream from its source's configuration.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::settings::router::CreateStream;
@@ -51,20 +52,19 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
         return Err(Diagnostic::new(ErrorCode::StreamNotCreated, message));
     };
     let filters = local_filters(cx, subscription, source);
-    let is_shared = cx
-        .registry
-        .subscriptions()
-        .iter()
-        .any(|other| other.stream == subscription.stream && other.author != subscription.author);
-    let plan = Plan {
+    let mut siblings = cx.registry.subscriptions();
+    siblings.retain(|other| other.stream == subscription.stream);
+    let mut plan = Plan {
         stream: &subscription.stream,
         filters: &filters,
         source: &source.config,
         average_size: source.average_size,
+        subject_growth: siblings.iter().map(|entry| subject_growth(entry)).max().unwrap_or_default(),
         create: settings,
         is_exclusive: subscription.writes.exclusive,
-        is_shared,
+        is_shared: false,
     };
+    plan.is_shared = plan.copied_limit().is_some() && has_other_source(cx, subscription, source, &siblings).await;
     provision::create(&cx.client, &plan, cx.state.name()).await.map_err(|error| {
         let code = match error {
             CreateError::Plan(PlanError::Unsupported { .. }) => ErrorCode::NatsLacksFeature,
@@ -79,6 +79,30 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
         "created the destination stream from the source's configuration"
     );
     Ok(())
+}
+
+fn subject_growth(subscription: &Subscription) -> u64 {
+    subscription.local_filter.as_str().len().saturating_sub(subscription.filter.as_str().len()) as u64
+}
+
+/// Whether one of the stream's subscriptions reads another stream than `source`.
+async fn has_other_source(
+    cx: &Context,
+    subscription: &Subscription,
+    source: &DescribedStream,
+    siblings: &[Arc<Subscription>],
+) -> bool {
+    if siblings.iter().any(|other| other.author != subscription.author) {
+        return true;
+    }
+    for other in siblings.iter().filter(|other| !subscription.filter.covers(&other.filter)) {
+        // One that the author does not serve writes nothing, and reports that itself.
+        let description = describe::fetch(cx, other, false).await.unwrap_or_default();
+        if description.streams.iter().any(|stream| stream.name != source.name) {
+            return true;
+        }
+    }
+    false
 }
 
 /// The subjects of all entries that use the stream, since it is never updated.
