@@ -34,6 +34,7 @@ use super::subjects::changes;
 use super::survey::StreamFacts;
 
 mod acks;
+mod admission;
 mod burst;
 mod end;
 mod fencing;

@@ -13,6 +13,7 @@ mod altered;
 mod consumers;
 mod control;
 mod create;
+mod discards;
 mod failover;
 mod formats;
 mod headers;

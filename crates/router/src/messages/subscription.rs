@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
@@ -37,6 +37,14 @@ pub struct ResyncReport {
     pub outdated: u64,
     /// Left out, because they exceed the destination's limits.
     pub over_limit: u64,
+}
+
+/// The destination discards messages that the source, a queue, has released.
+#[derive(Clone, Debug)]
+pub struct Discards {
+    pub diagnostic: Diagnostic,
+    pub since: SystemTime,
+    pub degrades_health: bool,
 }
 
 /// One subscription.
@@ -75,6 +83,7 @@ struct Shared {
     consumers: ConsumerPatterns,
     provider: Option<PublicKey>,
     lags: HashMap<LogId, Lag>,
+    discards: Option<Discards>,
 }
 
 impl Subscription {
@@ -144,6 +153,22 @@ impl Subscription {
 
     pub fn set_provider(&self, provider: Option<PublicKey>) {
         self.shared.lock().provider = provider;
+    }
+
+    /// How the destination discards a queue's messages, if it does.
+    pub fn discards(&self) -> Option<Discards> {
+        self.shared.lock().discards.clone()
+    }
+
+    /// Sets or clears that. A new finding is logged if it degrades health.
+    pub fn set_discards(&self, finding: Option<Diagnostic>, degrades_health: bool) {
+        let before = self.discards();
+        let is_new = |found: &&Diagnostic| before.as_ref().is_none_or(|before| before.diagnostic != **found);
+        if let Some(diagnostic) = finding.as_ref().filter(is_new).filter(|_| degrades_health) {
+            self.status.diagnostic(diagnostic);
+        }
+        let since = before.map_or_else(SystemTime::now, |before| before.since);
+        self.shared.lock().discards = finding.map(|diagnostic| Discards { diagnostic, since, degrades_health });
     }
 
     /// Sets or removes the lag of one log. The subscription's lag is the sum, and unknown while any part is.

@@ -17,7 +17,7 @@ use super::layers::Layers;
 use super::names::Blocked;
 use super::reconciler::View;
 use crate::messages::publication::Publication;
-use crate::messages::subscription::Subscription;
+use crate::messages::subscription::{Discards, Subscription};
 use crate::objects::failures::ObjectFailure;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
@@ -197,6 +197,8 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
     for entry in messages.registry.subscriptions() {
         degrade(entry.status.name(), entry.status.conditions());
         degrade(entry.status.name(), Vec::from_iter(messages.consumers.condition(entry.status.id())));
+        let discards = entry.discards().filter(|discards| discards.degrades_health);
+        degrade(entry.status.name(), Vec::from_iter(discards.map(|discards| discards.diagnostic)));
         let until = until(entry.author, Interest::Messages(entry.filter.clone()));
         let consumers = if detail == Detail::Full { messages.consumers.status(entry.status.id()) } else { Vec::new() };
         status.subscriptions.push(stream_subscription(cx, &entry, until, consumers));
@@ -348,7 +350,7 @@ fn stream_subscription(
         report: subscription.status.report(),
         objects: Count::default(),
         holds_deletes: false,
-        notices: Vec::new(),
+        notices: Vec::from_iter(subscription.discards().map(discards_notice)),
         write_strategy: None,
         handover: None,
         held_back: None,
@@ -357,6 +359,10 @@ fn stream_subscription(
         failure_count: 0,
         failures: Vec::new(),
     }
+}
+
+fn discards_notice(Discards { diagnostic, since, .. }: Discards) -> ObjectFailure {
+    ObjectFailure { name: "stream".to_owned(), diagnostic, since }
 }
 
 fn bucket_subscription(cx: &Context, subscription: &BucketSubscription, forwardable_until: u64) -> SubscriptionStatus {

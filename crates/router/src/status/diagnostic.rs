@@ -125,13 +125,13 @@ causes! {
          leaf node (docs/guides/leaf-nodes.md); rhio resumes automatically";
     StreamFullMessages: "stream-full-messages" =>
         "The destination stream is at its message limit and rejects new messages.",
-        "raise max_msgs on the destination stream, or set its discard policy to old";
+        "raise max_msgs on the destination stream, or consume or purge its messages; rhio resumes automatically";
     StreamFullPerSubject: "stream-full-per-subject" =>
         "The destination stream is at its per-subject limit and rejects new messages.",
-        "raise max_msgs_per_subject on the destination stream, or set its discard policy to old";
+        "raise max_msgs_per_subject on the destination stream, or consume or purge its messages; rhio resumes automatically";
     StreamFullBytes: "stream-full-bytes" =>
         "The destination stream is at its size limit and rejects new messages.",
-        "raise max_bytes on the destination stream, or set its discard policy to old";
+        "raise max_bytes on the destination stream, or consume or purge its messages; rhio resumes automatically";
     StreamFullConsumers: "stream-full-consumers" =>
         "The stream or account has reached its consumer limit.",
         "raise max_consumers on the stream or account by one per waiting publication or subscription, or delete an \
@@ -151,6 +151,13 @@ causes! {
     StreamForgetsConsumers: "stream-forgets-consumers" =>
         "An interest stream deletes inactive consumers, which loses messages while rhio is down.",
         "remove inactive_threshold from the stream's consumer_limits, or set it longer than rhio's longest downtime";
+    StreamDiscardsJobs: "stream-discards-jobs" =>
+        "The destination stream discards messages that rhio has taken from a work queue or an interest stream.",
+        "on the destination stream, set discard: new (and discard_new_per_subject), or remove the limit named in the \
+         error; give an interest stream a consumer for every subject";
+    StreamWithoutConsumers: "stream-without-consumers" =>
+        "The destination is an interest stream without consumers, so rhio leaves the messages in their source queue.",
+        "create the destination stream's consumers (nats consumer add); rhio resumes automatically";
     QueueStranded: "queue-stranded" =>
         "Messages stay in a queue because subscribers have passed them and none is known to have stored them.",
         "start another subscriber of their subjects; or publish them again if no destination has them (nats stream get), \

@@ -7,6 +7,7 @@ use p2panda_core::SigningKey;
 use rhio_config::{Publish, PublishSubject, SubscribeSubject};
 use rhio_core::messages::subscriber::write_strategy::Contention;
 use rhio_core::subject::Filter;
+use rhio_nats::limits;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::survey::{Retention, StreamFacts, Survey};
@@ -110,6 +111,23 @@ async fn to_be_created(about: &str, survey: &Survey, stream: &str) -> CheckResul
     }
 }
 
+/// The limits that remove a destination's messages. Only a running daemon knows whether the source is a queue.
+fn evictions(stream: &StreamFacts) -> Option<CheckResult> {
+    let evictions = stream.evictions();
+    if evictions.is_empty() {
+        return None;
+    }
+    let limits = limits::list(&evictions);
+    let remedy = "set discard: new (and discard_new_per_subject), and no max_age below the source's";
+    // An age limit on a queue usually repeats its source's.
+    let only_expires = matches!(evictions.as_slice(), [limits::Eviction::Age(_)]);
+    Some(if stream.retention == Retention::Limits || only_expires {
+        CheckResult::advice(format!("discards by {limits}"), format!("if the source is a queue, {remedy}"))
+    } else {
+        CheckResult::warn(format!("discards unprocessed messages by {limits}"), remedy)
+    })
+}
+
 /// What keeps consumers from following in this destination.
 fn consumer_problem(entry: &SubscribeSubject, stream: &StreamFacts) -> Option<CheckResult> {
     if entry.consumers.is_empty() {
@@ -198,7 +216,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
             let strategy = capabilities.strategy_with(entry.writes, sink.allows_batches(), Contention::default());
             let about = format!("{about} (writes: {strategy}; {capabilities})");
             let remarks = sink_remarks(&about, entry, &stream, swallowed).and(destination.guarantees());
-            consumer_problem(entry, &stream).into_iter().fold(remarks, CheckResult::and)
+            evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
         }
         Ok(Err(SinkError::Missing(_))) if is_created(world, &entry.stream) => {
             to_be_created(&about, &Survey::new(client, ANSWER), &entry.stream).await
@@ -274,7 +292,10 @@ fn sink_remarks(
     if refuses {
         return CheckResult::warn(
             format!("{about}: captured, but it rejects new messages when full (discard: new)"),
-            format!("nats stream edit {} --discard old, or make sure it never fills", quoted(&config.name)),
+            format!(
+                "make sure it never fills, or, unless the source is a queue, run nats stream edit {} --discard old",
+                quoted(&config.name)
+            ),
         );
     }
     let partly = if covered { "" } else { " by several subjects" };

@@ -37,6 +37,11 @@ pub enum ApplyError {
     /// The destination is missing although `create` is set.
     #[error("{0}")]
     NotCreated(Diagnostic),
+    /// The destination would discard what the source, a queue, then releases.
+    #[error(
+        "destination stream '{0}' has interest retention and no consumer, so it would discard the queue's messages"
+    )]
+    NoInterest(String),
     /// The state stream failed.
     #[error(transparent)]
     State(#[from] StateError),
@@ -183,6 +188,7 @@ impl From<&ApplyError> for ErrorCode {
         match error {
             ApplyError::Sink(error) => error.into(),
             ApplyError::NotCreated(diagnostic) => diagnostic.cause(),
+            ApplyError::NoInterest(_) => Self::StreamWithoutConsumers,
             ApplyError::State(error) => error.into(),
             ApplyError::Stream(error) => error.into(),
             ApplyError::Violation(_) => Self::Violation,

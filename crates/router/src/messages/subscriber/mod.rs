@@ -7,6 +7,7 @@ pub mod access;
 pub mod checkpoint;
 mod create;
 pub mod dedup;
+mod discards;
 pub mod error;
 mod exclusive;
 pub mod identity;

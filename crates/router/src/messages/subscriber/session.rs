@@ -423,6 +423,7 @@ impl Session<'_> {
         {
             self.guard = None;
         }
+        self.local.require_interest().await?;
         let lacks_records = batch.slots.contains(&Slot::Gone);
         let expected = self.timed.back().map_or(self.applier.durable().next(), |pending| pending.seq.next());
         let mut write = self.applier.accept(batch)?;

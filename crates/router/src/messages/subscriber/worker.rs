@@ -24,7 +24,7 @@ use super::error::ApplyError;
 use super::identity::{self, Destination};
 use super::retry::RetryState;
 use super::session::{self, Assignment};
-use super::{access, create, replica_lag, resync, start};
+use super::{access, create, discards, replica_lag, resync, start};
 use crate::messages::context::Context;
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client::{self, Compared, Fault, LogConsumer, Subscriber};
@@ -193,6 +193,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             | ApplyError::OutOfPlace(_) => Fault::Restart,
             ApplyError::Sink(_)
             | ApplyError::NotCreated(_)
+            | ApplyError::NoInterest(_)
             | ApplyError::Dropped
             | ApplyError::Unacknowledged
             | ApplyError::Leaderless
@@ -332,6 +333,7 @@ impl MessageSubscriber<'_> {
         let (cx, subscription, logs) = (&self.cx, &self.subscription, watch::Sender::new(first));
         let (mut running, mut done, mut compared) = (HashSet::new(), HashMap::new(), Compared::new());
         let mut behind = Box::pin(replica_lag::falls_behind(cx, subscription, logs.subscribe()));
+        let mut discards = Box::pin(discards::watch(cx, subscription, logs.subscribe()));
         loop {
             let list = logs.borrow().clone();
             client::compare(
@@ -389,6 +391,7 @@ impl MessageSubscriber<'_> {
                     return Err(ApplyError::Command);
                 }
                 () = &mut behind, if provider.is_redirect_target() => return Err(ApplyError::Behind(provider.peer)),
+                never = &mut discards => match never {},
                 () = tokio::time::sleep(NO_LOG_TIMEOUT), if has_no_log => {
                     if provider.has_others {
                         // The author's NATS may be down, and a replica may have more.

@@ -226,6 +226,17 @@ impl<'a> StreamWriter<'a> {
         self.written.map(|written| (written, self.last_local))
     }
 
+    /// Checks that the stream would keep the messages, if their source is a queue.
+    ///
+    /// # Errors
+    /// When it is an interest stream that has lost its last consumer, or NATS does not respond.
+    pub async fn require_interest(&self) -> Result<(), ApplyError> {
+        if self.is_consumed && self.sink.lacks_interest().await? {
+            return Err(ApplyError::NoInterest(self.subscription.stream.clone()));
+        }
+        Ok(())
+    }
+
     /// Finds out what the server does not say of its limits, as far as they matter for an operation's records, and which
     /// removals hide in the operation's gaps.
     ///

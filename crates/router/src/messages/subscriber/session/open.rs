@@ -142,6 +142,9 @@ pub async fn run(
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     Box::pin(retry.rejections.flush(&cx.state)).await;
     let mut sink = connect(cx, subscription, descriptor, *destination, retry).await?;
+    if assignment.log.consumed && sink.info().lacks_interest() {
+        return Err(ApplyError::NoInterest(subscription.stream.clone()));
+    }
     // Nothing may be written while the author recovers its log from this node.
     let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(subscription.author)).await;
     let (recalled, _permit) = entering.map_err(|_| PeerTimeout)?;
