@@ -105,8 +105,8 @@ const OUTDATED: [u64; 2] = [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::
 const BATCH_UNAVAILABLE: [u64; 4] = [10205, 10206, 10207, 10211];
 /// The leader has not seen the batch's start.
 const UNKNOWN_BATCH: u64 = 10208;
-/// A message with the same id is not committed yet.
-const DUPLICATE_IN_FLIGHT: u64 = 10158;
+/// A message with the same id is not committed: it is in flight, or was rejected.
+pub(crate) const DUPLICATE_IN_FLIGHT: u64 = 10158;
 const SUBJECTS_OVERLAP: u64 = ErrorCode::STREAM_SUBJECT_OVERLAP.0;
 const SEALED: u64 = ErrorCode::STREAM_SEALED.0;
 const OF_MAX_BYTES: [u64; 2] = [ErrorCode::STREAM_MAX_BYTES_REQUIRED.0, ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED.0];
@@ -149,6 +149,11 @@ impl ServerFault {
     /// Whether a message was refused for being part of a fast ingest batch.
     pub(crate) fn is_batch_unavailable(self) -> bool {
         matches!(self, Self::Refused(code) if BATCH_UNAVAILABLE.contains(&code))
+    }
+
+    /// Whether a message was refused because the leader knows its id, and has not stored a message with it.
+    pub fn is_id_conflict(self) -> bool {
+        self == Self::Refused(DUPLICATE_IN_FLIGHT)
     }
 
     /// Whether a refused write may succeed once the writer knows where the stream ends.

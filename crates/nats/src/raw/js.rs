@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::headers;
 use super::parse::Message;
+use crate::fault::DUPLICATE_IN_FLIGHT;
 
 pub mod batch;
 mod single;
@@ -363,6 +364,12 @@ impl<'a> PubReply<'a> {
             Ok(Answer { stream, .. }) if stream.is_empty() => Self::Other,
             Ok(Answer { stream, error: Some(error), .. }) => Self::Refused { stream, error: error.into() },
             Ok(Answer { stream, domain, seq: seq @ 1.., .. }) => Self::Stored { stream, domain, seq },
+            // NATS 2.10 has no error for this.
+            Ok(Answer { stream, duplicate: true, .. }) => {
+                let description = "duplicate message id is in process".to_owned();
+                let error = AnswerError::Server { code: 409, err_code: DUPLICATE_IN_FLIGHT as u32, description };
+                Self::Refused { stream, error }
+            }
             Ok(_) | Err(_) => Self::Other,
         }
     }

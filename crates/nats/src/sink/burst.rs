@@ -11,6 +11,7 @@ use super::acks::Acks;
 use super::lines::SHORT;
 use super::tally::{Tally, fault};
 use super::{ReplyTo, Sink, SinkError};
+use crate::fault::{DUPLICATE_IN_FLIGHT, ServerFault};
 use crate::raw::js::batch::{self, BatchReply, ReplySubjects};
 use crate::raw::js::{AnswerError, PubAck, PubReply};
 use crate::raw::parse::Message;
@@ -160,5 +161,15 @@ impl Sink {
     /// When the stream has rejected a record for a lasting reason, such as a limit.
     pub fn check_retryable(&self) -> Result<(), SinkError> {
         self.burst.tally.refusal.clone().map_or(Ok(()), |refusal| Err(self.refused(refusal)))
+    }
+
+    /// The error for an [id conflict](Tally::has_id_conflict) that outlasts everything in flight.
+    pub fn id_conflict(&self) -> SinkError {
+        let window = self.stream.cached_info().config.duplicate_window;
+        let reason = format!(
+            "NATS remembers the id of a message that it did not store, and rejects it for up to the duplicate window \
+             ({window:?})"
+        );
+        SinkError::Refused { stream: self.name.clone(), fault: ServerFault::Refused(DUPLICATE_IN_FLIGHT), reason }
     }
 }

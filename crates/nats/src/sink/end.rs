@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::super::fault::ServerFault;
 use super::super::leader;
 use super::super::leader::gate::{LeaderWait, Raw};
+use super::super::limits::MESSAGE_OVERHEAD;
 use super::super::raw::exchange::AskError;
 use super::super::raw::parse::Message;
 use super::super::reader::single::checkout;
@@ -189,8 +190,9 @@ impl Sink {
             Ok(limit) if limit > 0 => usize::try_from(limit.saturating_sub(used) / 4).unwrap_or(usize::MAX),
             _ => usize::MAX,
         };
+        let headers_that_fit = left(config.max_bytes, state.bytes) / MESSAGE_OVERHEAD as usize;
         Ok(BurstLimit {
-            records: most.records.min(left(config.max_messages, state.messages)),
+            records: most.records.min(left(config.max_messages, state.messages)).min(headers_that_fit),
             bytes: most.bytes.min(left(config.max_bytes, state.bytes)),
         })
     }

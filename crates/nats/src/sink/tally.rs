@@ -31,6 +31,8 @@ pub struct Tally {
     /// continues the batch and counts the record.
     over_limit: Option<usize>,
     has_duplicates: bool,
+    /// The first record was rejected because the leader knows its id.
+    has_id_conflict: bool,
 }
 
 impl Tally {
@@ -63,6 +65,11 @@ impl Tally {
         self.has_duplicates
     }
 
+    /// Whether the first record was rejected because of an earlier attempt with its id, which is not stored.
+    pub fn has_id_conflict(&self) -> bool {
+        self.has_id_conflict && self.verdicts.first() == Some(&Verdict::Rejected)
+    }
+
     /// Whether a record has no verdict yet.
     pub(super) fn is_pending(&self) -> bool {
         self.verdicts.iter().rev().any(|verdict| *verdict == Verdict::Unknown)
@@ -78,6 +85,7 @@ impl Tally {
     pub(super) fn reject(&mut self, index: usize, error: &AnswerError) {
         let Some(verdict @ Verdict::Unknown) = self.verdicts.get_mut(index) else { return };
         *verdict = Verdict::Rejected;
+        self.has_id_conflict |= index == 0 && fault(error).is_id_conflict();
         if !fault(error).is_retryable_write() {
             self.refusal.get_or_insert_with(|| error.clone());
         }

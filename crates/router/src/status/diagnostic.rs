@@ -132,6 +132,10 @@ causes! {
     StreamFullBytes: "stream-full-bytes" =>
         "The destination stream is at its size limit and rejects new messages.",
         "raise max_bytes on the destination stream, or consume or purge its messages; rhio resumes automatically";
+    StreamRemembersId: "stream-remembers-id" =>
+        "With `deduplicate`, the destination stream rejects a message because it remembers the id of a failed attempt.",
+        "rhio resumes when the stream's duplicate window has passed; to prevent this, upgrade to NATS 2.12 or later, or \
+         raise the stream's limits";
     StreamFullConsumers: "stream-full-consumers" =>
         "The stream or account has reached its consumer limit.",
         "raise max_consumers on the stream or account by one per waiting publication or subscription, or delete an \

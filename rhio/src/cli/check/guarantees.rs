@@ -27,7 +27,21 @@ impl Destination<'_> {
                 "replace `exclusive` with `deduplicate: true`, or subscribe into a separate stream",
             )
         });
-        conflict.into_iter().fold(self.order().and(self.duplicates()), CheckResult::and)
+        conflict.into_iter().chain(self.rejected_ids()).fold(self.order().and(self.duplicates()), CheckResult::and)
+    }
+
+    /// rhio checks the capacity before it writes, but another writer can use it up in between.
+    fn rejected_ids(&self) -> Option<CheckResult> {
+        (self.writes.deduplicate && self.stream.remembers_rejected_ids()).then(|| {
+            let window = duration(self.stream.duplicate_window.as_secs_f64());
+            CheckResult::warn(
+                format!(
+                    "if another writer fills the stream during a write, replication pauses for up to {window}, because \
+                     this NATS version remembers the id of a rejected message"
+                ),
+                "upgrade to NATS 2.12 or later, or make sure the stream never fills",
+            )
+        })
     }
 
     fn order(&self) -> CheckResult {

@@ -2,6 +2,7 @@
 
 mod each;
 mod failover;
+mod full_queues;
 mod identity;
 mod leaders;
 mod limits;

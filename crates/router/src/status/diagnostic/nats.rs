@@ -44,6 +44,7 @@ fn of_fault(fault: ServerFault, otherwise: ErrorCode) -> ErrorCode {
         ServerFault::Forbidden => ErrorCode::NatsPermission,
         ServerFault::Credentials => ErrorCode::NatsCredentials,
         ServerFault::Lost => ErrorCode::NatsLost,
+        ServerFault::Refused(_) if fault.is_id_conflict() => ErrorCode::StreamRemembersId,
         ServerFault::Refused(_) | ServerFault::Unsuited(_) | ServerFault::Other => otherwise,
     }
 }

@@ -17,6 +17,7 @@ impl Bursts<'_> {
     /// Writes records in batches, with ids, or both. Returns the last sequence that is known to hold one of them.
     pub async fn write_ordered(&mut self, records: &[Outgoing], has_ids: bool) -> Result<Option<LocalSeq>, ApplyError> {
         let (mut rest, mut last) = (records, None);
+        let mut had_id_conflict = false;
         while !rest.is_empty() {
             let is_batch = self.sink.allows_batches();
             let limit = match is_batch {
@@ -25,9 +26,18 @@ impl Bursts<'_> {
                 false => SINGLE,
             };
             let burst = self.next_burst(rest, limit).await?;
+            // A longer burst is known to fit.
+            if has_ids && let [record] = burst {
+                Box::pin(self.sink.check_capacity(&self.stamp, record)).await?;
+            }
             let end =
                 self.attempt(burst, |_, record| has_ids.then_some(Condition::Unique(&record.parts.subject))).await?;
             let mut stored = (self.sink.tally().acked(), self.sink.tally().last());
+            // The previous attempt ended with nothing in flight, so no commit will resolve a second conflict.
+            let has_id_conflict = self.sink.tally().has_id_conflict();
+            if std::mem::replace(&mut had_id_conflict, has_id_conflict) && has_id_conflict {
+                return Err(self.sink.id_conflict().into());
+            }
             if let Some(end) = end {
                 self.sink.check_retryable()?;
                 if is_batch || burst.len() == 1 {
@@ -39,6 +49,7 @@ impl Bursts<'_> {
                 self.last = end;
                 self.rest().await?;
             }
+            had_id_conflict &= stored.0 == 0;
             last = last.max(stored.1);
             rest = rest.get(stored.0..).unwrap_or_default();
         }
