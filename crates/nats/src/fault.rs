@@ -101,8 +101,10 @@ const MAXIMUM_CONSUMERS: u64 = ErrorCode::MAXIMUM_CONSUMERS_LIMIT.0;
 const MAXIMUM_STREAMS: u64 = ErrorCode::MAXIMUM_STREAMS_LIMIT.0;
 /// Said of a message that expects another one to be the last under its subject; the second while one of them is on its way.
 const OUTDATED: [u64; 2] = [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0];
-/// Fast ingest is disabled, the reply subject is not understood, or the server has too many batches.
-const BATCH_UNAVAILABLE: [u64; 4] = [10205, 10206, 10207, 10211];
+/// The stream does not have `allow_batched`.
+const BATCHES_DISABLED: u64 = 10205;
+/// The batch's reply subject is not understood, or the server has too many batches.
+const BATCH_DECLINED: [u64; 3] = [10206, 10207, 10211];
 /// The leader has not seen the batch's start.
 const UNKNOWN_BATCH: u64 = 10208;
 /// A message with the same id is not committed: it is in flight, or was rejected.
@@ -146,9 +148,14 @@ impl ServerFault {
         matches!(self, Self::Refused(code) if OUTDATED.contains(&code))
     }
 
-    /// Whether a message was refused for being part of a fast ingest batch.
-    pub(crate) fn is_batch_unavailable(self) -> bool {
-        matches!(self, Self::Refused(code) if BATCH_UNAVAILABLE.contains(&code))
+    /// Whether a message was refused because the stream does not allow fast ingest.
+    pub(crate) fn is_batching_disabled(self) -> bool {
+        self == Self::Refused(BATCHES_DISABLED)
+    }
+
+    /// Whether a stream that allows fast ingest has refused to start a batch.
+    pub(crate) fn is_batch_declined(self) -> bool {
+        matches!(self, Self::Refused(code) if BATCH_DECLINED.contains(&code))
     }
 
     /// Whether a message was refused because the leader knows its id, and has not stored a message with it.
@@ -160,7 +167,8 @@ impl ServerFault {
     pub(crate) fn is_retryable_write(self) -> bool {
         matches!(self, Self::Missing | Self::Refused(UNKNOWN_BATCH | DUPLICATE_IN_FLIGHT))
             || self.is_outdated()
-            || self.is_batch_unavailable()
+            || self.is_batching_disabled()
+            || self.is_batch_declined()
     }
 
     /// What an error of the library is, by the first of it and its causes that says.

@@ -100,6 +100,26 @@ mod batched {
         pair.finish().await;
     }
 
+    #[tokio::test]
+    async fn keeps_the_order_while_the_server_has_too_many_batches() {
+        let limits = NatsOptions::new().jetstream("limits { batch { max_inflight_total: 1, timeout: \"2m\" } }");
+        let b = Cluster::with("b", limits, |rhio| rhio).await;
+        b.create_stream_with("OTHER", &["other"], json!({"allow_batched": true})).await;
+        let mut pair = Pair::with_destination(b, DEFAULT.batched(), json!({"deny_delete": true})).await;
+        // An application starts a batch, and does not commit it.
+        let app = pair.b.client().await;
+        app.publish_with_reply("other", "app.held.1.fail.1.0.$FI", "".into()).await.unwrap();
+        eventually!(SOON, "the open batch", pair.b.stream_len("OTHER").await == 1);
+        pair.start().await;
+        pair.replicate(None).await;
+        for _ in 0..3 {
+            pair.replicate(Some((MIDDLE, PublishFault::Drop))).await;
+            pair.assert_delivered().await;
+        }
+        assert!(pair.b.rhio.has_event("fast_ingest_declined"));
+        pair.finish().await;
+    }
+
     async fn hub() -> Cluster {
         Cluster::with("hub", NatsOptions::new().domain("hub").leaf_listener(), |rhio| rhio).await
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use rhio_core::id::LocalSeq;
 use rhio_core::messages::headers::{Condition, Stamp};
 use rhio_core::messages::subscriber::applier::Outgoing;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+use tracing::info;
 
 use super::acks::Acks;
 use super::lines::SHORT;
@@ -18,12 +19,16 @@ use crate::raw::parse::Message;
 
 /// The mark of every reply to a batch. No record reaches it.
 pub(super) const BATCH_MARK: u64 = 1 << 47;
+/// How long records are sent one at a time after the server has declined a batch.
+const BATCH_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The last burst of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Burst {
-    /// The stream has `allow_batched`, and has not refused a batch.
+    /// The stream has `allow_batched`, as far as its replies show.
     allows_batches: bool,
+    /// When the server last declined a batch.
+    declined_at: Option<Instant>,
     /// The batch id, if it is a batch.
     batch: Option<u64>,
     first_mark: u64,
@@ -68,7 +73,15 @@ impl Burst {
                 acks.note_neighbour(&stream);
             }
             BatchReply::Rejected { error, .. } => {
-                self.allows_batches &= !fault(&error).is_batch_unavailable();
+                self.allows_batches &= !fault(&error).is_batching_disabled();
+                if fault(&error).is_batch_declined() && self.declined_at.replace(Instant::now()).is_none() {
+                    info!(
+                        code = "fast_ingest_declined",
+                        stream = %own.name,
+                        %error,
+                        "NATS declined a fast ingest batch; writing one message at a time, in order, until it accepts one"
+                    );
+                }
                 if self.batch == Some(id) {
                     self.tally.fail_batch(index, &error);
                 }
@@ -87,6 +100,11 @@ impl Sink {
     /// acks would look like the destination's.
     pub fn allows_batches(&self) -> bool {
         self.burst.allows_batches && !self.acks.has_neighbour()
+    }
+
+    /// Whether the server has just declined a batch. Only single records keep their order then.
+    pub fn is_batch_declined(&self) -> bool {
+        self.burst.declined_at.is_some_and(|at| at.elapsed() < BATCH_BACKOFF)
     }
 
     /// Whether a record can be sent together with others. One that may fail to send would leave a batch uncommitted.

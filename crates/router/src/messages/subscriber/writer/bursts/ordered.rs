@@ -62,7 +62,10 @@ impl Bursts<'_> {
         records: &'r [Outgoing],
         limit: BurstLimit,
     ) -> Result<&'r [Outgoing], ApplyError> {
-        let is_alone = !self.sink.is_proven() || !self.has_stored || records.len().min(limit.records) == 1;
+        let is_alone = !self.sink.is_proven()
+            || !self.has_stored
+            || self.sink.is_batch_declined()
+            || records.len().min(limit.records) == 1;
         let limit = if is_alone { SINGLE } else { self.sink.room(limit).await? };
         let (largest, mut bytes) = (self.sink.largest(), 0);
         let fitting = records.iter().take(limit.records.min(self.most)).take_while(|record| {
