@@ -119,6 +119,9 @@ pub enum SinkError {
         /// What became of it: another subject, or one of another stream.
         other: String,
     },
+    /// The stream is the one that the records come from.
+    #[error("destination stream '{0}' is the author's source stream itself, so it would be no second copy")]
+    IsSource(String),
     /// A second stream captures the records that must not get them.
     #[error(transparent)]
     Overlap(Box<Overlap>),

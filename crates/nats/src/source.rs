@@ -30,6 +30,7 @@ mod lineage;
 mod lossy_subject;
 mod progress;
 mod queue;
+pub(crate) mod readers;
 mod shared;
 
 use progress::Progress;

@@ -14,6 +14,7 @@ mod consumers;
 mod control;
 mod create;
 mod discards;
+mod evidence;
 mod failover;
 mod formats;
 mod headers;

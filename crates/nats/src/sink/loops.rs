@@ -25,6 +25,7 @@ use crate::client::Client;
 use crate::raw::exchange::AskError;
 use crate::raw::js::{AnswerError, Api, GetRequest, Reached, Single, Trace};
 use crate::raw::parse::Message;
+use crate::source::readers::is_read_by;
 
 /// How long a server behind a leaf node connection may take to answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -138,9 +139,14 @@ impl Sink {
     /// Names the stream that the records come from. `earlier`: what stopped an earlier sink.
     ///
     /// # Errors
-    /// When that still holds, which is found out without a write.
+    /// When that still holds, which is found out without a write, or the source is this very stream.
     pub async fn guard(&mut self, source: Option<&Source>, earlier: Option<Overlap>) -> Result<(), SinkError> {
         self.guard.source = source.cloned();
+        if let Some(source) = source.filter(|source| source.stream == self.name && source.created == self.created)
+            && is_read_by(&self.stream, self.author, &source.filter).await.map_err(|error| self.failed(error))?
+        {
+            return Err(SinkError::IsSource(self.name.clone()));
+        }
         let Some(earlier) = earlier else { return Ok(()) };
         let Overlap { other, subject, position, .. } = &earlier;
         if self.trace(subject, *position).await?.is_some_and(|trace| trace.is_complete() && !trace.is_cut()) {

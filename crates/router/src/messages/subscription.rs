@@ -32,6 +32,8 @@ use crate::status::{Count, EntryStatus, Lag, LogEnd};
 /// What a resync did with the missing messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResyncReport {
+    /// Whether any log was compared with the destination.
+    pub has_compared: bool,
     pub restored: u64,
     /// Left out, because they would follow a newer message of their subject.
     pub outdated: u64,

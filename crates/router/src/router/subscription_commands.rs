@@ -152,7 +152,10 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
             "resync of {title} is queued; it waits for a direct connection to the author, because a replica cannot serve it"
         )),
         None => Ok(format!("resync of {title} is running; the log event stream_resynced reports its end")),
-        Some(Ok(ResyncReport { restored: 0, outdated: 0, over_limit: 0 })) => {
+        Some(Ok(ResyncReport { has_compared: false, .. })) => Ok(format!(
+            "resync of {title} compared nothing: the source is a queue, or this subscription has not written anything"
+        )),
+        Some(Ok(ResyncReport { restored: 0, outdated: 0, over_limit: 0, .. })) => {
             Ok(format!("{title} is up to date; no messages are missing"))
         }
         Some(Ok(report)) => {

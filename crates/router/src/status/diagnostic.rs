@@ -123,6 +123,9 @@ causes! {
         "Writes to the destination stream also reach the source stream over a leaf node connection.",
         "add these subjects to 'deny_exports' of the leaf node's remote, or to 'deny_imports' if the source is the \
          leaf node (docs/guides/leaf-nodes.md); rhio resumes automatically";
+    StreamIsSource: "stream-is-source" =>
+        "The destination stream is the stream that the author publishes.",
+        "point 'nats.endpoint' at this site's own NATS server or account, or subscribe into another stream";
     StreamFullMessages: "stream-full-messages" =>
         "The destination stream is at its message limit and rejects new messages.",
         "raise max_msgs on the destination stream, or consume or purge its messages; rhio resumes automatically";

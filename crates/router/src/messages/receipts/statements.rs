@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
 use rhio_core::receipts::coverage::{Coverage, Delta, Extent};
@@ -20,10 +20,13 @@ use tracing::debug;
 use super::audit;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
+use crate::messages::verify;
 use crate::replication::audit_queue::{Requesters, respond};
 use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};
 use crate::replication::replica::LogReplica;
 use crate::runtime::poll_timer::IdleBackoff;
+use crate::status::State;
+use crate::status::diagnostic::ErrorCode;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the destination is polled while no session does it.
@@ -48,6 +51,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Out
             logs,
             polled,
             requesters,
+            has_new_request: false,
             next_post: now,
             next_audit: now,
             backoff: IdleBackoff::new(&cx.client),
@@ -100,6 +104,8 @@ struct Task<'a> {
     polled: Option<Instant>,
     /// The author's requests. They get their response after a check that leaves no audit due.
     requesters: Requesters,
+    /// One of them came after the last [confirmation](Self::confirm).
+    has_new_request: bool,
     next_post: Instant,
     next_audit: Instant,
     backoff: IdleBackoff,
@@ -116,7 +122,9 @@ impl Task<'_> {
             if replicas.is_empty() && started.elapsed() < RECOVERY_GRACE {
                 continue;
             }
+            let waiting = self.requesters.len();
             self.requesters.extend(journal.audits.take().into_values().flatten());
+            self.has_new_request |= self.requesters.len() > waiting;
             self.requesters.retain(|requester| !requester.is_closed());
             if let Err(error) = self.update(replicas).await {
                 respond(std::mem::take(&mut self.requesters), &Err(error.to_string()));
@@ -205,9 +213,12 @@ impl Task<'_> {
                 log.coverage.apply(delta, &stream.extent());
             }
             log.move_to(log.head, &cx.state, stream.extent()).await?;
-            if log.coverage.observe(stream.extent()) {
+            if log.coverage.observe(observed(&stream, log.coverage.extent())) {
                 trim(log, &stream, subscription).await.inspect_err(|_| log.coverage.request_audit())?;
             }
+        }
+        if std::mem::take(&mut self.has_new_request) {
+            Box::pin(self.confirm(&stream)).await?;
         }
         let is_due = Instant::now() >= self.next_audit && self.logs.iter().any(|log| log.coverage.audit().is_some());
         if is_due {
@@ -225,6 +236,27 @@ impl Task<'_> {
             self.next_audit = Instant::now() + started.elapsed() * AUDIT_PAUSE;
         }
         self.post();
+        Ok(())
+    }
+
+    /// Checks for a wait what the destination's state does not show.
+    async fn confirm(&mut self, stream: &SourceStream) -> Result<()> {
+        if let State::Waiting(why) = self.subscription.status.report().state
+            && why.cause() == ErrorCode::StreamIsSource
+        {
+            bail!("{why}");
+        }
+        let extent = stream.extent();
+        if !extent.replaces || extent.is_work_queue || extent.holes() == 0 {
+            return Ok(());
+        }
+        let covered: Vec<_> =
+            self.logs.iter().map(|log| (log.replica.descriptor.incarnation(), log.coverage.stored().clone())).collect();
+        let is_covered =
+            |incarnation: &str, seq: u64| covered.iter().any(|(of, stored)| of == incarnation && stored.contains(seq));
+        if verify::lacks_covered(self.cx, self.subscription, stream, &is_covered).await? {
+            self.logs.iter_mut().for_each(|log| log.coverage.request_audit());
+        }
         Ok(())
     }
 
@@ -257,6 +289,18 @@ impl Task<'_> {
             }
         }
     }
+}
+
+/// The destination's extent. What has left a work queue since `before` counts as consumed, unless the queue has no consumer or
+/// is at a limit that evicts.
+fn observed(stream: &SourceStream, before: Option<Extent>) -> Extent {
+    let now = stream.extent();
+    let removed = |of: Extent| of.last.saturating_sub(of.messages);
+    if !now.is_work_queue || removed(now) == before.map_or(0, removed) {
+        return now;
+    }
+    let queue = stream.info();
+    Extent { is_work_queue: queue.consumers > 0 && !queue.is_evicting(), ..now }
 }
 
 /// The destination's subjects that a log writes to.

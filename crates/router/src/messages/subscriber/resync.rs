@@ -143,7 +143,7 @@ pub async fn run(
         );
     }
     resync.report.over_limit += resync.over_budget;
-    Ok(resync.report)
+    Ok(ResyncReport { has_compared: true, ..resync.report })
 }
 
 /// Where the source has a message. A seeded message has no header, and keeps the source's sequence and timestamp.

@@ -266,7 +266,7 @@ impl MessageSubscriber<'_> {
             Ok(report)
         };
         let outcome = match restoring.await {
-            Ok(report @ ResyncReport { restored: messages, outdated, over_limit }) => {
+            Ok(report @ ResyncReport { restored: messages, outdated, over_limit, .. }) => {
                 info!(
                     parent: subscription.status.span(),
                     code = "stream_resynced",

@@ -38,6 +38,11 @@ async fn compare(
         "the destination is a work queue or an interest stream, which removes consumed messages"
     );
 
+    for source in sources.iter().filter(|source| source.stream.name == *name) {
+        let is_source = destination.is_read_by(subscription.author, &source.publication).await?;
+        ensure!(!is_source, "the destination is the source stream itself, so there is no copy to compare");
+    }
+
     let mut matches = Matches::default();
     for (source, committed) in sources.iter().zip(committed) {
         let awaited =
@@ -60,5 +65,19 @@ async fn compare(
         "the subscription is {state} (messages not replicated yet: {}); see 'rhio status'",
         report.in_flight
     );
+    if report.compared + report.difference_count() == 0 {
+        // Under a small limit, continuous writes can replace every message during the comparison.
+        let is_overtaken = sources.iter().any(|source| source.is_overtaken(&streams));
+        ensure!(is_overtaken, "nothing was compared: {}", why_empty(subscription, &sources));
+        report.notes.push("newer messages were replicated, and replaced these before they were compared".to_owned());
+    }
     Ok(())
+}
+
+fn why_empty(subscription: &Subscription, sources: &[source::Source<'_>]) -> String {
+    if sources.iter().all(|source| source.stream.last_published == 0) {
+        format!("the source holds no published message on '{}'; check the subjects", subscription.filter)
+    } else {
+        "the destination holds none of the source's messages, because of its limits, 'start' or their origin".to_owned()
+    }
 }

@@ -5,6 +5,7 @@
 //! suspected difference is confirmed against their current state.
 
 mod comparison;
+mod covered;
 mod destination_pass;
 mod keys;
 mod pruning;
@@ -14,4 +15,5 @@ mod source;
 mod source_pass;
 
 pub use comparison::run;
+pub use covered::lacks_covered;
 pub use pruning::prune;

@@ -36,8 +36,8 @@ pub struct Source<'a> {
     /// Its stream when the command started.
     pub stream: Arc<DescribedStream>,
     pub local_filter: Filter,
+    pub publication: Filter,
     filter: Filter,
-    publication: Filter,
     author: String,
 }
 
@@ -46,8 +46,10 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     let mut sources = Vec::new();
     for stream in streams(cx, subscription).await? {
         let stream = Arc::new(stream);
-        let is_queue = stream.config.get("retention").and_then(Value::as_str).is_some_and(|kind| kind != "limits");
-        ensure!(!is_queue, "the source is a work queue or an interest stream, which removes replicated messages");
+        ensure!(
+            !is_queue(&stream),
+            "the source is a work queue or an interest stream, which removes replicated messages"
+        );
         for publication in &stream.filters {
             let publication = Filter::parse(publication).map_err(|_| anyhow!(UNEXPECTED))?;
             let filters = publication.intersection(&subscription.filter).zip(subscription.to_local(&publication));
@@ -58,6 +60,11 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     }
     ensure!(!sources.is_empty(), "the author publishes none of the subscribed subjects");
     Ok(sources)
+}
+
+/// Whether a source stream removes the messages that are replicated.
+pub fn is_queue(stream: &DescribedStream) -> bool {
+    stream.config.get("retention").and_then(Value::as_str).is_some_and(|kind| kind != "limits")
 }
 
 /// The source streams as they are now.
@@ -104,6 +111,12 @@ impl Source<'_> {
     /// Its stream in a later description.
     pub fn find_in<'s>(&self, streams: &'s [DescribedStream]) -> Result<&'s DescribedStream> {
         streams.iter().find(|stream| stream.incarnation == self.stream.incarnation).ok_or_else(|| anyhow!(RECREATED))
+    }
+
+    /// Whether subscribed messages were published and replicated since the command started. `streams` is a later description.
+    pub fn is_overtaken(&self, streams: &[DescribedStream]) -> bool {
+        self.committed() > self.stream.last_seq
+            && self.find_in(streams).is_ok_and(|current| current.last_published > self.stream.last_published)
     }
 
     /// Whether a destination message was replicated from this publication and incarnation.

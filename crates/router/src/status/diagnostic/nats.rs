@@ -141,6 +141,7 @@ impl From<&SinkError> for ErrorCode {
             SinkError::Missing(_) => Self::StreamMissing,
             SinkError::NotCaptured { .. } => Self::NotCaptured,
             SinkError::Changes { .. } | SinkError::Mapped { .. } => Self::StreamChanges,
+            SinkError::IsSource(_) => Self::StreamIsSource,
             SinkError::Overlap(overlap) if overlap.is_loop() => Self::ReplicationLoop,
             SinkError::Overlap(_) => Self::StreamFailed,
             SinkError::Refused { fault, .. } => of_fault(*fault, Self::StreamRefuses),

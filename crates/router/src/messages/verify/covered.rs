@@ -1,0 +1,52 @@
+//! Checks a receipt for a stream in which newer messages replace older ones. Its state does not tell a replaced message from a
+//! lost one, but the source does: it still holds the lost one.
+
+use anyhow::Result;
+use rhio_core::messages::verify::content::Fingerprinter;
+use rhio_core::messages::verify::matches::Matches;
+use rhio_nats::source::SourceStream;
+use rhio_net::protocol::service::DIGESTS;
+
+use super::source::{self, Source};
+use crate::messages::context::Context;
+use crate::messages::subscriber::resync::source_position;
+use crate::messages::subscription::Subscription;
+
+/// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's incarnation and a
+/// sequence. `false` if the author cannot list its messages.
+pub async fn lacks_covered(
+    cx: &Context,
+    subscription: &Subscription,
+    destination: &SourceStream,
+    is_covered: &(dyn Fn(&str, u64) -> bool + Sync),
+) -> Result<bool> {
+    let Some(author) = cx.replication.links.get(&subscription.author) else { return Ok(false) };
+    if !author.supports(DIGESTS).await || source::streams(cx, subscription).await?.iter().any(source::is_queue) {
+        return Ok(false);
+    }
+    for source in source::discover(cx, subscription).await? {
+        // Read first: whatever replication has replaced by then is not in the source's list.
+        let stored = stored_sequences(&source, destination).await?;
+        let mut after = source.stream.first_seq.saturating_sub(1);
+        while after < source.stream.last_seq {
+            let (through, page) = source.list(after, Fingerprinter { salt: 0, deep: false }).await?;
+            let mut sequences = page.iter().map(|listed| listed.position.seq.0);
+            if sequences.any(|seq| !stored.contains(seq) && is_covered(&source.stream.incarnation, seq)) {
+                return Ok(true);
+            }
+            after = through;
+        }
+    }
+    Ok(false)
+}
+
+async fn stored_sequences(source: &Source<'_>, destination: &SourceStream) -> Result<Matches> {
+    let mut stored = Matches::default();
+    let mut walk = destination.walk(&source.local_filter, (1, destination.extent().last), true);
+    while let Some(message) = walk.next().await? {
+        if source.is_origin_of(&message) {
+            stored.insert(source_position(&message).seq.0)?;
+        }
+    }
+    Ok(stored)
+}
