@@ -14,6 +14,7 @@ mod capabilities;
 mod compression;
 mod control;
 mod delta;
+mod evidence;
 mod folders;
 mod formats;
 mod idle;

@@ -23,8 +23,9 @@
 //! | `consumers.<key>` | JSON: the consumers that rhio manages in a destination stream |
 //! | `snapshot.<key>` | JSON: the last known state of the consumers at a subscription's source |
 //! | `slots.<key>` | JSON: the prefixes of the subscriptions that share a local bucket and local prefix |
-//! | `generation.<key>` | JSON: the generation of the destination bucket that a subscription's checkpoints describe |
+//! | `generation.<key>` | JSON: the generation of the bucket that a subscription's checkpoints or a publication's catalog describe |
 //! | `adopted.<name>` | JSON: an object that was adopted without being marked |
+//! | `verified.<shard>` | JSON: digests of verified object versions whose metadata does not name their ETag |
 //! | `inflight.<subscription>` | JSON: the object writes and deletes that the leader has in flight |
 //! | `suspects.<subscription>` | JSON: the keys on which an earlier leader's request may still land |
 //! | `receipt.<name>` | a reader's latest receipt for one log and subscription |
@@ -122,10 +123,12 @@ pub enum StateSubject {
     Snapshot(String),
     /// The prefixes of the subscriptions that share a local bucket and local prefix.
     Slots(String),
-    /// The generation of a subscription's destination bucket.
+    /// The generation of a subscription's or publication's bucket.
     Generation(String),
     /// An object that was adopted without being marked, by a name of one token.
     Adopted(String),
+    /// One shard of the verified object versions, by a name of one token.
+    Verified(String),
     /// A bucket subscription's writes and deletes in flight.
     InFlight(String),
     /// The keys that a bucket subscription rechecks after a failover.
@@ -205,6 +208,7 @@ impl StateSubject {
             Self::Slots(key) => format!("{prefix}.slots.{key}"),
             Self::Generation(key) => format!("{prefix}.generation.{key}"),
             Self::Adopted(name) => format!("{prefix}.adopted.{name}"),
+            Self::Verified(shard) => format!("{prefix}.verified.{shard}"),
             Self::InFlight(id) => format!("{prefix}.inflight.{id}"),
             Self::Suspects(id) => format!("{prefix}.suspects.{id}"),
             Self::Receipt(name) => format!("{prefix}.receipt.{name}"),
@@ -264,6 +268,7 @@ impl StateSubject {
             ["slots", key] => Self::Slots(key.to_owned()),
             ["generation", key] => Self::Generation(key.to_owned()),
             ["adopted", name] => Self::Adopted(name.to_owned()),
+            ["verified", shard] => Self::Verified(shard.to_owned()),
             ["inflight", id] => Self::InFlight(id.to_owned()),
             ["suspects", id] => Self::Suspects(id.to_owned()),
             ["receipt", name] => Self::Receipt(name.to_owned()),
@@ -435,6 +440,7 @@ mod tests {
             (StateSubject::Peaks(id()), format!("peaks.{}", id())),
             (StateSubject::Denied(id()), format!("denied.{}", id())),
             (StateSubject::Original(id()), format!("original.{}", id())),
+            (StateSubject::Verified(id()), format!("verified.{}", id())),
             (StateSubject::InFlight(id()), format!("inflight.{}", id())),
             (StateSubject::Suspects(id()), format!("suspects.{}", id())),
             (StateSubject::Server(log), format!("server.{log}")),

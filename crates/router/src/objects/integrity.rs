@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::context::Context;
 use super::subscription::BucketSubscription;
+use super::verified::VerifiedVersion;
 use super::writer::adoption;
 use super::writer::inspect::has_content;
 
@@ -56,14 +57,23 @@ pub async fn check_copy(
     if object.size == 0 {
         return Ok(Integrity::Intact);
     }
+    let version = VerifiedVersion::new(bucket.name(), &key, &object.etag, &known.hash());
     if !rehash {
         adoption::resolve(cx, bucket, &key, &mut object).await?;
         let is_marked = object.own_origin().is_some_and(|origin| origin.hash == known.hash().to_string());
-        let has_other_sum = !object.is_encrypted && known.differs(object.size, &object.etag.0);
-        if is_marked && object.is_as_written.unwrap_or(!has_other_sum) {
+        let is_unchanged = match object.is_as_written {
+            Some(is_as_written) => is_marked && is_as_written,
+            None => version.is_recorded(&cx.state).await,
+        };
+        if is_unchanged {
             return Ok(Integrity::Intact);
         }
     }
-    let is_intact = has_content(bucket, &key, &object, (&known.hash(), known.size())).await?;
-    Ok(if is_intact { Integrity::Intact } else { Integrity::Altered })
+    if !has_content(bucket, &key, &object, (&known.hash(), known.size())).await? {
+        return Ok(Integrity::Altered);
+    }
+    if object.is_as_written.is_none() && object.own_origin().is_some() {
+        version.record(&cx.state).await;
+    }
+    Ok(Integrity::Intact)
 }

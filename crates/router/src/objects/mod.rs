@@ -29,5 +29,6 @@ pub mod subscriber;
 pub mod subscription;
 pub mod transfers;
 pub mod validation;
+pub mod verified;
 pub mod verify;
 pub mod writer;

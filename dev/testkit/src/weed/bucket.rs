@@ -203,9 +203,14 @@ impl Bucket {
 
     /// Writes a file of any size, in parts and without holding it in memory.
     pub async fn put_file(&self, key: &str, path: &Path) {
+        self.put_file_with(key, path, &[]).await;
+    }
+
+    /// The same with these headers, such as metadata.
+    pub async fn put_file_with(&self, key: &str, path: &Path, headers: &[(&str, &str)]) {
         let mut file =
             tokio::fs::File::open(path).await.unwrap_or_else(|e| panic!("cannot open {}: {e}", path.display()));
-        let begun = self.done(self.request(Method::POST, Some(key), &[("uploads", "")], &[]), key).await;
+        let begun = self.done(self.request(Method::POST, Some(key), &[("uploads", "")], headers), key).await;
         let id = xml::parse::<xml::Begun>(&begun).id;
         let mut list = String::new();
         for number in 1.. {

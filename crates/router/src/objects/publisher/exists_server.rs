@@ -1,7 +1,8 @@
 //! Tells a subscriber whether an object that the catalog omits is in the bucket.
 
+use std::sync::Arc;
+
 use rhio_blobs::bucket::BucketError;
-use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::Observed;
 use rhio_core::wire::CloseCode;
@@ -11,7 +12,7 @@ use rhio_net::stream::StreamError;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::ownership::Ownership;
+use super::ownership::{Owner, Ownership};
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
@@ -29,7 +30,8 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
             writer.reset(CloseCode::Refused);
             return Ok(());
         };
-        match check(&publication, &key, cx.me).await {
+        let owner = Owner { key: cx.me, state: Arc::clone(&cx.state) };
+        match check(&publication, &key, &owner).await {
             Ok(None) => writer.reset(CloseCode::Unavailable),
             Ok(Some(is_published)) => {
                 writer.send_extension(exists::RESPONSE, &[u8::from(is_published)]).await?;
@@ -47,14 +49,14 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
 
 /// `None` while the bucket looks empty, as an unmounted one does. Like the scanner, this needs two HEADs without the object,
 /// and proof between them that the bucket is there.
-async fn check(publication: &BucketPublication, key: &ObjectKey, me: PublicKey) -> Result<Option<bool>, BucketError> {
-    if is_published(publication, key, me).await? {
+async fn check(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) -> Result<Option<bool>, BucketError> {
+    if is_published(publication, key, owner).await? {
         return Ok(Some(true));
     }
     if !has_objects(publication).await? {
         return Ok(None);
     }
-    is_published(publication, key, me).await.map(Some)
+    is_published(publication, key, owner).await.map(Some)
 }
 
 async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketError> {
@@ -67,7 +69,7 @@ async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketErro
     Ok(!publication.bucket.list(None).await?.objects.is_empty())
 }
 
-async fn is_published(publication: &BucketPublication, key: &ObjectKey, me: PublicKey) -> Result<bool, BucketError> {
+async fn is_published(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) -> Result<bool, BucketError> {
     // A key outside the filter must not be disclosed.
     if !publication.filter.admits(key.as_str()) {
         return Ok(false);
@@ -79,5 +81,6 @@ async fn is_published(publication: &BucketPublication, key: &ObjectKey, me: Publ
     };
     // Some replicas are recognised only when the scanner reads them.
     let observed = publication.inventory_mut().compare(key, object.size, object.modified, &object.etag.0);
-    Ok(Ownership::of(&object, me) != Ownership::Foreign && !matches!(observed, Observed::Foreign))
+    let ownership = owner.classify(publication.bucket.name(), key, &object).await;
+    Ok(ownership != Ownership::Foreign && !matches!(observed, Observed::Foreign))
 }

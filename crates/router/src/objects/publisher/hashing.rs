@@ -9,7 +9,7 @@ use rhio_blobs::hashing::named::Named;
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::memory::InMemory;
 use rhio_blobs::outboard::{Outboard, OutboardDraft};
-use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::scan::ScannedObject;
@@ -18,10 +18,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::ownership::Ownership;
+use super::ownership::{Owner, Ownership};
 use crate::objects::publication::Location;
 use crate::objects::store::{LARGE, ObjectStore};
 use crate::objects::transfers::{Direction, TransferMeter};
+use crate::objects::verified::VerifiedVersion;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Pieces of content that wait to be hashed; of a large object few, because they are large.
@@ -85,7 +86,7 @@ pub async fn import(
     key: &ObjectKey,
     size: u64,
     wanted: Option<&ScannedObject>,
-    owner: Option<PublicKey>,
+    owner: Option<&Owner>,
 ) -> Result<Imported, ImportError> {
     // A large one is read in several pieces at once, so nothing is begun before it is known which it is.
     let opened = match size {
@@ -93,7 +94,10 @@ pub async fn import(
         _ => bucket.open(key).await?.map(|(object, content)| (object, Some(content))),
     };
     let Some((object, content)) = opened else { return Ok(Imported::Gone) };
-    let ownership = owner.map_or(Ownership::Own, |me| Ownership::of(&object, me));
+    let ownership = match owner {
+        Some(owner) => owner.classify(bucket.name(), key, &object).await,
+        None => Ownership::Own,
+    };
     if ownership == Ownership::Foreign {
         return Ok(Imported::Foreign(object.etag));
     }
@@ -133,6 +137,9 @@ pub async fn import(
         return Err(BucketError::Body(words.to_owned()).into());
     }
     if ownership.is_foreign(&hashed.hash) {
+        if let Some(owner) = owner.filter(|_| matches!(ownership, Ownership::Unverified(_))) {
+            VerifiedVersion::new(bucket.name(), key, &object.etag, &hashed.hash).record(&owner.state).await;
+        }
         progress.done();
         return Ok(Imported::Foreign(object.etag));
     }

@@ -5,10 +5,16 @@
 //! subscription that fetched an object may have been removed since, and the state may be lost. The original rhio wrote
 //! a side file in place of the mark.
 
+use std::sync::Arc;
+
 use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::Put;
+use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
+use rhio_nats::state::StateStore;
+
+use crate::objects::verified::VerifiedVersion;
 
 /// Whose an object is, by its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +24,8 @@ pub(super) enum Ownership {
     Foreign,
     /// Fetched with this content hash. An app may have overwritten it and kept the metadata.
     ForeignIf(String),
+    /// Fetched with this content hash, and its metadata does not name its ETag. It stays foreign if it is archived.
+    Unverified(BlobHash),
 }
 
 impl Ownership {
@@ -37,7 +45,31 @@ impl Ownership {
             Self::Own => false,
             Self::Foreign => true,
             Self::ForeignIf(hash) => *hash == content.to_string(),
+            Self::Unverified(hash) => hash == content,
         }
+    }
+}
+
+/// The node whose objects are published.
+#[derive(Clone)]
+pub struct Owner {
+    pub key: PublicKey,
+    pub state: Arc<StateStore>,
+}
+
+impl Owner {
+    /// Like [`Ownership::of`], but a mark that does not name the ETag counts only for a [verified](crate::objects::verified)
+    /// version.
+    pub(super) async fn classify(&self, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
+        let ownership = Ownership::of(object, self.key);
+        if ownership == Ownership::Foreign
+            && object.is_as_written.is_none()
+            && let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse::<BlobHash>().ok())
+            && !VerifiedVersion::new(bucket, key, &object.etag, &hash).is_recorded(&self.state).await
+        {
+            return Ownership::Unverified(hash);
+        }
+        ownership
     }
 }
 

@@ -1,13 +1,12 @@
 //! Runs the object requests that [`ScanScheduler`](rhio_core::objects::publisher::scan::ScanScheduler) asks for.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
-use rhio_core::id::PublicKey;
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 
 use super::hashing::{self, ImportError, Imported};
-use super::ownership::{Ownership, is_inherited};
+use super::ownership::{Owner, Ownership, is_inherited};
 use crate::objects::side_files::SideFiles;
 use crate::objects::store::ObjectStore;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -27,14 +26,16 @@ pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
 
 /// Runs a request. `tagged`: the catalog says that the object has tags.
 pub(super) async fn run(
-    (store, me): (&ObjectStore, PublicKey),
-    (bucket, side_files): (&dyn Bucket, &SideFiles),
+    store: &ObjectStore,
+    owner: &Owner,
+    bucket: &dyn Bucket,
+    side_files: &SideFiles,
     request: &ScanRequest,
     tagged: bool,
 ) -> Result<ScanResult, ImportError> {
     let key = request.key();
     if let ScanRequest::Glance(_) = request {
-        return describe(me, bucket, key, tagged).await;
+        return describe(owner, bucket, key, tagged).await;
     }
     let read = matches!(request, ScanRequest::Read { .. });
     // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
@@ -51,7 +52,7 @@ pub(super) async fn run(
             let link = if read { None } else { bucket.obstructs(key).await };
             return Ok(link.map_or(ScanResult::Gone, ScanResult::Hidden));
         };
-        if Ownership::of(&object, me) == Ownership::Foreign {
+        if owner.classify(bucket.name(), key, &object).await == Ownership::Foreign {
             return Ok(ScanResult::Foreign(object.etag.0));
         }
         if !read {
@@ -64,9 +65,9 @@ pub(super) async fn run(
     };
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;
-    match hashing::import(store, bucket, key, size, wanted, Some(me)).await {
+    match hashing::import(store, bucket, key, size, wanted, Some(owner)).await {
         Ok(Imported::Foreign(etag)) => Ok(ScanResult::Foreign(etag.0)),
-        Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, me)) => {
+        Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, owner.key)) => {
             Ok(ScanResult::Foreign(put.etag))
         }
         Ok(Imported::Put(put)) => {
@@ -76,20 +77,27 @@ pub(super) async fn run(
         Ok(Imported::Other(object)) => Ok(ScanResult::Changed(Some(seen(key, object)))),
         Ok(Imported::Gone) => Ok(ScanResult::Gone),
         Err(ImportError::Bucket(BucketError::Changed)) => Ok(ScanResult::Changed(None)),
+        // An archived replica cannot be verified, and its key must not be published as unreadable.
+        Err(error @ ImportError::Bucket(BucketError::Archived(_))) => match bucket.head(key).await? {
+            Some(object) if Ownership::of(&object, owner.key) == Ownership::Foreign => {
+                Ok(ScanResult::Foreign(object.etag.0))
+            }
+            _ => Err(error),
+        },
         Err(error) => Err(error),
     }
 }
 
 /// Requests an object's metadata and tags.
 async fn describe(
-    me: PublicKey,
+    owner: &Owner,
     bucket: &dyn Bucket,
     key: &ObjectKey,
     tagged: bool,
 ) -> Result<ScanResult, ImportError> {
     let (object, mut all) = hashing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(ScanResult::Gone) };
-    let ownership = Ownership::of(&object, me);
+    let ownership = owner.classify(bucket.name(), key, &object).await;
     if ownership == Ownership::Foreign {
         return Ok(ScanResult::Foreign(object.etag.0));
     }

@@ -17,6 +17,7 @@ use super::hashing::ImportError;
 use super::lanes::Lanes;
 use super::listings::{Event, Listings};
 use super::metadata_rescan::MetadataRescan;
+use super::ownership::Owner;
 use super::{filter, probe};
 use crate::objects::context::Context;
 use crate::objects::markers::commit_markers;
@@ -120,7 +121,8 @@ impl<'a> Scanner<'a> {
         }
         while let Some((request, slot)) = self.lanes.next() {
             let (bucket, store) = (Arc::clone(&self.publication.bucket), Arc::clone(&self.cx.store));
-            let (me, is_tagged) = (self.cx.me, probe::is_tagged(&self.publication.inventory(), request.key()));
+            let owner = Owner { key: self.cx.me, state: Arc::clone(&self.cx.state) };
+            let is_tagged = probe::is_tagged(&self.publication.inventory(), request.key());
             let side_files = Arc::clone(&self.side_files);
             self.requests.spawn(async move {
                 let _slot = slot;
@@ -129,7 +131,7 @@ impl<'a> Scanner<'a> {
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
-                let result = probe::run((&store, me), (&*bucket, &side_files), &request, is_tagged).await;
+                let result = probe::run(&store, &owner, &*bucket, &side_files, &request, is_tagged).await;
                 (request, result, started)
             });
         }

@@ -91,7 +91,8 @@ async fn check_all(cx: &Context, subscription: &BucketSubscription, candidates: 
 /// Returns whether the object is lost.
 async fn check(cx: &Context, subscription: &BucketSubscription, candidate: Candidate) -> Result<bool> {
     subscription.losses.keys().checking.insert(candidate.key.clone());
-    let integrity = check_copy(cx, subscription, &candidate.key, &candidate.known, candidate.is_suspect).await?;
+    let integrity = check_copy(cx, subscription, &candidate.key, &candidate.known, candidate.is_suspect).await;
+    let integrity = integrity.map_err(|error| anyhow!("failed to check '{}': {error}", candidate.key))?;
     let mut keys = subscription.losses.keys();
     if !keys.checking.remove(&candidate.key) || integrity == Integrity::Intact {
         keys.lost.remove(&candidate.key);

@@ -43,6 +43,11 @@ impl Buckets {
         s3.map(backend).transpose().map(Self)
     }
 
+    /// Whether the buckets are folders.
+    pub(crate) fn are_folders(&self) -> bool {
+        matches!(self.0, Some(Backend::Folder(_)))
+    }
+
     /// A bucket, which need not exist.
     ///
     /// # Errors

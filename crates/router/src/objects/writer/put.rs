@@ -22,6 +22,7 @@ use super::fetcher::Fetcher;
 use super::inspect::Inspection;
 use super::{adoption, backup, copy, multipart, multipart_checkpoint, verify};
 use crate::objects::transfers::Direction;
+use crate::objects::verified::VerifiedVersion;
 use crate::status::diagnostic::Diagnostic;
 
 /// The start of a download of at least this size is logged.
@@ -75,12 +76,23 @@ impl<'a> ObjectWriter<'a> {
         let stored = self.store_object(before).await?;
         let Stored::Written(etag) = &stored else { return Ok(stored) };
         self.content.keep_outboard().await;
+        self.record_etag(etag).await;
         if adoption::is_archive(destination.bucket()) {
             Box::pin(adoption::forget_other(&destination.cx, destination.bucket(), &put.key, etag)).await?;
         } else if self.replaces_adopted.load(Ordering::Relaxed) {
             adoption::forget(&destination.cx, destination.bucket(), &put.key).await?;
         }
         Ok(stored)
+    }
+
+    /// Records the ETag of a multipart upload or a streamed PUT, so that audits need not read the object.
+    async fn record_etag(&self, etag: &Etag) {
+        let Fetcher { destination, put, .. } = self.content;
+        let bucket = destination.bucket();
+        let is_in_metadata = put.size <= bucket.limits().held && !etag.0.contains('-');
+        if !is_in_metadata && !destination.cx.store.buckets().are_folders() {
+            VerifiedVersion::new(bucket.name(), &put.key, etag, &put.hash).record(&destination.cx.state).await;
+        }
     }
 
     async fn store_object(&self, before: PriorState) -> Result<Stored, WriteError> {

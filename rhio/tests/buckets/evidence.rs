@@ -1,0 +1,109 @@
+//! `rhio wait --strict`, `rhio verify` and `rhio resync` report success only for copies that exist and are intact.
+
+use std::process::Output;
+
+use common::buckets::{Kind, content, get, linked, pair_of, put, wait_for_object};
+use common::s3_proxy::S3Proxy;
+use common::{SOON, expect_departures, finish, start};
+use serde_json::{Value, json};
+use testkit::{Bucket, Cluster, eventually};
+
+/// Above the multipart threshold of the tests' daemons.
+const MULTIPART: usize = (8 << 20) + 3;
+
+async fn strict_wait(author: &Cluster, target: &str, node: &Cluster, timeout: &str) -> Output {
+    author.rhio.cli(&["wait", target, "--node", &node.rhio.public_key(), "--strict", "--timeout", timeout]).await
+}
+
+async fn assert_safe(author: &Cluster, target: &str, node: &Cluster) {
+    let output = strict_wait(author, target, node, "60s").await;
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Repeats the wait until it gives this reason. It must never succeed.
+async fn assert_unsafe(author: &Cluster, target: &str, node: &Cluster, reason: &str) {
+    eventually!(SOON, format!("the wait to fail with '{reason}'"), {
+        let output = strict_wait(author, target, node, "1s").await;
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        if stderr.contains(reason) { Ok(()) } else { Err(stderr) }
+    });
+}
+
+/// Runs `rhio verify`. Its exit status must agree with its JSON.
+async fn verify(cluster: &Cluster, name: &str) -> Value {
+    let output = cluster.rhio.cli(&["verify", name, "--json"]).await;
+    let job: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    assert_eq!(output.status.success(), job["verifications"][0]["result"] == "equal", "{job}");
+    job["verifications"][0].clone()
+}
+
+/// Overwrites a multipart replica with another multipart upload that keeps its metadata.
+async fn overwrite(bucket: &Bucket, key: &str, content: &[u8]) {
+    let (headers, _) = bucket.head(key).await.unwrap();
+    assert!(headers["etag"].contains('-'), "{headers:?}");
+    let metadata = headers.iter().filter(|(name, _)| name.starts_with("x-amz-meta-"));
+    let metadata: Vec<_> = metadata.map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, content).unwrap();
+    bucket.put_file_with(key, file.path(), &metadata).await;
+}
+
+#[tokio::test]
+async fn multipart_overwrite_that_keeps_the_metadata_is_detected() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
+    expect_departures(&mut a);
+    let proxy = S3Proxy::of(&mut b).await;
+    put(&a, "out", "large", content(1, MULTIPART)).await;
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "out", &b).await;
+
+    let reads = || proxy.count(|asked| asked.method == "GET" && asked.path.ends_with("/large"));
+    let before = reads();
+    b.rhio.restart().await;
+    eventually!(SOON, "an audit after the restart", strict_wait(&a, "out", &b, "20s").await.status.success());
+    assert_eq!(reads(), before, "the ETag was recorded with the upload");
+
+    // An earlier release has left no record.
+    let records = format!("$RHIO.{}.verified.*", b.rhio.public_key());
+    common::stream(&b, "RHIO").await.purge().filter(records).await.unwrap();
+    assert_safe(&a, "out", &b).await;
+    assert_safe(&a, "out", &b).await;
+    let rereads = reads() - before;
+
+    overwrite(&b.s3().bucket("inbox"), "large", &content(2, MULTIPART)).await;
+    let found = verify(&b, "inbox").await;
+    assert_eq!(json!([found["altered"], found["differences"][0]["name"]]), json!([1, "large"]), "{found}");
+    assert_unsafe(&a, "out", &b, "1 replicated object missing or changed").await;
+    assert_eq!(rereads, 1, "an object without a record is read once");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn multipart_overwrite_of_a_replica_is_published() {
+    let (mut a, mut b) = linked(Kind::Folder, Kind::S3).await;
+    expect_departures(&mut a);
+    tokio::join!(a.create_bucket("out"), a.create_bucket("echo"), b.create_bucket("inbox"));
+    a.publish_bucket("out");
+    b.subscribe_bucket("out", "inbox", &a);
+    b.publish_bucket("inbox");
+    a.subscribe_bucket("inbox", "echo", &b);
+    put(&a, "out", "edited", content(1, MULTIPART)).await;
+    put(&a, "out", "intact", content(2, MULTIPART)).await;
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "out", &b).await;
+
+    // Without its record, the intact replica is recognised by its content.
+    b.rhio.terminate().await;
+    let records = format!("$RHIO.{}.verified.*", b.rhio.public_key());
+    common::stream(&b, "RHIO").await.purge().filter(records).await.unwrap();
+    let edit = content(3, MULTIPART);
+    overwrite(&b.s3().bucket("inbox"), "edited", &edit).await;
+    put(&b, "inbox", "own", "own").await;
+    b.start().await;
+    wait_for_object(&a, "echo", "own", b"own").await;
+    assert_safe(&b, "inbox", &a).await;
+    assert!(get(&a, "echo", "edited").await == Some(edit), "the wait has passed without a copy of the edit");
+    assert!(get(&a, "echo", "intact").await.is_none());
+    finish(a, b).await;
+}
