@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use common::buckets::{Kind, content, get, linked, pair_of, put, wait_for_object};
+use common::buckets::{Kind, content, get, keys, linked, pair_of, put, wait_for_object};
 use common::s3_proxy::S3Proxy;
 use common::{SOON, expect_departures, finish, start};
 use serde_json::{Value, json};
@@ -105,5 +105,111 @@ async fn multipart_overwrite_of_a_replica_is_published() {
     assert_safe(&b, "inbox", &a).await;
     assert!(get(&a, "echo", "edited").await == Some(edit), "the wait has passed without a copy of the edit");
     assert!(get(&a, "echo", "intact").await.is_none());
+    finish(a, b).await;
+}
+
+const SAME_BUCKET: &str = "destination-is-source";
+
+/// Gives `b` the storage of `a`, under another address.
+fn share_storage(a: &Cluster, b: &mut Cluster) {
+    if let Some(weed) = &a.weed {
+        let mut s3 = a.rhio.config.s3.clone().unwrap();
+        s3.endpoint = weed.endpoint().replace("127.0.0.1", "localhost");
+        assert_ne!(s3.endpoint, weed.endpoint());
+        b.rhio.rewrite_config(|config| config.s3 = Some(s3));
+    } else {
+        std::os::unix::fs::symlink(a.folder().join("out"), b.folder().join("out")).unwrap();
+    }
+}
+
+/// `b` subscribes to `out` of `a`, into its own `out`.
+async fn equally_named(kind: Kind) -> (Cluster, Cluster) {
+    let (mut a, mut b) = linked(kind, Kind::Folder).await;
+    expect_departures(&mut a);
+    a.create_bucket("out").await;
+    a.publish_bucket("out");
+    b.subscribe_bucket("out", "out", &a);
+    b.rhio.allow_event(SAME_BUCKET);
+    put(&a, "out", "d/only", "the only copy").await;
+    (a, b)
+}
+
+async fn assert_same_bucket_is_refused(a: &Cluster, b: &Cluster) {
+    eventually!(SOON, "the subscription to handle the object", {
+        let entry = b.rhio.get("/api/v1/status").await.json()["subscriptions"][0].clone();
+        entry["lag"]["objects"] == 0 || entry["obstacle_count"] == 1
+    });
+    assert_unsafe(a, "out", b, "is the author's own bucket").await;
+    assert_eq!(verify(b, "out").await["result"], "unknown");
+    let check = b.rhio.cli(&["check"]).await;
+    let report = String::from_utf8_lossy(&check.stdout);
+    assert!(report.lines().any(|line| line.starts_with("FAIL") && line.contains("author's own bucket")), "{report}");
+    eventually!(SOON, "a receipt for nothing", a.rhio.get("/api/v1/receipts").await.json()[0]["state"] == "behind");
+}
+
+async fn own_bucket_is_no_copy(kind: Kind) {
+    let (mut a, mut b) = equally_named(kind).await;
+    // The filter hides the probe too.
+    a.rhio.rewrite_config(|config| config.publish_bucket_options = vec![(0, "exclude: ['.*']".to_owned())]);
+    share_storage(&a, &mut b);
+    start(&mut a, &mut b).await;
+    assert_same_bucket_is_refused(&a, &b).await;
+    assert_eq!(keys(&a, "out").await, ["d/only"]);
+    if let Some(bucket) = a.bucket("out") {
+        let (headers, _) = bucket.head("d/only").await.unwrap();
+        assert!(!headers.contains_key("x-amz-meta-rhio-author"), "the original was adopted");
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn own_bucket_under_another_address_is_no_copy() {
+    own_bucket_is_no_copy(Kind::S3).await;
+}
+
+#[tokio::test]
+async fn own_folder_under_another_path_is_no_copy() {
+    own_bucket_is_no_copy(Kind::Folder).await;
+}
+
+#[tokio::test]
+async fn own_bucket_is_detected_when_the_checkpoint_already_covers_it() {
+    let (mut a, mut b) = equally_named(Kind::S3).await;
+    b.create_bucket("out").await;
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "out", &b).await;
+    b.rhio.terminate().await;
+    share_storage(&a, &mut b);
+    b.start().await;
+    assert_same_bucket_is_refused(&a, &b).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn own_bucket_takes_copies_only_outside_the_published_prefix() {
+    let (mut a, mut b) = equally_named(Kind::Folder).await;
+    b.rhio.rewrite_config(|config| config.subscribe_bucket_options = vec![(0, "local_prefix: copy/".to_owned())]);
+    share_storage(&a, &mut b);
+    start(&mut a, &mut b).await;
+    assert_unsafe(&a, "out", &b, "is the author's own bucket").await;
+    assert_eq!(keys(&a, "out").await, ["d/only"]);
+
+    a.rhio.rewrite_config(|config| config.publish_bucket_options = vec![(0, "prefix: d/".to_owned())]);
+    a.rhio.restart().await;
+    wait_for_object(&a, "out", "copy/d/only", b"the only copy").await;
+    assert_safe(&a, "out/d/", &b).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn identical_object_in_a_separate_folder_is_a_copy() {
+    let (mut a, mut b) = equally_named(Kind::Folder).await;
+    // A hard link has the size, time and ETag of its original.
+    std::fs::create_dir_all(b.folder().join("out/d")).unwrap();
+    std::fs::hard_link(a.folder().join("out/d/only"), b.folder().join("out/d/only")).unwrap();
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "out", &b).await;
+    assert!(!b.rhio.has_event(SAME_BUCKET));
+    assert_eq!(keys(&b, "out").await, ["d/only"]);
     finish(a, b).await;
 }

@@ -5,6 +5,7 @@
 //! reference. [`fencing`] keeps a former leader from writing. [`verify`] compares a destination with its catalog.
 
 pub mod blob_requests;
+pub mod bucket_probe;
 pub mod capabilities;
 pub mod catalog_reader;
 pub mod context;

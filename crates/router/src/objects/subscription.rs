@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 use tracing::field::Empty;
 
+use super::bucket_probe::Overlap;
 use super::failures::ObjectFailures;
 use super::validation::{Candidate, HeldBack};
 use super::{capabilities, markers};
@@ -83,6 +84,8 @@ pub struct BucketSubscription {
     pub failures: ObjectFailures,
     /// Findings about the whole subscription, by the setting that they concern.
     pub notices: ObjectFailures,
+    /// The probes for the author's bucket that have run, and whether each found it. Locked during a probe.
+    pub overlaps: tokio::sync::Mutex<Vec<(Overlap, bool)>>,
     pub control: Control,
     pub status: EntryStatus,
     pub stop: CancellationToken,
@@ -144,6 +147,7 @@ impl BucketSubscription {
             handover: Handover::default(),
             failures: ObjectFailures::default(),
             notices: ObjectFailures::default(),
+            overlaps: Default::default(),
             control: Control::new(status.clone()),
             status,
             stop,

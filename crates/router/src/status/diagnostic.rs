@@ -357,6 +357,10 @@ causes! {
         "A published bucket that had objects now lists as empty.",
         "if it was emptied on purpose, put any object into the bucket (under the prefix, if there is one) to publish \
          the deletes; otherwise repair its storage";
+    SameBucket: "destination-is-source" =>
+        "A subscription writes to the bucket or folder that its author publishes.",
+        "correct 's3.endpoint', 'local_bucket' or 'local_prefix' at the subscriber; if the buckets do differ, delete the \
+         '.rhio-probe-bucket-' objects in the author's and restart the subscriber";
     KeyTaken: "object-key-taken" =>
         "The key is used by a destination object that was not replicated from this author.",
         "to take the author's version, delete or rename the object in the destination bucket, then run 'rhio resync' \

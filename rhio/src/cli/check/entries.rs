@@ -17,7 +17,13 @@ pub(super) async fn waiting(world: &World) -> Vec<(Item, CheckResult)> {
     });
     let notices = status.subscriptions.iter().flat_map(|entry| {
         let item = || Item::named("subscription", "subscription", entry.label.as_ref().unwrap_or(&entry.name));
-        entry.notices.iter().map(move |notice| (item(), CheckResult::warn(&notice.problem, &notice.remedy)))
+        entry.notices.iter().map(move |notice| {
+            let result = match ErrorCode::find(&notice.code) {
+                Some(ErrorCode::SameBucket) => CheckResult::fail(&notice.problem, &notice.remedy),
+                _ => CheckResult::warn(&notice.problem, &notice.remedy),
+            };
+            (item(), result)
+        })
     });
     publications.chain(subscriptions).chain(notices).collect()
 }

@@ -1,4 +1,4 @@
-//! Tells a subscriber whether an object that the catalog omits is in the bucket.
+//! Tells a subscriber whether an object that the catalog omits, or its [probe](crate::objects::bucket_probe), is in the bucket.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::ownership::{Owner, Ownership};
+use crate::objects::bucket_probe::Overlap;
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
@@ -31,7 +32,13 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
             return Ok(());
         };
         let owner = Owner { key: cx.me, state: Arc::clone(&cx.state) };
-        match check(&publication, &key, &owner).await {
+        // The filter may exclude a probe that lies beside a published object.
+        let result = if Overlap::Same.is_probed_by(&key, &peer) {
+            publication.bucket.head(&key).await.map(|probe| Some(probe.is_some()))
+        } else {
+            check(&publication, &key, &owner).await
+        };
+        match result {
             Ok(None) => writer.reset(CloseCode::Unavailable),
             Ok(Some(is_published)) => {
                 writer.send_extension(exists::RESPONSE, &[u8::from(is_published)]).await?;

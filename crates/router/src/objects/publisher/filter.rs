@@ -4,6 +4,8 @@ use rhio_blobs::bucket::{Listed, Page};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
 use rhio_core::objects::keys::KeyFilter;
 
+use crate::objects::bucket_probe::is_probe;
+
 /// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
 /// and whose names the prefix gives away anyway.
 pub(super) fn may_name(filter: &KeyFilter, key: &str) -> bool {
@@ -28,7 +30,7 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     if has_side_files(&page) {
         page.hidden.push(SIDE_FILE_FOLDER.trim_end_matches('/').to_owned());
     }
-    page.objects.retain(|listed| filter.admits(listed.key.as_str()));
+    page.objects.retain(|listed| filter.admits(listed.key.as_str()) && !is_probe(&listed.key));
     let (hidden, unpublished): (Vec<_>, Vec<_>) =
         page.hidden.into_iter().partition(|name| may_name(filter, &format!("{name}/")));
     page.hidden = hidden;

@@ -19,6 +19,7 @@ use super::listings::{Event, Listings};
 use super::metadata_rescan::MetadataRescan;
 use super::ownership::Owner;
 use super::{filter, probe};
+use crate::objects::bucket_probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::markers::commit_markers;
 use crate::objects::publication::BucketPublication;
@@ -94,7 +95,7 @@ impl<'a> Scanner<'a> {
 
     /// These objects may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
-        for key in keys {
+        for key in keys.into_iter().filter(|key| !is_probe(key)) {
             if self.publication.filter.admits(key.as_str()) && !self.publication.is_held(&key) && !self.is_backup(&key)
             {
                 self.census.hint(key);

@@ -1,5 +1,5 @@
 //! Compares a destination bucket with what the plan counts as stored, and records the
-//! [losses](crate::objects::subscription::losses). It writes nothing to the bucket.
+//! [losses](crate::objects::subscription::losses). It changes no object.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use crate::objects::context::Context;
 use crate::objects::integrity::{Integrity, check_copy, fingerprint, query};
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::writer::same_bucket;
 
 const MAX_CONCURRENT: usize = 16;
 
@@ -36,6 +37,7 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
     let scope = format!("{}{prefix}", subscription.keys.local_prefix);
     let bucket = cx.store.buckets().find_in(subscription.bucket.name(), &scope).map_err(|error| anyhow!("{error}"))?;
     let (mut matching, mut token) = (HashSet::new(), None::<String>);
+    let mut identical = None;
     loop {
         let (page, keys) = (bucket.list(token.as_deref()).await?, subscription.keys.clone());
         token = page.next;
@@ -45,13 +47,16 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
                 let known = stored(&plan.live_object(&key)?)?;
                 known.is_version_at_any_time(listed.size, &listed.etag.0).then(|| fingerprint(&key, known))
             });
-            matching.collect::<Vec<_>>()
+            (matching.collect::<Vec<_>>(), same_bucket::find_identical(plan, &keys, &page.objects))
         };
-        matching.extend(query(subscription, compare).await?);
+        let (matches, sample) = query(subscription, compare).await?;
+        matching.extend(matches);
+        identical = identical.or(sample);
         if token.is_none() {
             break;
         }
     }
+    same_bucket::check(cx, subscription, identical).await?;
     // A listing may be outdated, so it neither proves a loss nor clears one.
     let (losses, wanted) = (Arc::clone(&subscription.losses), prefix.to_owned());
     let unmatched = move |plan: &TransferPlan| {

@@ -16,6 +16,7 @@ use super::audit;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::Held;
+use crate::objects::writer::same_bucket;
 use crate::replication::audit_queue::respond;
 use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};
 
@@ -94,11 +95,12 @@ impl Task<'_> {
     async fn post(&self) -> Duration {
         let (posting, subscription) = (self.posting.lock().await, self.subscription);
         let held = timeout(RECOVERY_GRACE, subscription.queries.held(Arc::clone(&subscription.losses))).await;
+        let is_copy = !same_bucket::is_detected(subscription);
         let statement = |Held { log, head, entries }| Statement {
             log,
             head: Some(head),
             scope: Scope::Objects,
-            numbers: entries.iter().collect(),
+            numbers: entries.iter().filter(|_| is_copy).collect(),
         };
         if held.is_err() {
             subscription.queries.notify();

@@ -16,6 +16,7 @@ use rhio_core::receipts::objects::{ObjectBarrier, Signed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::objects::bucket_probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
 use crate::objects::writer::inspect::has_content;
@@ -123,6 +124,7 @@ impl BucketWait {
             wait.memory.push(permit);
             token = page.next.take();
             page.objects.retain(|object| object.key.as_str().starts_with(prefix) && !is_side_file(object.key.as_str()));
+            page.objects.retain(|object| !is_probe(&object.key));
             wait.take_backups(cx, &publication, &*source, &mut page).await?;
             wait.add(&publication, page);
             if token.is_none() {

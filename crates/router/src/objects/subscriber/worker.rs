@@ -26,6 +26,7 @@ use crate::objects::shards;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
+use crate::objects::writer::same_bucket;
 use crate::replication::client::{Fault, LogConsumer, Subscriber};
 use crate::replication::control::Control;
 use crate::replication::log_watch::LogWatch;
@@ -189,12 +190,18 @@ impl LogConsumer for BucketSubscriber {
             false => partial_readers::notify(&provider.connection, &subscription.remote).await?,
         };
         subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
+        let sample = same_bucket::find_stored(&catalog.plan).filter(|_| !provider.is_replica());
+        let rechecking = async {
+            Box::pin(same_bucket::recheck(cx, subscription, sample)).await;
+            pending::<Infallible>().await
+        };
         let mut session = Session::new(&self.destination, provider, catalog);
         let generation = self.generation.lock().clone();
         let outcome = tokio::select! {
             outcome = session.run(watch) => outcome,
             error = fence(&self.destination, opened) => Err(error),
             never = replicas::keep(cx, subscription, provider) => match never {},
+            never = rechecking => match never {},
             error = deleted(cx, &*subscription.bucket, generation) => Err(error.into()),
         };
         subscription.queries.park(Some(session.close().await));

@@ -17,6 +17,7 @@ use super::context::Context;
 use super::integrity::{fingerprint, query};
 use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
+use super::writer::same_bucket;
 use crate::runtime::progress::Progress;
 use check::Checker;
 use report::{Finding, Report};
@@ -79,12 +80,17 @@ async fn compare(
 async fn scan_bucket(checker: &Checker<'_>, report: &mut Report, progress: &Progress) -> Result<HashSet<[u8; 16]>> {
     let (subscription, cut) = (checker.subscription, checker.cut);
     let (mut matching, mut token) = (HashSet::new(), None::<String>);
+    let mut identical = None;
     progress.phase("listing the bucket", None);
     loop {
         let page = subscription.bucket.list(token.as_deref()).await?;
         let (listed, keys) = (page.objects, subscription.keys.clone());
         let count = listed.len();
-        let (matches, unexpected) = query(subscription, move |plan| match_page(plan, &keys, &listed, cut)).await?;
+        let compare = move |plan: &TransferPlan| {
+            (match_page(plan, &keys, &listed, cut), same_bucket::find_identical(plan, &keys, &listed))
+        };
+        let ((matches, unexpected), sample) = query(subscription, compare).await?;
+        identical = identical.or(sample);
         if !checker.deep {
             matching.extend(matches);
         }
@@ -92,6 +98,7 @@ async fn scan_bucket(checker: &Checker<'_>, report: &mut Report, progress: &Prog
         check_all(checker, unexpected, report, progress).await?;
         token = page.next;
         if token.is_none() {
+            same_bucket::check(checker.cx, subscription, identical).await?;
             return Ok(matching);
         }
     }

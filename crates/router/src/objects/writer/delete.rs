@@ -4,14 +4,12 @@ use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::Check;
 use rhio_net::protocol::exists;
-use rhio_net::stream::{self, StreamError};
 use tokio_util::sync::CancellationToken;
 
 use super::destination::Destination;
-use super::download::patiently;
 use super::error::WriteError;
 use super::inspect::Inspection;
-use super::{adoption, backup};
+use super::{adoption, backup, source_query};
 
 /// Has the author confirm that an object is deleted, which its new epoch omits. After a loss of its state, the author cannot tell
 /// an incomplete listing from a delete, because only subscribers know the key.
@@ -27,15 +25,10 @@ pub async fn confirm_omitted(destination: &Destination, remote_key: &ObjectKey) 
     if !author.try_supports(exists::CAPABILITY).await.ok_or_else(unconfirmed)? {
         return Ok(());
     }
-    let exchange = async {
-        let (mut writer, mut reader) = stream::open(&author).await?;
-        writer.send_extension(exists::REQUEST, &exists::encode(&subscription.remote, remote_key)).await?;
-        reader.next_extension(exists::RESPONSE, 1).await?.ok_or(StreamError::Truncated)
-    };
-    match patiently(&author, exchange).await?.as_deref() {
-        Ok([0]) => Ok(()),
-        Ok(_) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
-        Err(_) => Err(unconfirmed()),
+    match source_query::exists(&author, &subscription.remote, remote_key).await? {
+        Some(false) => Ok(()),
+        Some(true) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
+        None => Err(unconfirmed()),
     }
 }
 

@@ -17,4 +17,6 @@ pub mod inspect;
 pub mod multipart;
 pub mod multipart_checkpoint;
 pub mod put;
+pub mod same_bucket;
+pub mod source_query;
 pub mod verify;

@@ -20,7 +20,7 @@ use tracing::{debug, info};
 use super::error::WriteError;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
-use super::{adoption, backup, copy, multipart, multipart_checkpoint, verify};
+use super::{adoption, backup, copy, multipart, multipart_checkpoint, same_bucket, verify};
 use crate::objects::transfers::Direction;
 use crate::objects::verified::VerifiedVersion;
 use crate::status::diagnostic::Diagnostic;
@@ -97,6 +97,7 @@ impl<'a> ObjectWriter<'a> {
 
     async fn store_object(&self, before: PriorState) -> Result<Stored, WriteError> {
         let Fetcher { destination, put, .. } = self.content;
+        same_bucket::check_nesting(&destination.cx, &destination.subscription).await?;
         if is_folder_marker(&put.key, put.size) {
             return self.store_folder_marker(before).await;
         }
@@ -167,6 +168,7 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, stop, .. } = self.content;
         let bucket = destination.bucket();
         bucket.check_key(&put.key, put.size).await?;
+        same_bucket::check_object(&destination.cx, &destination.subscription, put, &object).await?;
         if destination.hashes.get(&put.key, &object.etag, &put.hash) == Some(false) {
             return Ok(Break(Stored::Conflict));
         }

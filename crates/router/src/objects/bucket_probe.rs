@@ -1,0 +1,44 @@
+//! The names of the empty objects with which a subscriber detects that it writes to its author's bucket.
+
+use rhio_core::id::PublicKey;
+use rhio_core::object::ObjectKey;
+
+const PREFIX: &str = ".rhio-probe-bucket-";
+
+/// How a destination can coincide with its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overlap {
+    /// Each copy is the source's object itself.
+    Same,
+    /// The copies are under a `local_prefix` that the author publishes too.
+    Nested,
+}
+
+impl Overlap {
+    fn prefix(self, subscriber: &PublicKey) -> String {
+        let kind = match self {
+            Self::Same => "same",
+            Self::Nested => "nested",
+        };
+        format!("{PREFIX}{kind}-{}-", subscriber.short())
+    }
+
+    /// A fixed name, so that a probe which could not be deleted is overwritten by the next.
+    pub fn probe_name(self, subscriber: &PublicKey, subscription: &str) -> String {
+        format!("{}{subscription}", self.prefix(subscriber))
+    }
+
+    /// Whether a key is this subscriber's probe of this kind.
+    pub fn is_probed_by(self, key: &ObjectKey, subscriber: &PublicKey) -> bool {
+        file_name(key).starts_with(&self.prefix(subscriber))
+    }
+}
+
+/// Whether a key is any subscriber's probe. It is never published.
+pub fn is_probe(key: &ObjectKey) -> bool {
+    file_name(key).starts_with(PREFIX)
+}
+
+fn file_name(key: &ObjectKey) -> &str {
+    key.as_str().rsplit('/').next().unwrap_or_default()
+}
